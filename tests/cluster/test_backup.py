@@ -79,6 +79,8 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
         assert {part["node"] for part in made["parts"]} <= set(others)
         assert made.pop("paused_ms") > made.pop("frozen_ms") > 0
         assert run("backup", file, "--verify") == made
+        unfrozen = run("backup", tmp_path / "unfrozen", "--config", old.config, "--no-freeze")
+        assert ("frozen_ms" in unfrozen, unfrozen["keys"]) == (False, made["keys"])
         later = old.client(*others).take("/later")
         call(old, others[0], "SET", "after", "v")
         old.end_clients()

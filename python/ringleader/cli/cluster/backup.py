@@ -66,6 +66,12 @@ _databases = click.option(
     metavar="SECONDS",
     help="How long to retry a shard that no replica can serve.",
 )
+@click.option(
+    "--no-freeze",
+    is_flag=True,
+    help="Do not make writes wait. Each shard is then saved at a moment of its own, but no "
+    "transaction is saved in part. Use it far from a busy cluster.",
+)
 @_databases
 @_no_locks
 @click.option(
@@ -110,6 +116,7 @@ def backup(
     verify: bool,
     prefer: tuple[str, ...],
     patience: int,
+    no_freeze: bool,
     databases: tuple[int, ...],
     no_locks: bool,
     copy_of: Path | None,
@@ -196,6 +203,7 @@ def backup(
                     prefer=prefer,
                     timeout_s=patience,
                     databases=databases,
+                    may_freeze=not no_freeze,
                 )
                 try:
                     asyncio.run(download.run(report))

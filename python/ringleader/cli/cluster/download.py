@@ -65,6 +65,7 @@ class Download:
         databases: the numbers of the databases to copy. If it is empty, all are copied.
         prefer: the nodes to read from where possible.
         timeout_s: how long to retry a group after all its replicas have failed once.
+        may_freeze: whether writes may be delayed, so that all groups are saved at one moment.
 
     Attributes:
         paused_s: an upper bound of the time for which the successful attempt has paused the
@@ -81,6 +82,7 @@ class Download:
         prefer: tuple[str, ...],
         timeout_s: float,
         databases: Collection[int] = (),
+        may_freeze: bool = True,
     ) -> None:
         self._config = config
         self._file_nodes = {node.name: node for node in config.nodes}
@@ -90,6 +92,7 @@ class Download:
         self._with_locks = with_locks
         self._databases = databases
         self._timeout_s = timeout_s
+        self._may_freeze = may_freeze
         self._tls = tls(config.tls.ca if config.tls.clients else None)
         #: Nodes are tried in the order of their ranks, lowest first. A failure raises the rank.
         self._ranks = dict.fromkeys(prefer, -1)
@@ -160,7 +163,7 @@ class Download:
             self._has_layout = True
             is_ours = not self._config.epoch or found.cluster_id == self._cluster_id
             self._pauses |= is_ours and more.pauses
-            self._freezes |= is_ours and more.freezes
+            self._freezes |= is_ours and more.freezes and self._may_freeze
             is_first = not self._has_policies and found.epoch == self._config.epoch > 0
             if is_ours and (is_first or found.is_newer(self._config)):
                 self._writer.policies, self._has_policies = more.policies, True

@@ -19,7 +19,7 @@ _ANSWER_S: Final = BACKUP_STEP_S + 1.0
 _KEEP_S: Final = 0.5
 _MOVED_ON: Final = (
     "TRYAGAIN its writes went on before all snapshots were taken. They wait for at most twice "
-    "timing.election_ms: run the backup nearer to the nodes"
+    "timing.election_ms: run the backup nearer to the nodes, or give --no-freeze"
 )
 
 
