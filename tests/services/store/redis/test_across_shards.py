@@ -22,6 +22,8 @@ from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.commands import COMMANDS, divided
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
 from ringleader.services.store.redis.commands import keyspace, transactions
+from ringleader.services.store.transactions.attempt import Attempt
+from ringleader.services.store.transactions.recovery import Recovery
 
 OK, QUEUED = b"OK", b"QUEUED"
 
@@ -216,6 +218,17 @@ def test_blocked_moves_keep_their_places_in_a_long_line(cluster: Cluster) -> Non
     earlier.resolve(None)
     assert first.replies() + last.replies() == [b"0", b"1"]
     assert cluster.ask("LRANGE X 0 -1") == [[b"2", b"3"]]
+
+
+def test_a_blocked_move_ends_behind_a_lock_that_stays(cluster: Cluster, monkeypatch: Any) -> None:
+    cluster.ask("RPUSH X job")
+    monkeypatch.setattr(Attempt, "on_prepared", lambda *args: None)
+    monkeypatch.setattr(Recovery, "poll", lambda self: None)
+    Client(cluster, "c").send("MULTI;RPUSH Y 1;SET Z 1;EXEC")
+    cluster.until(lambda: cluster.store(1).locked)
+    client = Client(cluster, "a").send("BLMOVE X Y LEFT LEFT 0.5")
+    cluster.until(lambda: client.session.closing, 1000)
+    assert client.data == b""
 
 
 def test_an_outage_closes_a_whole_line_of_blocked_moves(cluster: Cluster) -> None:

@@ -49,6 +49,7 @@ from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.services.store.machine import streams
 from ringleader.services.store.machine.commands import COMMANDS, INTERNAL, DataCommand
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.machine.two_phase import LOCKED, PAUSED
 from ringleader.services.store.redis import key_waits
 from ringleader.services.store.redis.disconnects import or_disconnect
 
@@ -406,17 +407,18 @@ class BlockedCommand:
             self._begin_round()
         elif is_error and reply.text == CROSSSLOT and self._kind != key_waits.STREAM:
             self._begin_round(is_first=True)  # a split has come between the keys
-        elif is_error and reply.text.startswith("TRYAGAIN ") and self._may_begin_again():
+        elif is_error and reply.text.startswith("TRYAGAIN ") and self._may_begin_again(reply):
             self._answered_s = now_s = owner.timers.now_s()
             self._set_timer(now_s + BLOCKING_RETRY_SECONDS, self.start)
         else:
             self._finish(reply)
 
-    def _may_begin_again(self) -> bool:
-        """Return whether rule B5 applies. A pop that is refused beyond its timeout has met a lock
-        or a full queue that does not end."""
+    def _may_begin_again(self, refusal: ReplyError) -> bool:
+        """Return whether rule B5 applies. Beyond the timeout, a refused pop or a move that has
+        waited in vain has met a lock or a full queue that does not end."""
         is_in_time = self._owner.timers.now_s() < self._deadline_s
-        return (is_in_time or self._move_across is not None) and not self._owner.is_stopping
+        is_overtaken = self._move_across is not None and refusal not in (LOCKED, PAUSED)
+        return (is_in_time or is_overtaken) and not self._owner.is_stopping
 
     def _finish(self, reply: Reply) -> None:
         self._end()
