@@ -93,6 +93,44 @@ def test_a_subclass_may_copy_its_own_dict_and_have_slots(name: str) -> None:
         assert (owners(clone), clone.label) == (expected, "mine")
 
 
+@pytest.mark.parametrize("name", ["uhashring", "hashring", "tooz"])
+@pytest.mark.parametrize("members", [{}, {"__slots__": ("label",)}])
+def test_a_subclass_may_edit_the_state_that_is_pickled(name: str, members: dict[str, Any]) -> None:
+    def without_client(self: Any) -> dict[str, Any]:
+        state = ADAPTERS[name][0].__getstate__(self)
+        del state["client"]
+        return state
+
+    ring = type("Ring", (ADAPTERS[name][0],), {**members, "__getstate__": without_client})(NODES)
+    ring.client, ring.label = "connection", "mine"
+    clone = copy.deepcopy(ring)
+    assert (ring.client, hasattr(clone, "client"), clone.label) == ("connection", False, "mine")
+
+
+def test_a_partitioner_whose_new_takes_arguments_is_copied() -> None:
+    class Own(kafka.Partitioner):
+        def __new__(cls, label: str) -> Any:
+            return super().__new__(cls)
+
+        def __init__(self, label: str) -> None:
+            self.label = label
+
+        def __getnewargs__(self) -> tuple[str]:
+            return (self.label,)
+
+    assert copy.copy(Own("mine")).label == "mine"
+
+
+@pytest.mark.parametrize(
+    "members", [{}, {"__init__": lambda self, it: vars(self).update(nodes=it)}]
+)
+def test_a_hasher_with_a_method_of_its_own(members: dict[str, Any]) -> None:
+    members = {**members, "hash_function": lambda self, text: zlib.crc32(text.encode())}
+    bases = pymemcache.Hasher, original("pymemcache")
+    ours, theirs = (type("Own", (base,), members)(list(NODES)) for base in bases)
+    assert owners(ours) == owners(theirs)
+
+
 def test_the_second_object_of_uhashring() -> None:
     ours, theirs = (
         kind(list(NODES)).runtime for kind in (uhashring.HashRing, original("uhashring"))

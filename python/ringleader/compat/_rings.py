@@ -121,13 +121,18 @@ class DropIn:
     def __reduce__(self) -> tuple[Any, ...]:
         return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()
 
-    def __setstate__(self, state: Any) -> None:
+    def __getstate__(self) -> dict[str, Any]:
+        """Return a new dict, which a subclass may edit. It has the values of slots too."""
+        state: Any = super().__getstate__()
         attributes, slots = state if isinstance(state, tuple) else (state, {})
+        return {**attributes, **slots}
+
+    def __setstate__(self, attributes: dict[str, Any]) -> None:
         if "_ringleader_state" not in attributes:
             attributes = {
                 f"_ringleader{name}" if name in _OLD_NAMES else name: value
                 for name, value in attributes.items()
             }
-        vars(self).update(attributes, _ringleader_changing=ChangeLock())
-        for name, value in slots.items():
+        for name, value in attributes.items():
             setattr(self, name, value)
+        self._ringleader_changing = ChangeLock()

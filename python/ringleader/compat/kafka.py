@@ -10,8 +10,6 @@ Kafka's Java client do by default.
 
 from __future__ import annotations
 
-import copyreg
-
 from ringleader import kernels
 
 TYPE_CHECKING = False
@@ -46,8 +44,8 @@ class Partitioner:
     def __init__(self) -> None:
         """It takes no arguments, although `__new__` accepts those of any subclass."""
 
-    def __reduce__(self) -> tuple[Any, ...]:  # the protocols 0 and 1 would not call `__new__`
-        return vars(copyreg)["__newobj__"], (type(self),), self.__getstate__()
+    def __reduce_ex__(self, protocol: Any) -> Any:  # the protocols 0 and 1 would not call `__new__`
+        return super().__reduce_ex__(max(protocol, 2))
 
     def partition(
         self,

@@ -102,6 +102,10 @@ class Hasher:
         # the lists needs no lock, and also notices a program that edits `nodes` itself.
         nodes, servers = self._ringleader_table
         if nodes != self.nodes:
+            # pymemcache's `__init__` hides a method of this name, but a subclass may not call it.
+            is_own = type(self).hash_function is not Hasher.hash_function
+            if is_own and "_ringleader_seed" not in vars(self):
+                return _highest(self.nodes, key, self.hash_function)
             nodes = list(self.nodes)
             servers = kernels.clients.Servers(tuple(nodes), self._ringleader_seed)
             self._ringleader_table = nodes, servers
