@@ -208,3 +208,24 @@ def test_while_another_thread_changes_the_nodes(make: Any) -> None:
     finally:
         done.set()
         thread.join()
+
+
+@forms
+@pytest.mark.parametrize("base", [HashRing, placement.Maglev, placement.KetamaRing])
+@pytest.mark.parametrize("copy", [lambda self: self, lambda self: type(self)(self.nodes)])
+def test_a_subclass_may_have_its_own_copy(base: Any, copy: Any, form: Any) -> None:
+    locator = type("Own", (base,), {"copy": copy, "_drain": lambda self, name: 1 / 0})(NAMES)
+    assert answers_of_one(locator, exclude=form(DOWN)) == answers_of_one(base(NAMES), exclude=DOWN)
+    assert answers_of_one(locator) == answers_of_one(base(NAMES))
+
+
+def answers_of_one(locator: Any, **options: Any) -> list[str]:
+    return [locator.get_node(key, **options) for key in KEYS]
+
+
+def test_local_first_puts_empty_places_last() -> None:
+    ring = HashRing([Node("a", dc="eu"), Node("b", dc="us"), Node("c", dc="us")])
+    rows = ring.lookup_replicas(KEYS, 4, allow_fewer=True)
+    ordered = ring.local_first(rows, "eu")
+    assert ordered[:, :3].tolist() == ring.local_first(rows[:, :3], "eu").tolist()
+    assert set(ordered[:, 3].tolist()) == {NO_NODE}

@@ -111,11 +111,11 @@ def table_without(locator: Any, table: Any, exclude: Iterable[str | Node]) -> An
         positions = positions_of(locator, table, names)
         if not positions:
             derived = table
-        elif not locator._skips_excluded or (is_prepared and locator._drain is not None):
-            clone = locator.copy()
+        elif not locator._skips_excluded or (is_prepared and _ours(locator, "_drain")):
+            clone = _ours(locator, "copy")(locator)
             if clone.table is not table:  # the locator has changed meanwhile
                 return table_without(clone, clone.table, names)
-            derived = clone._drain(positions)
+            derived = _ours(clone, "_drain")(clone, positions)
         else:
             derived = _skipping(table, positions, locator._rehashes, is_prepared)
         if derived.live_count == 0:
@@ -128,6 +128,12 @@ def table_without(locator: Any, table: Any, exclude: Iterable[str | Node]) -> An
     if is_prepared:
         table.recent_exclusion[0] = (exclude, None if derived is table else derived)
     return derived
+
+
+def _ours(locator: Any, name: str) -> Any:
+    """Return the package's own method of this name, even if a user's subclass has another one."""
+    classes = (it for it in type(locator).__mro__ if it.__module__.startswith("ringleader."))
+    return next(vars(it)[name] for it in classes if name in vars(it))
 
 
 def positions_of(locator: Any, table: Any, names: Iterable[str]) -> frozenset[int]:

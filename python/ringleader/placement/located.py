@@ -530,8 +530,13 @@ class Located(TableLocator):
             if replicas.ndim == 0:
                 raise NodeTypeError("local_first takes rows of positions, not one position")
             ranks = topology.closeness(nodes, dc, zone)
-            if replicas.size and (most := int(replicas.max())) >= len(nodes):
-                raise NodeNotFound(f"no node has position {most}; there are {len(nodes)} nodes")
+            if replicas.size and int(replicas.max()) >= len(nodes):
+                is_empty = replicas == owners.NO_NODE
+                if (most := int(replicas[~is_empty].max(initial=0))) >= len(nodes):
+                    raise NodeNotFound(f"no node has position {most}; there are {len(nodes)} nodes")
+                # The empty places that `allow_fewer` leaves come last.
+                farthest = np.where(is_empty, np.inf, ranks[np.where(is_empty, 0, replicas)])
+                return np.take_along_axis(replicas, farthest.argsort(kind="stable"), -1)
             if replicas.size == 0:
                 return np.empty_like(replicas)
             rows = np.array(replicas, order="C").reshape(-1, replicas.shape[-1])
