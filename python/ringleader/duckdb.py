@@ -11,6 +11,7 @@ import re
 import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from ringleader import containers, limits
@@ -52,6 +53,9 @@ _FUNCTIONS = """SELECT DISTINCT function_name, database_name = 'temp' FROM duckd
     WHERE database_name = 'temp'
     OR (internal AND function_type = 'table'
         AND regexp_matches(function_name, '^(duckdb|pragma)_'))"""
+_DEFINITIONS = """SELECT sql FROM duckdb_views() WHERE NOT internal AND sql NOT NULL UNION ALL
+    SELECT macro_definition FROM duckdb_functions()
+    WHERE NOT internal AND macro_definition NOT NULL"""
 #: Each session has its own variables, settings, numbers and seed.
 _SESSION_FUNCTIONS = (
     *("getvariable", "current_setting", "random", "current_query", "current_query_id"),
@@ -180,7 +184,8 @@ def with_owner(
     owners = engines.Owners(ring, found[0], nulls, uuids=uuids, has_ints=kind.id in _INTEGERS)
 
     settings = dict(db.sql(_SETTINGS).fetchall())
-    if not _can_read_elsewhere(db, settings, rows):
+    has_union = any("UNION(" in str(it) for it in types.values())  # its text lacks the tag
+    if has_union or not _can_read_elsewhere(db, settings, rows):
         function = f"ringleader_owner_{uuid.uuid4().hex}"
         _add_function(db, function, owners)
         keys = _quoted(found[0]) + ("::VARCHAR" if kind.id in _TEXTS else "")
@@ -193,6 +198,7 @@ def with_owner(
         # Arrow would change some types, such as HUGEINT, UUID and TIMETZ. These travel as text.
         pairs = zip(types.items(), types_from_arrow, strict=True)
         as_text = {name for (name, sent), received in pairs if str(sent) != str(received)}
+        as_text.update(name for name, it in types.items() if "INTERVAL" in str(it))  # overflows
         as_text.update(found if kind.id in _TEXTS else ())
         query = f"SELECT {_select_list(types, dict.fromkeys(as_text, 'VARCHAR'))} FROM {rows}"
         schema = second.sql(f"{query} LIMIT 0").to_arrow_table().schema
@@ -241,8 +247,9 @@ def _subquery(source: str) -> str:
 def _second_connection(db: DuckDBPyConnection, settings: dict[str, str]) -> DuckDBPyConnection:
     """A connection runs one query at a time, and `db` runs the one that reads our rows."""
     second = db.cursor()
+    own = dict(second.sql(_SETTINGS).fetchall())
     for name, value in settings.items():
-        if value:
+        if value and value != own.get(name):  # a locked configuration refuses any SET
             second.execute(f"SET SESSION {name} = {duckdb.ConstantExpression(value)}")
     return second
 
@@ -259,6 +266,9 @@ def _can_read_elsewhere(db: DuckDBPyConnection, settings: dict[str, str], rows: 
     belongs to a session is replaced by something that cannot be bound.
     """
     if db.sql(_RARE_STATE).fetchall():
+        return False
+    # A name that begins with the catalog "system" would pass the replacements by.
+    if re.search(r"(?i)\bsystem\b", " ".join([rows, *chain(*db.sql(_DEFINITIONS).fetchall())])):
         return False
     functions = db.sql(_FUNCTIONS).fetchall()
     if any(is_temporary for _, is_temporary in functions):

@@ -263,6 +263,14 @@ def test_the_search_path_and_the_time_zone_are_those_of_the_session(db: Any) -> 
     assert placed.fetchall() == [("2020-01-02", RING["2020-01-02"])]
 
 
+@pytest.mark.parametrize("value", ["to_hours(3000000)", "1::HUGEINT::UNION(a HUGEINT, b VARCHAR)"])
+def test_values_that_arrow_would_change_are_kept(db: Any, value: str) -> None:
+    source = f"SELECT 1 AS id, {value} AS it"
+    assert (
+        with_owner(db, source, "id", RING).select("id, it").fetchall() == db.sql(source).fetchall()
+    )
+
+
 def test_an_open_transaction_is_refused(db: Any) -> None:
     with pytest.raises(errors.SettingError, match=r"the open transaction; .* or use register"):
         with_owner(db.execute("BEGIN; DELETE FROM t"), "t", "id", RING)
@@ -276,6 +284,8 @@ VIEW = "CREATE VIEW v AS FROM t WHERE id >= coalesce(getvariable('since'), 0)"
     [
         (f"{VIEW}; SET VARIABLE since = 90", ""),
         (VIEW, "SET VARIABLE since = 90"),
+        (VIEW.replace("getvariable", "system.main.getvariable"), "SET VARIABLE since = 90"),
+        ("CREATE VIEW v AS FROM t; SET lock_configuration = true", ""),
         ("CREATE VIEW v AS FROM query_table('t'); CREATE TEMP TABLE T AS SELECT 7::BIGINT id", ""),
         ("CREATE TEMP VIEW v AS FROM t WHERE id < 5", ""),
         ("CREATE VIEW v AS SELECT abs(id) id FROM t; CREATE TEMP MACRO abs(x) AS 7::BIGINT", ""),
