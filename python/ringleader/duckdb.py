@@ -116,7 +116,10 @@ def _add_function(db: DuckDBPyConnection, name: str, owners: engines.Owners) -> 
     # The stubs demand enums in place of the words that DuckDB documents. Without a list of
     # parameters, the function takes one argument of any type.
     create: Any = db.create_function
-    create(name, owner, None, "VARCHAR", type="arrow", null_handling="special")
+    # DuckDB 1 calls a pure function on the dictionary of a Parquet column, with a null added.
+    is_volatile = duckdb.__version__.startswith("1.") and not owners.keeps_nulls
+    options = {"type": "arrow", "null_handling": "special", "side_effects": is_volatile}
+    create(name, owner, None, "VARCHAR", **options)
 
 
 def with_owner(
