@@ -49,7 +49,9 @@ def world(monkeypatch):
 
 
 @pytest.fixture
-def cluster(run, world):
+def cluster(run, world, monkeypatch):
+    monkeypatch.setattr(admin, "tls_of", lambda directory: Tls())
+
     def invoke(line, code=0):
         result = run("cluster", *line.split())
         assert result.exit_code == code, result.output
@@ -132,6 +134,15 @@ def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path)
     first, second = (cluster(f"add {name} --json")["message"].split() for name in "de")
     assert first[-4:-1] == ["--dir", str(config.directory("d")), "--port"]
     assert int(second[-1]) == int(first[-1]) + 1
+
+
+@pytest.mark.parametrize("words", ["add d", "replace c d"])
+def test_the_printed_join_has_the_tls_options(run, world, tmp_path, words):
+    for peers, end in ((True, "--key /n.key --ca /ca.pem"), (False, "--key /n.key")):
+        tls = Tls("/n.pem", "/n.key", "/ca.pem", clients=True, peers=peers)
+        admin.write_key(tmp_path, b"key", [("127.0.0.1", 1)], tls)
+        printed = json.loads(run("cluster", *words.split(), "--json").stdout)["message"]
+        assert printed.endswith(f"--dir d --cert /n.pem {end}")
 
 
 def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp_path):

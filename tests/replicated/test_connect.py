@@ -32,6 +32,7 @@ from ringleader.replicated import (
     new_secret,
     replicate,
 )
+from ringleader.runtime.lifecycle import renewal
 from ringleader.runtime.peers.authority import Authority
 from ringleader.services.objects.hosting import client_tls
 
@@ -354,6 +355,21 @@ def test_members_with_their_own_authority_need_another_for_clients(tmp_path: Pat
         with connect(Counter, address, tls=files_of(tmp_path, "web", clients, members)) as client:
             assert client.get().add(1) == 1
         assert "does not accept this client's certificate" in failure(address, tls=files)
+
+
+def test_the_client_port_presents_a_renewed_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(renewal, "POLL_S", 0.01)
+    old, new, clients = (Authority(os.urandom(32)) for _ in range(3))
+    (client_ca := tmp_path / "clients.pem").write_bytes(clients.certificate())
+    web = files_of(tmp_path, "web", clients, new)
+    with alone(tls=files_of(tmp_path, "local", old, old), client_ca=client_ca) as (member, address):
+        assert "is not from the authority" in failure(address, tls=web)
+        files_of(tmp_path, "local", new, new)
+        wait_for(lambda: member._node.settings.client_tls.successor, "the renewal")
+        with connect(Counter, address, tls=web) as client:
+            assert client.get().add(1) == 1
 
 
 def test_the_token_is_the_recorded_one() -> None:

@@ -17,6 +17,7 @@ from ringleader.replicated.member import Member
 from ringleader.replicated.settings import (
     SERVICE,
     Settings,
+    absolute_path,
     check_refetch_label,
     client_port_tls,
 )
@@ -63,6 +64,7 @@ def member_of(
         directory=directory,
         config=config,
         client_tls=client_port_tls(with_own_tls, env.name, env.secrets, client_ca),
+        client_ca="" if client_ca is None else str(absolute_path("client_ca", client_ca)),
         join=True,  # so the member never waits for initial members when it stops
         spec=NodeSpec.of_variables(node, label=refetch or ""),
     )

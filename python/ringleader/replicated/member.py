@@ -188,7 +188,7 @@ class Member(Generic[T]):
         # Without an HTTP port, a member still keeps its history for the consoles of the others.
         services: list[Service] = [self._service, self._backups, self._gateway, ConsoleService()]
         if settings.own.port:
-            services.append(ClientPort(self._calls, settings.client_tls))
+            services.append(ClientPort(self._calls, settings.client_tls, settings.client_ca))
         return services
 
     # --- start and stop -------------------------------------------------------------------------

@@ -73,6 +73,7 @@ class Settings:
             only that member and those that it may ask.
         secrets: the secrets from which the member derives its TLS files; the first one signs.
         client_tls: the TLS context of the client port, or None if it has no TLS or is not open.
+        client_ca: the absolute path of the clients' authority, or "".
         given: the names of the arguments that were passed.
         join, replaces, refetch: as in `replicate`, with "" for None.
         restore: the absolute path of the backup with which a new directory begins, or None.
@@ -85,6 +86,7 @@ class Settings:
     config: ClusterConfig
     secrets: tuple[str, ...] = field(default=(), repr=False)
     client_tls: ssl.SSLContext | None = field(default=None, compare=False)
+    client_ca: str = ""
     given: frozenset[str] = frozenset()
     join: bool = False
     replaces: str = ""
@@ -163,6 +165,7 @@ def resolve(
         config=replace(parsed, is_embedded=True),
         secrets=secrets,
         client_tls=client_port_tls(parsed, name, secrets, client_ca),
+        client_ca="" if client_ca is None else str(absolute_path("client_ca", client_ca)),
         given=frozenset(given),
         join=join,
         replaces=replaces or "",

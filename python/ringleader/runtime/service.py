@@ -46,7 +46,7 @@ from ringleader.consensus.driver import Recovered, Transport
 from ringleader.limits import POLL_PERIOD_S
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
-from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig, Tls
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
@@ -215,6 +215,12 @@ class Service:
         """Release the service's remaining resources, as the last step of the node's shutdown.
 
         By then the HTTP port has closed, and no more commands are proposed or answered.
+        """
+
+    def renew_tls(self, tls: Tls) -> None:
+        """Load the node's TLS files again, if the service has made a context of its own from them.
+
+        This runs in another thread, after the files have changed and have passed the node's checks.
         """
 
     def status(self) -> LocalNodeStatus:

@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 import re
 import subprocess
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from support.certificates import Authority
+from support.certificates import Authority, openssl
 
 from ringleader.errors import ClusterFileError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.lifecycle import runner
+from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.lifecycle import renewal
 from ringleader.runtime.monitor.certificates import CertificateProblems, check_certificate
+from ringleader.runtime.net.handshake import certificate_names
+from ringleader.runtime.net.tls import TlsContexts
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "operations.md"
 SAN = "subjectAltName=DNS:eu-1,IP:10.0.1.1"
@@ -139,28 +143,72 @@ def test_the_recipe_of_the_page(tmp_path: Path) -> None:
     assert "is for eu-1, not for eu-2" in check_certificate(config, "eu-2").fatal[0]
 
 
-def test_a_running_node_warns_again(ca: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A certificate may come near its end years after the node was started."""
-    monkeypatch.setattr(runner, "CERTIFICATE_PERIOD_S", 0.001)
-    told: list[str] = []
+def test_names_are_compared_without_regard_to_case(ca: Authority) -> None:
+    cert = ca.issue("eu-1", "subjectAltName=DNS:EU-1")
+    assert found(ca, cert, clients=False) == CertificateProblems()
+    names = certificate_names({"subject": [[("commonName", "\N{KELVIN SIGN}-a")]]})
+    assert "\N{KELVIN SIGN}-A" in names
+    assert "k-a" not in names
 
-    async def wait() -> None:
-        stop = asyncio.Event()
 
-        def warning(event: str, *, advice: str) -> None:
-            told.append(advice)
-            if len(told) == 4:
-                stop.set()
+def test_an_encrypted_key_is_refused_without_a_prompt(ca: Authority) -> None:
+    cert = ca.issue("eu-1", SAN)
+    openssl(ca.folder, "pkey", "-in", "eu-1.key", "-aes256", "-passout", "pass:words", "-out", "k")
+    with pytest.raises(ClusterFileError, match=r"k is encrypted.*openssl pkey"):
+        found(ca, cert, key=str(ca.folder / "k"))
 
-        config = configured(ca, ca.issue("eu-1", SAN, to_days=20), clients=False)
-        logger: Any = SimpleNamespace(warning=warning)
-        await asyncio.wait_for(
-            runner.watch_certificate(stop, lambda: config, "eu-1", logger, lambda: 1.0), 20
-        )
 
-    asyncio.run(wait())
-    assert all("expires on 20" in words for words in told[::2])
-    assert all("renewed, but not in use" in words for words in told[1::2])
+@pytest.mark.parametrize("holder", ["eu-1.pem", "ca.pem"])
+@pytest.mark.parametrize(("root_days", "middle_days"), [(3650, 3), (3, 3650)])
+def test_the_first_end_in_the_chain_counts(
+    tmp_path: Path, holder: str, root_days: int, middle_days: int
+) -> None:
+    root, middle = Authority(tmp_path, days=root_days), Authority(tmp_path, "middle")
+    root.issue("middle", "basicConstraints=critical,CA:TRUE", to_days=middle_days)
+    unrelated = root.issue("unrelated", "basicConstraints=critical,CA:TRUE", to_days=1)
+    cert = middle.issue("eu-1", SAN)
+    with (tmp_path / holder).open("ab") as file:
+        file.write(middle.pem.read_bytes() + unrelated.read_bytes())
+    seen = found(root, cert, clients=False)
+    assert seen.fatal == seen.faults == []
+    assert seen.end_s == pytest.approx(time.time() + 3 * 86_400, abs=600)
+    (words,) = seen.advice
+    assert f"{holder if middle_days == 3 else 'ca.pem'} expires" in words
+
+
+def test_a_running_node_follows_its_files(ca: Authority, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(renewal, "POLL_S", 0.001)
+    cert, newer = ca.issue("eu-1", SAN, to_days=20), ca.issue("eu-1", SAN, file="newer", to_days=25)
+    config = configured(ca, cert, clients=False)
+
+    async def main() -> None:
+        lines, stop = asyncio.Queue[str](), asyncio.Event()
+
+        def log(event: str, **fields: str) -> None:
+            lines.put_nowait(f"{event}: {fields}")
+
+        node: Any = SimpleNamespace(
+            name="eu-1", loaded=config, host=SYSTEM, contexts=TlsContexts.of(config.tls),
+            services=SimpleNamespace(all=[]),
+            observer=SimpleNamespace(), logger=SimpleNamespace(warning=log, info=log),
+        )  # fmt: skip
+        task = asyncio.create_task(renewal.watch(node, renewal.fingerprint(config.tls), stop))
+        newer.replace(cert)
+        assert re.match("the new TLS files are not in use.*mismatch", await lines.get())
+        await asyncio.sleep(0.05)
+        assert lines.empty()
+        assert node.contexts.peers.successor is None
+        monkeypatch.setattr(renewal, "REMINDER_S", 0.01)
+        newer.with_suffix(".key").replace(cert.with_suffix(".key"))
+        assert (await lines.get()).startswith("the new TLS files are in use")
+        assert node.contexts.peers.successor is not None
+        assert node.observer.certificate_end_s > time.time() + 24 * 86_400
+        for _ in range(3):
+            assert "in 24 days: renew it" in await lines.get()
+        stop.set()
+        await task
+
+    asyncio.run(asyncio.wait_for(main(), 30))
 
 
 @pytest.mark.parametrize("peers", [True, False])

@@ -31,7 +31,7 @@ from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.host import SYSTEM, Host
-from ringleader.runtime.lifecycle import address_change, joining, name_wait, refetch_wait
+from ringleader.runtime.lifecycle import address_change, joining, name_wait, refetch_wait, renewal
 from ringleader.runtime.lifecycle.cluster_wait import ClusterWait
 from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership import standalone
@@ -53,8 +53,6 @@ from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service
 from ringleader.runtime.start import progress
 
-#: The seconds between two checks of a running node's certificate.
-CERTIFICATE_PERIOD_S = 86_400.0
 #: The pauses before a node asks again for more replicas, for its place, and for a refused place.
 _REPLICAS_AGAIN_S = 0.5
 _PLACE_AGAIN_S = 1.0
@@ -213,6 +211,7 @@ class Runner:
         Return None if the node must start again at another address.
         """
         name, directory, logger, host = self.name, self.directory, self.logger, self.host
+        tls_files = renewal.fingerprint(self.config.tls)
         with progress(host, logger, "opening the data directory") as on_step:
             runtime = self._build(
                 config, name, directory, logger,
@@ -255,14 +254,7 @@ class Runner:
             task.add_done_callback(lambda _: end.set())
         serving = asyncio.create_task(self._beside(runtime), name="while serving")
         try:
-            await watch_certificate(
-                end,
-                lambda: runtime.loaded,
-                name,
-                logger,
-                lambda: runtime.observer.certificate_end_s,
-                host,
-            )
+            await renewal.watch(runtime, tls_files, end)
             has_moved = moved.done() and moved.result() and not removal.done()
             for task in (serving, *reasons):
                 task.cancel()
@@ -350,33 +342,3 @@ async def _start(runtime: Runtime) -> bool:
         advice = address_change.advice(runtime)
         raise type(error)(error.errno, f"{error.strerror}. {advice}") from error
     return True
-
-
-async def watch_certificate(
-    stop: asyncio.Event,
-    config: Callable[[], ClusterConfig],
-    name: str,
-    logger: Logger,
-    in_use_end_s: Callable[[], float | None],
-    host: Host = SYSTEM,
-) -> None:
-    """Check the node's certificate files once a day, and log their problems, until `stop` is set.
-
-    Args:
-        config: returns the settings that name the files.
-        in_use_end_s: returns when the certificate in use expires, in seconds since 1970.
-    """
-    while True:
-        try:
-            await asyncio.wait_for(stop.wait(), CERTIFICATE_PERIOD_S)
-            return
-        except TimeoutError:
-            pass
-        try:
-            found = await host.in_thread(certificates.check_certificate, config(), name)
-        except ClusterFileError as error:
-            found = certificates.CertificateProblems(fatal=[str(error)])
-        if (end_s := in_use_end_s()) and found.end_s and found.end_s > end_s:
-            found.advice.append("its files are renewed, but not in use: reload this node (SIGHUP)")
-        for warning in (*found.fatal, *found.faults, *found.advice):
-            logger.warning("the certificate", advice=warning)

@@ -228,9 +228,9 @@ class AdminServer:
 
     def _removed(self, call: RpcCall) -> str:
         """Return the removed node that the caller's certificate names, or "" if there is none."""
-        if not call.names or not call.names.isdisjoint(self._map.nodes):
+        if not call.names or any(name in call.names for name in self._map.nodes):
             return ""
-        return min(call.names.intersection(self._map.removed), default="")
+        return min((name for name in self._map.removed if name in call.names), default="")
 
     # --- joining nodes --------------------------------------------------------------------------
 

@@ -6,12 +6,11 @@ that its extendedKeyUsage allows servers but not clients. A node is both, to eve
 
 from __future__ import annotations
 
-import contextlib
 import ssl
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from ringleader.errors import ClusterFileError
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
@@ -44,7 +43,7 @@ class CertificateProblems:
         fatal: why no other node will ever accept the certificate.
         faults: why other nodes, or clients that check certificates, refuse it now.
         advice: warnings that it expires soon, or that some clients may refuse it.
-        end_s: when it or its authority expires, in seconds since 1970; None if unknown.
+        end_s: when the first certificate of its chain expires, in seconds since 1970, or None.
     """
 
     fatal: list[str] = field(default_factory=list)
@@ -80,9 +79,9 @@ def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
         if certificate is not None and settings.ca:
             _advise_for_clients(settings, own, config.node(name).host_for_clients, found)
     if certificate is not None:
-        _check_expiry(f"tls.cert: {settings.cert}", [certificate], found)
-        if settings.ca:
-            _check_expiry(f"tls.ca: {settings.ca}", _signers(settings), found)
+        _check_expiry(f"tls.cert: {settings.cert}", certificate, found)
+        for what, authority in _chain(settings, certificate):
+            _check_expiry(what, authority, found)
     return found
 
 
@@ -94,20 +93,47 @@ def require_certificate(config: ClusterConfig, name: str) -> CertificateProblems
     return found
 
 
-def _signers(settings: Tls) -> list[dict[str, Any]]:
-    """Return the authorities in `tls.ca` that verify the node's certificate. Each is tried in a
-    handshake, because an old authority and its successor often have the same name."""
-    bundle, server = _client(settings), tls.any_port(settings)
-    signers: list[dict[str, Any]] = []
-    for authority in bundle.get_ca_certs(binary_form=True):
-        client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        client.check_hostname = False
-        client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        client.load_verify_locations(cadata=authority)
-        with contextlib.suppress(ssl.SSLError):
-            _handshake(client, server)
-            signers += client.get_ca_certs()
-    return signers
+class _Authority(NamedTuple):
+    """An authority's certificate: where it is, for messages, and its decoded and binary form."""
+
+    source: str
+    fields: dict[str, Any]
+    der: bytes
+
+
+def _chain(settings: Tls, certificate: dict[str, Any]) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the authorities from the signer of the node's certificate up to the root, each with its
+    source. If several certificates can fill a place in the chain, the one that ends last counts."""
+    known = _authorities(f"tls.ca: {settings.ca}", settings.ca) if settings.ca else []
+    known += _authorities(f"tls.cert: an authority in {settings.cert}", settings.cert)
+    server, issuer = tls.any_port(settings), certificate["issuer"]
+    while named := [it for it in known if it.fields["subject"] == issuer]:
+        # An old authority and its successor often have the same name.
+        signers = [it for it in named if _verifies(it, server)] or named
+        last = max(signers, key=lambda it: _end_s(it.fields))
+        yield last.source, last.fields
+        known, issuer = [it for it in known if it not in named], last.fields["issuer"]
+
+
+def _authorities(source: str, path: str) -> list[_Authority]:
+    """Return the certificates of authorities in a PEM file."""
+    store = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    store.load_verify_locations(path)
+    pairs = zip(store.get_ca_certs(), store.get_ca_certs(binary_form=True), strict=True)
+    return [_Authority(source, fields, der) for fields, der in pairs]
+
+
+def _verifies(authority: _Authority, server: ssl.SSLContext) -> bool:
+    """Return whether a client that trusts only this authority accepts the server."""
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    client.load_verify_locations(cadata=authority.der)
+    try:
+        _handshake(client, server)
+    except ssl.SSLError:
+        return False
+    return True
 
 
 def _try_as_peer(
@@ -213,15 +239,16 @@ def _reason(error: ssl.SSLError) -> tuple[int, str]:
     return 0, error.reason or str(error)
 
 
-def _check_expiry(
-    what: str, certificates: Sequence[dict[str, Any]], found: CertificateProblems
-) -> None:
-    """Record in `found` when the last of these certificates expires, and warn if that is soon."""
-    ends = [ssl.cert_time_to_seconds(each["notAfter"]) for each in certificates]
-    if ends and (found.end_s is None or max(ends) < found.end_s):
-        found.end_s = max(ends)
-    if ends and (left := max(ends) - time.time()) < SOON_DAYS * _DAY_SECONDS:
-        day = time.strftime("%Y-%m-%d", time.gmtime(max(ends)))
+def _end_s(certificate: dict[str, Any]) -> float:
+    return ssl.cert_time_to_seconds(certificate["notAfter"])
+
+
+def _check_expiry(what: str, certificate: dict[str, Any], found: CertificateProblems) -> None:
+    """Record in `found` when a certificate of the chain expires, and warn if that is soon."""
+    end_s = _end_s(certificate)
+    found.end_s = min(end_s, found.end_s or end_s)
+    if (left := end_s - time.time()) < SOON_DAYS * _DAY_SECONDS:
+        day = time.strftime("%Y-%m-%d", time.gmtime(end_s))
         found.advice.append(
             f"{what} expires on {day}, in {left // _DAY_SECONDS:.0f} days: renew it"
         )

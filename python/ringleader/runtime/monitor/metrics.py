@@ -249,7 +249,7 @@ class _Collector:
             (
                 "certificate_left_s",
                 "certificate_left_seconds",
-                "Time until tls.cert or tls.ca ends.",
+                "Time until a certificate of the node's chain expires.",
             ),
         ):
             if isinstance(value := status.get(key), int | float):

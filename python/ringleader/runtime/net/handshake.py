@@ -106,15 +106,23 @@ def describe_failure(error: BaseException | None, *, is_embedded: bool = False) 
     return "by peer: format", f"it ends the TLS handshake: {alert}"
 
 
-def certificate_names(certificate: Any) -> set[str]:
+class CertificateNames(frozenset[str]):
+    """The names in a certificate. `in` ignores case, as RFC 5280 demands for DNS names."""
+
+    def __contains__(self, name: object) -> bool:
+        wanted = name.encode(errors="replace").lower() if isinstance(name, str) else None
+        return any(each.encode(errors="replace").lower() == wanted for each in self)
+
+
+def certificate_names(certificate: Any) -> CertificateNames:
     """Return the DNS names in a certificate from `SSLObject.getpeercert`.
 
     The common name counts only if there is no subjectAltName, because many authorities do not check
     the common name.
     """
     if not certificate:
-        return set()
+        return CertificateNames()
     if "subjectAltName" in certificate:
-        return {value for kind, value in certificate["subjectAltName"] if kind == "DNS"}
+        return CertificateNames(it for kind, it in certificate["subjectAltName"] if kind == "DNS")
     subject = (pair for part in certificate.get("subject", ()) for pair in part)
-    return {value for key, value in subject if key == "commonName"}
+    return CertificateNames(value for key, value in subject if key == "commonName")

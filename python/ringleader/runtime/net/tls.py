@@ -102,8 +102,16 @@ def any_port(tls: Tls) -> TlsContext:
 
 def _own(context: ssl.SSLContext, tls: Tls) -> None:
     """Load the node's own certificate and private key into the context."""
+
+    def refuse_pass_phrase() -> str:  # without this, OpenSSL prompts on the terminal
+        key = tls.key or tls.cert
+        raise ClusterFileError(
+            f"tls: the key {key} is encrypted, and a node cannot ask for its pass phrase: write an "
+            f"unencrypted copy with `openssl pkey -in {key} -out FILE`"
+        )
+
     try:
-        context.load_cert_chain(tls.cert, tls.key or None)
+        context.load_cert_chain(tls.cert, tls.key or None, refuse_pass_phrase)
     except (OSError, ssl.SSLError) as error:
         raise ClusterFileError(
             f"tls: the certificate {tls.cert} with the key {tls.key} cannot be used: {error}"

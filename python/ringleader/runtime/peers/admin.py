@@ -103,6 +103,11 @@ def replace_key(directory: Path, key: bytes) -> None:
     write_key(directory, key, file.nodes, file.tls)
 
 
+def tls_of(directory: Path) -> Tls:
+    """Return the TLS settings in a directory's `admin.key`, or raise RefusedError."""
+    return _read(directory / FILE_NAME).tls
+
+
 def ask(
     directory: str | os.PathLike[str],
     request: bytes,

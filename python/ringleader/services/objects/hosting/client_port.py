@@ -18,14 +18,16 @@ from ringleader import limits
 from ringleader._internal import descriptors
 from ringleader.errors import FormatError
 from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.net.listener import TlsListener, keep_alive
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.service import Worker
 from ringleader.runtime.start import listen
 from ringleader.services.objects import entries
-from ringleader.services.objects.hosting import frames
+from ringleader.services.objects.hosting import client_tls, frames
 from ringleader.services.objects.hosting.frames import FrameParser, Outcome
 from ringleader.services.objects.hosting.local import LocalDispatcher
 
@@ -40,6 +42,7 @@ class ClientPort(Worker):
     Args:
         calls: the dispatcher of the service that owns the shards.
         context: the TLS context, which demands a client's certificate; None on loopback.
+        client_ca: the file of the clients' authority, if `context` was made from files.
 
     Attributes:
         connections: the open connections, oldest first.
@@ -50,7 +53,9 @@ class ClientPort(Worker):
         refusals: the number of refused connections, by reason.
     """
 
-    def __init__(self, calls: LocalDispatcher, context: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, calls: LocalDispatcher, context: ssl.SSLContext | None, client_ca: str = ""
+    ) -> None:
         self.calls = calls
         self.connections: dict[ClientConnection, None] = {}
         self.readable: dict[ClientConnection, None] = {}
@@ -58,7 +63,7 @@ class ClientPort(Worker):
         self.held_bytes = self.unanswered_bytes = 0
         self.refusals: Counter[str] = Counter()
         self.is_draining = False
-        self._context = context
+        self._context, self._client_ca = context, client_ca
         self._listener: TlsListener | asyncio.Server | None = None
         self._announced = frames.Routes([], [], "")
         self._connections_max = self._handshakes_max = 0
@@ -72,6 +77,11 @@ class ClientPort(Worker):
         self._connections_max = min(wanted, files // 2)
         self._handshakes_max = min(limits.OBJECT_HANDSHAKES_MAX, files // 8)
         await listen(self.runtime.own, "port", self._listen())
+
+    def renew_tls(self, tls: Tls) -> None:
+        """Present the member's renewed certificate to new clients."""
+        if self._client_ca and isinstance(self._context, TlsContext):
+            self._context.successor = client_tls.port_of_files(tls, self._client_ca)
 
     async def _listen(self) -> None:
         own, factory = self.runtime.own, partial(ClientConnection, self)

@@ -119,7 +119,7 @@ def port_of_secrets(name: str, secrets: Sequence[str]) -> ssl.SSLContext:
     return first
 
 
-def port_of_files(tls: Tls, client_ca: str) -> ssl.SSLContext:
+def port_of_files(tls: Tls, client_ca: str) -> TlsContext:
     """Return the context of a client port that accepts the certificates of `client_ca`.
 
     Raises:
