@@ -251,7 +251,9 @@ PUBSUB_WAKE_WORK: Final = 2**4
 #: The text of a script, which is compiled in one turn, and all texts that stay compiled.
 LUA_TEXT_BYTES_MAX: Final = 2**16
 LUA_COMPILED_BYTES_MAX: Final = 2**21
-#: What a script may use between two calls of Redis, where it cannot be paused.
+#: The instructions of a script between two calls of Redis.
+LUA_INSTRUCTIONS_MAX: Final = 2 * 10**7
+#: What a script may use without a pause. One is due after about a quarter of the first two.
 LUA_STRETCH_INSTRUCTIONS_MAX: Final = 10**6
 LUA_STRETCH_SECONDS_MAX: Final = 0.01
 LUA_STRETCH_BYTES_MAX: Final = 2**24
@@ -264,12 +266,16 @@ LUA_PAUSE_SECONDS: Final = 0.002
 #: A pattern, and a string that a function of the string library goes through byte by byte.
 LUA_PATTERN_BYTES_MAX: Final = 256
 LUA_STRING_BYTES_MAX: Final = 2**20
+#: The text that cjson, cmsgpack and struct read or write.
+LUA_CODEC_BYTES_MAX: Final = 2**22
 #: A search whose worst case has more steps runs in Lua, where it can be stopped.
 LUA_MATCH_STEPS_MAX: Final = 2**18
 #: A script's reply, and one status or error in it.
 LUA_REPLY_ITEMS_MAX: Final = 2**20
 LUA_REPLY_BYTES_MAX: Final = 2**25
 LUA_LINE_BYTES_MAX: Final = 2**12
+#: The items in the maps and sets of a reply, which are encoded without a pause.
+LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
 #: Values that pass between Python and Lua at once.
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.

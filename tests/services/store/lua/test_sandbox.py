@@ -141,6 +141,14 @@ return {('ab'):rep(2), ('ab'):rep(0), ('aB'):upper()}
 return {('%5.1f %q'):format(1.25, 'a'), ('ab'):reverse()}
 return {tonumber('0x10'), tonumber('z', 36), tostring(1e100), select('#', 1, nil)}
 local n, t = 999, {} while pcall(table.unpack or unpack, t, 1, 2 * n) do n = 2 * n end return n
+return {{double = 2.5}, {double = 'x'}, {double = 1/0}, {big_number = '12'}}
+return {{map = {a = {1, {set = {[3] = 1}}}}}, {map = {}}, {map = 1, 2}, {set = {red = true}}}
+return {verbatim_string = {format = 'txt', string = 'a'}}
+return {type(redis), type(math), type(rawget(_G, 'cjson')), type(rawget(math, 'floor')), math}
+local n = 0 for _ in pairs(bit) do n = n + 1 end return {n, next(struct) ~= nil}
+for name in pairs(_G) do if name == 'redis' then return 1 end end
+return {'do', "\" do", [=[ ]] repeat ]=], ('x').todo} --[[ ' do ]] -- " repeat
+for i = 1, 2 do (tostring)(i) end repeat break until true do return 1 end
 return {string.find('a.b', '.', 1, true), string.gsub('abc', '%w', '%0%0')}
 """.strip().splitlines()
 
@@ -190,6 +198,8 @@ def test_only_the_listed_names_exist(sandbox: Sandbox) -> None:
         "_G.shared = 1; tostring = nil; string = {}",
         "rawset(string, 'shared', 1)",
         "table.insert(string, 1)",
+        "select(2, pairs(string)).shared = 1",
+        "assert(cjson.encode(0.25) == '0.25'); cjson.encode_number_precision(1)",
         "setmetatable(_G, nil)",
         "getmetatable('').__index.shared = 1",
     ],
@@ -241,6 +251,8 @@ GREEDY = [
     "local s, t = ('x'):rep(2^20), {} for i = 1, 99 do t[i] = s end redis.call(unpack(t))",
     "local s, t = ('x'):rep(2^20), {} for i = 1, 99 do t[i] = s end return t",
     "local t = {} t[1] = t return t",
+    "local t = {} for i = 1, 9999 do t[i] = i end return {map = t}",
+    "return {map = {[{}] = 1}}",
     "return ('a'):rep(40):find(('a?'):rep(40) .. ('a'):rep(40) .. 'b')",
     "return ('a'):rep(5000):match(('.-'):rep(9) .. 'b')",
     "return ('a'):rep(2^20):gsub('a*b', '')",
@@ -250,10 +262,155 @@ GREEDY = [
 
 @pytest.mark.parametrize("text", GREEDY)
 def test_greedy_scripts_are_stopped(sandbox: Sandbox, text: str) -> None:
-    with pytest.raises(ScriptLimitError):
-        evaluate(sandbox, text)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(module, "LUA_SECONDS_MAX", 0.03)
+        with pytest.raises(ScriptLimitError):
+            evaluate(sandbox, text)
     assert evaluate(sandbox, "return redis.call('hlen', 'h')") == 1
     assert sandbox._lua.used() < limits.LUA_STRETCH_BYTES_MAX
+
+
+LIBRARIES = r"""
+cjson.encode({1, 'a/\0\n\127\255"', true, false, cjson.null, {}, {a = {0.1, 1e15, -1/3}}})
+cjson.encode({[1] = 1, [5] = 2}), cjson.encode({[0] = 1}), cjson.encode({[1.5] = 1})
+cjson.encode(nil)
+cjson.encode({[1] = 1, [11] = 2})
+cjson.encode({[true] = 1})
+cjson.encode(1/0)
+cjson.encode(type)
+cjson.encode()
+cjson.encode(_G.x or 1, 2)
+cjson.decode({})
+cjson.decode(12), type(cjson.null), cjson.decode('null') == cjson.null, cjson.decode('[null,1]')
+cjson.decode(('['):rep(1001))
+cjson.decode_max_depth(), cjson.encode_sparse_array()
+cjson.encode_number_precision(15)
+cmsgpack.pack(nil, true, false, '', ('x'):rep(32), ('x'):rep(256), {}, {1, {a = 2}}, {[2] = 1})
+cmsgpack.pack(type)
+cmsgpack.pack({('x'):rep(16):byte(1, -1)}, ('x'):rep(70000))
+cmsgpack.pack((function() local t = {} t[1] = t return t end)())
+cmsgpack.pack()
+cmsgpack.unpack(cmsgpack.pack(1, 'a', {2, {3}}))
+cmsgpack.unpack('\129\161a\222\0\1\1\195').a
+cmsgpack.unpack('\146\1')
+cmsgpack.unpack('\219\255\255\255\255')
+cmsgpack.unpack('\196\1a')
+cmsgpack.unpack_one('\1\2\3', 1)
+cmsgpack.unpack_limit('\1\2\3', 5, 1)
+cmsgpack.unpack_one('\1', 2)
+bit.band('12', 10, 9), bit.bor(1), bit.tohex(255, -4), bit.tohex(-1, 20), bit.tohex(1, 0)
+bit.band(1, {})
+struct.pack('>bHx<i3c2s c0', -1, 258, -2, 'abc', 'de', 'fg'), struct.pack('!4bdi16', 1, 2, -3)
+struct.unpack('>Bc0sxh', '\2abc\0-\255\254')
+struct.unpack('!bi', '-\1--\2\0\0\0', 2)
+struct.size('!bdc3h'), struct.size('bdlT')
+struct.size('s')
+struct.pack('z')
+struct.pack('c3', 'a')
+struct.pack('!3')
+struct.pack('i33', 1)
+struct.unpack('i', 'abc')
+struct.unpack('s', 'abc')
+struct.unpack('c0', 'abc')
+struct.unpack('b', 'a', 0)
+""".strip().splitlines()
+
+
+@pytest.mark.parametrize("values", LIBRARIES)
+def test_libraries_are_those_of_redis(sandbox: Sandbox, redis: Redis, values: str) -> None:
+    text = f"return {{{values}}}"
+    assert encoded(evaluate(sandbox, text), 2) == redis(b"EVAL", text.encode(), b"0")
+
+
+NUMBERS = """
+local x, y, all = tonumber(ARGV[1]), tonumber(ARGV[2]), {}
+local function add(value) all[#all + 1] = ('%.17g'):format(value) end
+for _, format in ipairs({'b', 'B', '>h', 'I3', 'i', '>i6', 'l', '>L', 'f', '>d'}) do
+  if math.abs(x) < 2^63 or format == 'f' or format == '>d' then
+    all[#all + 1] = struct.pack(format, x)
+    add(struct.unpack(format, all[#all]))
+  end
+end
+for name in ('band bor bxor lshift rshift arshift rol ror bnot bswap tobit'):gmatch('%a+') do
+  if math.abs(x) < 2^51 and math.abs(y) < 2^51 then add(bit[name](x, y)) end
+end
+add(cmsgpack.unpack(cmsgpack.pack(x)))
+return {all, cmsgpack.pack(x), cjson.encode(math.abs(x) < 1/0 and x)}
+"""
+
+
+def test_numbers_are_encoded_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
+    rng = random.Random(1)
+    powers = (0, 5, 7, 8, 15, 16, 24, 31, 32, 52, 53, 63, 64, 127, 128, 1023, -126, -149, -1074)
+    numbers = [s * (2.0**it + d) for it in powers for d in (-1, 0, 0.5, 1) for s in (1, -1)]
+    numbers += [rng.uniform(-2, 2) * 2.0 ** rng.randrange(-160, 140) for _ in range(100)]
+    for number in (*numbers, float("inf"), *(rng.getrandbits(32) for _ in range(50))):
+        argv = repr(number).encode(), b"%d" % rng.getrandbits(32)
+        theirs = redis(b"EVAL", NUMBERS.encode(), b"0", *argv)
+        assert encoded(evaluate(sandbox, NUMBERS, *argv), 2) == theirs, argv
+
+
+def test_json_is_read_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
+    text, rng = "return {cmsgpack.pack(cjson.decode(ARGV[1]))}", random.Random(1)
+    words = [*'[]{},:""1e.-+a\\', "-0.5", "2e3", "1E-2", "0x1F", "007", "inf", "true", "null"]
+    words += ["tru", r"\n", r"\u00e9"]
+    words += [" ", "\0", r"\ud83d\ude00", r"\ud83d", r"\u20ac", r"\u0000", '{"k":', '"s"', "false"]
+    for _ in range(700):
+        json = rng.choice(('"%s"', "[%s]", "%s")) % "".join(rng.choices(words, k=rng.randrange(5)))
+        theirs = redis(b"EVAL", text.encode(), b"0", json.encode())
+        assert encoded(evaluate(sandbox, text, json.encode()), 2) == theirs, json
+
+
+SPIN = "local function spin() for _ = 1, 3e5 do end end "
+PAUSES = {
+    "spin()": True,
+    "pcall(function() pcall(spin) end)": True,
+    "for _ in pairs({1}) do (function() return spin() end)() end": True,
+    "for _ in spin do end": False,
+    "for _ in function() return spin() end do end": False,
+    "for _ in function() pcall(spin) end do end": False,
+    "local _ = setmetatable({}, {__index = spin}).x": False,
+    "local _ = -setmetatable({}, {__unm = function() return spin() end})": False,
+    "string.gsub('a', 'a', spin)": False,
+    "table.sort({1, 2}, function() pcall(spin) end)": False,
+}
+
+
+@pytest.mark.parametrize(("text", "pauses"), PAUSES.items())
+def test_loops_pause_where_lua_allows_it(
+    text: str, pauses: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
+    monkeypatch.setattr(module, "LUA_PAUSE_SECONDS", 9)
+    script = f"{SPIN} {text} return redis.call('end')".encode()
+    assert (next(Sandbox().run(b"", script, [], [])) is None) == pauses
+    assert evaluate(Sandbox(), f"{SPIN} {text} return 1") == 1
+
+
+def test_an_endless_loop_is_stopped_by_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "LUA_INSTRUCTIONS_MAX", 10**6)
+    with pytest.raises(ScriptLimitError, match="instructions without calling Redis"):
+        evaluate(Sandbox(), "while true do end")
+    assert evaluate(Sandbox(), f"{SPIN} for _ = 1, 3 do spin() redis.call('get') end return 1") == 1
+
+
+LONG_WORK = r"""
+local n = 0 for _ in string.gmatch(string.rep('word,', 20000), '[^,]+') do n = n + 1 end return n
+return string.match(string.rep('x', 100000) .. 'id=12', 'id=(%d+)')
+return #string.match(string.rep('x', 100000) .. ' ', '^%s*(.-)%s*$')
+local t = {} for i = 1, 20000 do t[i] = i * 7919 % 10007 end table.sort(t) return t
+local t = {} for i = 1, 999 do t[i] = i end table.sort(t, function(a, b) return a%7<b%7 end)return t
+return cjson.encode(cjson.decode('[' .. string.rep('{"a\n":[1.5,"b"]},', 5000) .. '0]'))
+return #cmsgpack.unpack(cmsgpack.pack(cjson.decode('[' .. string.rep('1000,', 20000) .. '0]')))
+""".strip().splitlines()
+
+
+@pytest.mark.parametrize("text", LONG_WORK)
+def test_work_on_100_kb_needs_no_fast_machine(
+    redis: Redis, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "perf_counter", lambda: 0.0)  # other processes may take the CPU
+    assert encoded(evaluate(Sandbox(), text), 2) == redis(b"EVAL", text.encode(), b"0")
 
 
 def test_memory_may_run_out_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:

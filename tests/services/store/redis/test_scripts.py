@@ -15,6 +15,7 @@ from support.store_parts import redis_server
 
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.groups import attachments
+from ringleader.services.store.lua import sandbox
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import script_calls, scripts
 from ringleader.services.store.machine.store import Store
@@ -139,6 +140,7 @@ def test_a_stopped_script_changes_nothing(
     limits = {"BATCH_COMMANDS_MAX": 200, "TRANSACTION_BYTES_MAX": 2**16}
     for name, value in (limits | {"COMMAND_BYTES_MAX": 2**20, "LUA_REPLY_ITEMS_MAX": 2000}).items():
         monkeypatch.setattr(scripts if name.startswith("LUA") else script_calls, name, value)
+    monkeypatch.setattr(sandbox, "LUA_INSTRUCTIONS_MAX", 10**6)
     script = f"redis.call('set', 'w', 1) {rest}"
     talk.line("WATCH w")
     talk.send("EVAL", script, 0)
@@ -221,6 +223,15 @@ def test_the_deadline_holds_while_a_script_makes_no_calls() -> None:
     args = [b"SCRIPT.RUN", b"", b"0", SHA, b"", b""]
     with pytest.raises(CommandError, match="it ran for more than"):
         list(calls.running(pausing, args, b"", iter(range(200)).__next__))
+
+
+def test_a_script_is_told_which_command_is_missing(talk: Talk) -> None:
+    assert talk.ask(*calling("SORT", "jobs")).startswith(talk.ask("SORT", "jobs"))
+
+
+def test_a_script_returns_doubles_maps_and_sets(talk: Talk) -> None:
+    text = "return {{double = 2.5}, {map = {a = {set = {b = true}}}}}"
+    assert talk.ask("EVAL", text, 0) == [b"2.5", [b"a", [b"b"]]]
 
 
 def test_a_script_publishes_a_limited_number_of_messages(talk: Talk) -> None:

@@ -9,8 +9,8 @@ local create, resume, yield, status =
 local type, select, unpack, rawget, setfenv = type, select, unpack, rawget, setfenv
 local sub, format, LINE_BYTES = string.sub, string.format, host.LINE_BYTES
 
-local CALL, VALUE, PIECE, FAILED, STOPPED = 1, 2, 3, 4, 5
-local ARRAY, END, STATUS, ERROR = 1, 2, 3, 4
+local CALL, VALUE, PIECE, FAILED, STOPPED, PAUSED = 1, 2, 3, 4, 5, 6
+local ARRAY, END, STATUS, ERROR, DOUBLE, MAP, SET = 1, 2, 3, 4, 5, 6, 7
 local ENVIRONMENT = { __index = globals, __metatable = false }
 
 local runs = {}
@@ -30,16 +30,30 @@ function driver.close(id)
   for thread in pairs(run.threads) do debug.sethook(thread) end
 end
 
--- Yields a reply in pieces. In a piece, `true` is followed by ARRAY or END, or by STATUS or ERROR
--- and a text. Every other value stands for itself.
+local function field(value, name, kind)
+  value = rawget(value, name)
+  return type(value) == kind and value
+end
+
+-- Returns the string in a table that stands for a big number or a verbatim string.
+local function string_in(value)
+  local number, verbatim = field(value, "big_number", "string"), field(value, "verbatim_string", "table")
+  if number then return (string.gsub(sub(number, 1, LINE_BYTES), "[\r\n]", " ")) end
+  return verbatim and field(verbatim, "format", "string") and field(verbatim, "string", "string")
+end
+
+-- Yields a reply in pieces. In a piece, `true` is followed by ARRAY, MAP, SET or END, by STATUS or
+-- ERROR and a text, or by DOUBLE and a number. Every other value stands for itself.
 local function flatten(reply)
-  local piece, count, items, bytes, sent = {}, 0, 0, 0, 0
+  local piece, count, items, bytes, sent, mapped = {}, 0, 0, 0, 0, 0
   local function put(value)
     count = count + 1
     piece[count] = value
   end
-  local function walk(value, depth)
+  local function walk(value, depth, is_mapped)
     local kind = type(value)
+    if is_mapped then mapped = mapped + 1 end
+    if mapped > host.REPLY_MAPPED_ITEMS then guard.stop("reply") end
     items, bytes = items + 1, bytes + (kind == "string" and #value or 0)
     if items > host.REPLY_ITEMS or bytes > host.REPLY_BYTES then guard.stop("reply") end
     if count >= host.PIECE_ITEMS or count > 0 and bytes - sent > host.STRING_BYTES then
@@ -49,18 +63,31 @@ local function flatten(reply)
     if kind ~= "table" then
       return put((kind == "string" or kind == "number") and value or value == true and 1)
     end
+    local failure, double = field(value, "err", "string"), field(value, "double", "number")
+    local line = failure or field(value, "ok", "string")
+    local text = not (line or double) and string_in(value)
+    if text then return walk(text, depth) end
     put(true)
-    local failure, success = rawget(value, "err"), rawget(value, "ok")
-    local line = type(failure) == "string" and failure or type(success) == "string" and success
     if line then
       line = sub(line, 1, LINE_BYTES)
       bytes = bytes + #line
-      put(type(failure) == "string" and ERROR or STATUS)
-      return put(line)
+    end
+    if line or double then
+      put(failure and ERROR or line and STATUS or DOUBLE)
+      return put(line or double)
     end
     if depth == 0 then guard.stop("reply") end
-    put(ARRAY)
-    for _, item in ipairs(value) do walk(item, depth - 1) end
+    local map, set = field(value, "map", "table"), field(value, "set", "table")
+    put(map and MAP or set and SET or ARRAY)
+    if map or set then
+      for key, item in pairs(map or set) do
+        if map and type(key) ~= "string" and type(key) ~= "number" then guard.stop("key") end
+        walk(key, depth - 1, true)
+        if map then walk(item, depth - 1, true) end
+      end
+    else
+      for _, item in ipairs(value) do walk(item, depth - 1, is_mapped) end
+    end
     put(true)
     put(END)
   end
@@ -106,6 +133,7 @@ end
 
 -- Returns the arguments of a call as strings, or answers the call if they are not valid.
 local function call(run, ...)
+  if ... == guard.PAUSE then return PAUSED, guard.instructions() end
   run.protected = ... == PROTECTED
   local args, first, last, bytes = { ... }, run.protected and 2 or 1, select("#", ...), 0
   local problem = first > last and "ERR Please specify at least one argument for this redis lib call"

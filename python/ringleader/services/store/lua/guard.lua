@@ -1,19 +1,60 @@
--- Stops a script that computes for too long between two calls of Redis.
+-- Pauses a script that computes for long between two calls of Redis, or else stops it.
 --
--- Lua 5.1 cannot yield from a hook, so such a script cannot be paused. The hook raises an error
--- instead, and sets `stopped`, which makes `pcall` pass the error on.
+-- Lua 5.1 cannot yield from a hook. So the hook only says that a pause is `due`, and the loops of
+-- the script and of the libraries look at that. Where they cannot yield either, the hook raises an
+-- error at last, and sets `stopped`, which makes `pcall` pass the error on.
 
 local host = ...
-local sethook, running, clock, gcinfo = debug.sethook, coroutine.running, os.clock, gcinfo
+local sethook, getinfo, getlocal = debug.sethook, debug.getinfo, debug.getlocal
+local running, yield, clock, gcinfo = coroutine.running, coroutine.yield, os.clock, gcinfo
 local INSTRUCTIONS, SECONDS, thread_time = host.INSTRUCTIONS, host.SECONDS, host.thread_time
 
+local LEVELS = 100 -- A script whose stack is deeper does not pause.
 local PERIOD = 1000 -- The hook runs after at most this many instructions.
 local PERIOD_KIB = 2 ^ 17 -- The period times the script's memory stays below this.
 local WORK = 2 ^ 16 -- Library functions handle this many bytes between two looks at the clock.
 
-local guard = { run = false, stopped = false }
+-- A script yields PAUSE to pause. `globals` gets the variable that its loops look at (loops.py).
+local guard = { run = false, stopped = false, due = false, PAUSE = {}, globals = { __pause = false } }
 local instructions, work, looked, began = 0, 0, false, false
-local awaiting = false
+local due_at, was_due, awaiting = 0, false, false
+
+local function set_due(due) guard.due, guard.globals.__pause = due, due and guard.pause end
+
+-- Returns whether the caller's function at this level is calling the iterator of a `for` loop. Only
+-- then is its newest variable the hidden one that controls the loop.
+local function is_iterating(level)
+  local newest
+  for at = 1, math.huge do
+    local name = getlocal(level + 1, at)
+    if not name or name == "(*temporary)" then break end
+    newest = name
+  end
+  return newest == "(for control)"
+end
+
+-- Returns whether the running coroutine is outside all C functions, iterators and metamethods. A
+-- function without a name may be one of the last two, or may have been reached by a tail call.
+function guard.can_yield()
+  local callee
+  for level = 2, LEVELS do
+    local frame = getinfo(level, "nS")
+    if not frame then return true end
+    if frame.what == "C" or frame.name == "(for generator)" then return false end
+    if frame.what ~= "tail" then
+      if callee and not callee.name and (guard.run.has_metatables or is_iterating(level)) then
+        return false
+      end
+      callee = frame
+    end
+  end
+  return false
+end
+
+function guard.pause()
+  set_due(false)
+  if guard.can_yield() then yield(guard.PAUSE) end
+end
 
 function guard.stop(reason)
   guard.stopped = guard.stopped or reason
@@ -28,7 +69,11 @@ local function check_time()
   elseif now - looked > SECONDS / 8 then
     local used = thread_time()
     looked, began = now, began or used - math.min(now - looked, SECONDS / 2)
-    if used - began > SECONDS then guard.stop("busy") end
+    if was_due and used - began > SECONDS then guard.stop("busy") end
+    if used - began > SECONDS / 4 then
+      was_due = true
+      set_due(true)
+    end
   end
 end
 
@@ -41,7 +86,11 @@ end
 local function hook()
   local run, thread = guard.run, running()
   instructions = instructions + run.threads[thread]
-  if instructions > INSTRUCTIONS then guard.stop("busy") end
+  if instructions > due_at then
+    if instructions > INSTRUCTIONS then guard.stop("busy") end
+    due_at = instructions + INSTRUCTIONS / 50
+    set_due(true)
+  end
   check_time()
   local count = math.min(2 * run.threads[thread], period(run))
   if count ~= run.threads[thread] then
@@ -84,10 +133,15 @@ local function await_collection()
   awaiting = true
 end
 
--- Starts the count for the next stretch of a script.
+-- Returns the instructions of the current stretch.
+function guard.instructions() return instructions end
+
+-- Starts the count for the next stretch of a script, which ends with a call of Redis or a pause.
 function guard.enter(run)
   guard.run, guard.stopped = run, false
   instructions, work, looked, began = 0, 0, false, false
+  due_at, was_due = INSTRUCTIONS / 5, false
+  if guard.due then set_due(false) end
   if not awaiting then await_collection() end
 end
 

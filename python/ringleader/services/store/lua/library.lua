@@ -1,6 +1,6 @@
 -- Builds the global variables that scripts see. What is not named here cannot be reached.
 
-local host, guard, patterns = ...
+local host, guard, patterns, sort, libraries = ...
 local create, resume, yield, status =
   coroutine.create, coroutine.resume, coroutine.yield, coroutine.status
 local charge, floor, STRING_BYTES = guard.charge, math.floor, host.STRING_BYTES
@@ -10,22 +10,29 @@ local function pick(from, names, into)
   return into
 end
 
--- A userdata stands for each library, because `rawset` and `table.insert` can change any table.
+-- All scripts share the libraries, so an empty table stands for each. The functions that ignore
+-- metatables look up its contents here, or refuse to change it.
+local contents = {}
+
+local function refuse_change() error("Attempt to modify a readonly table", 2) end
+
 local function read_only(library)
-  local proxy = newproxy(true)
-  local meta = getmetatable(proxy)
-  meta.__index, meta.__metatable = library, false
-  meta.__newindex = function() error("Attempt to modify a readonly table", 2) end
+  local proxy = setmetatable({}, { __index = library, __newindex = refuse_change, __metatable = false })
+  contents[proxy] = library
   return proxy
 end
 
 -- pcall and xpcall ---------------------------------------------------------------------------
 
 -- Lua 5.1 cannot yield across its own pcall, so the function runs in a coroutine of its own.
-local function relay(run, thread, outer, ok, ...)
-  if status(thread) == "suspended" then
-    return relay(run, thread, outer, resume(thread, yield(...)))
-  end
+-- This passes on what that yields, and returns true and the answer, or false and its results.
+local function relay(thread, ok, ...)
+  if status(thread) ~= "suspended" then return false, { ok, count = select("#", ...) + 1, ... } end
+  if ... == guard.PAUSE and not guard.can_yield() then return true end
+  return true, yield(...)
+end
+
+local function finish(run, thread, outer, ok, ...)
   guard.release(run, thread)
   run.innermost = outer
   if guard.stopped or not ok and ... == "not enough memory" then guard.stop("memory") end
@@ -44,7 +51,9 @@ local function protected(...)
   charge(4096) -- A new coroutine's count of instructions starts from zero.
   guard.watch(thread)
   run.innermost = thread
-  return relay(run, thread, outer, resume(thread, ...))
+  local goes_on, value = relay(thread, resume(thread, ...))
+  while goes_on do goes_on, value = relay(thread, resume(thread, value)) end
+  return finish(run, thread, outer, unpack(value, 1, value.count))
 end
 
 -- As in Redis, pcall turns the error of a command into its text.
@@ -101,8 +110,8 @@ meta.__index, meta.__metatable = strings, false
 
 -- table --------------------------------------------------------------------------------------
 
-local tables = pick(table, "getn", {})
-local concat, insert, remove, sort, unpack = table.concat, table.insert, table.remove, table.sort, unpack
+local tables = pick(table, "getn", { sort = sort })
+local concat, insert, remove, unpack = table.concat, table.insert, table.remove, unpack
 
 local function length(list) return type(list) == "table" and #list or 0 end
 
@@ -118,6 +127,7 @@ local function shift(list, position)
 end
 
 function tables.insert(list, ...)
+  if contents[list] then refuse_change() end
   if select("#", ...) > 1 then shift(list, ...) end
   return insert(list, ...)
 end
@@ -134,6 +144,7 @@ function tables.concat(list, separator, first, last)
     for at = tonumber(first) or 1, tonumber(last) or #list do
       local value = rawget(list, floor(at))
       if value == nil then break end
+      if guard.due then guard.pause() end
       bytes = bytes + size(value) + (separator and size(separator) or 0)
     end
   end
@@ -147,15 +158,10 @@ end
 function tables.maxn(list)
   local most = 0
   for key in pairs(list) do
+    if guard.due then guard.pause() end
     if type(key) == "number" and key > most then most = key end
   end
   return most
-end
-
--- The comparison is always a Lua function, so that the hook runs.
-function tables.sort(list, before)
-  if before == nil then return sort(list, function(a, b) return a < b end) end
-  return sort(list, function(a, b) return before(a, b) end)
 end
 
 -- math ---------------------------------------------------------------------------------------
@@ -241,13 +247,38 @@ end
 
 -- the base functions -------------------------------------------------------------------------
 
-local globals = pick(_G, [[
-  _VERSION assert error getmetatable ipairs next pairs rawequal rawget rawset select setmetatable
-  tostring type
-]], {
-  math = read_only(maths), redis = read_only(redis),
-  string = read_only(strings), table = read_only(tables),
-})
+local globals = pick(_G, "_VERSION assert error getmetatable ipairs rawequal select tostring type", guard.globals)
+
+libraries.math, libraries.redis, libraries.string, libraries.table = maths, redis, strings, tables
+for name, library in pairs(libraries) do globals[name] = read_only(library) end
+
+function globals.next(list, key) return next(contents[list] or list, key) end
+
+function globals.pairs(list)
+  if contents[list] then return globals.next, list, nil end
+  if not rawequal(list, guard.run.environment) then return pairs(list) end
+  local all = {}
+  for name, value in pairs(globals) do all[name] = value end
+  for name, value in pairs(list) do all[name] = value end
+  all.__pause = nil
+  return pairs(all)
+end
+
+function globals.rawget(list, key)
+  local value = rawget(contents[list] or list, key)
+  if value == nil and rawequal(list, guard.run.environment) then return rawget(globals, key) end
+  return value
+end
+
+function globals.rawset(list, ...)
+  if contents[list] then refuse_change() end
+  return rawset(list, ...)
+end
+
+function globals.setmetatable(...)
+  guard.run.has_metatables = true
+  return setmetatable(...)
+end
 
 function globals.pcall(...) return as_text(protected(...)) end
 

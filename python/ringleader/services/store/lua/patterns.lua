@@ -50,6 +50,7 @@ local function class_end(pattern, at)
 end
 
 -- Splits a pattern into items. `one` is an anchored pattern for C that matches an item once.
+-- `anywhere` is the same without the anchor, for a character or a class that must occur.
 local function parse(pattern, at)
   local items, open, closed, captures = {}, {}, {}, 0
   while at <= #pattern do
@@ -79,6 +80,7 @@ local function parse(pattern, at)
       after = class_end(pattern, at)
       local class = after == at + 1 and gsub(char, "[$^*+?%-]", "%%%0") or sub(pattern, at, after - 1)
       item.kind, item.one = match(pattern, "^[*+?%-]", after), "^" .. class
+      if not item.kind or item.kind == "+" then item.anywhere = class end
       if item.kind then item.all, after = item.one .. (item.kind == "?" and "?" or "*"), after + 1 end
     end
     items[#items + 1], at = item, after
@@ -91,28 +93,36 @@ end
 local function searcher(subject, pattern, anchors)
   local anchored = anchors and sub(pattern, 1, 1) == "^"
   local items, captures = parse(pattern, anchored and 2 or 1)
-  local starts, values = {}, {}
+  local starts, ends, values, first = {}, {}, {}, 1
+  while items[first] and items[first].kind == "(" do first = first + 1 end
+  -- C skips to the next byte with which a match can begin, if that is quick.
+  local lead = not anchored and items[first] and items[first].anywhere
+  if lead and #subject * #lead > 2 * STRING_BYTES then lead = nil end
+
+  -- Returns a captured string, or the position that "()" has captured.
+  local function capture(number)
+    if not ends[number] then return starts[number] end
+    charge(ends[number] - starts[number])
+    return sub(subject, starts[number], ends[number])
+  end
 
   -- Matches the items from `index` on at `at`, and returns the position after them, or nil.
   local function rest(index, at)
     local item = items[index]
     if not item then return at end
     local kind = item.kind
-    if kind == "(" then
+    if kind == "(" or kind == "()" then
       starts[item.capture] = at
-    elseif kind == "()" then
-      values[item.capture] = at
     elseif kind == ")" then
-      charge(at - starts[item.capture])
-      values[item.capture] = sub(subject, starts[item.capture], at - 1)
+      ends[item.capture] = at - 1
     elseif kind == "again" then
-      local value = values[item.capture]
+      local value = capture(item.capture)
       if type(value) ~= "string" then return nil end
-      charge(#value)
       if sub(subject, at, at + #value - 1) ~= value then return nil end
       at = at + #value
     elseif kind == "-" then
       repeat
+        if guard.due then guard.pause() end
         local after = rest(index + 1, at)
         if after then return after end
         at = at + 1
@@ -122,6 +132,7 @@ local function searcher(subject, pattern, anchors)
       local _, last = find(subject, item.all, at)
       charge((last - at + 1) * #item.all)
       for from = last + 1, kind == "+" and at + 1 or at, -1 do
+        if guard.due then guard.pause() end
         local after = rest(index + 1, from)
         if after then return after end
       end
@@ -136,9 +147,21 @@ local function searcher(subject, pattern, anchors)
   end
 
   return function(from)
-    for at = from, anchored and from or #subject + 1 do
+    local at, last = from, anchored and from or #subject + 1
+    while at <= last do
+      if guard.due then guard.pause() end
+      if lead then
+        local found = find(subject, lead, at)
+        charge(((found or last) - at) * #lead)
+        if not found then return nil end
+        at = found
+      end
       local after = rest(1, at)
-      if after then return at, after - 1, unpack(values, 1, captures) end
+      if after then
+        for number = 1, captures do values[number] = capture(number) end
+        return at, after - 1, unpack(values, 1, captures)
+      end
+      at = at + 1
     end
     return nil
   end, anchored

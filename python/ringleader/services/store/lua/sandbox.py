@@ -1,7 +1,7 @@
 """Runs Lua scripts as generators that yield each call of Redis, within limits of time and memory.
 
-The Lua files beside this module hold the other half. `library.lua` and `patterns.lua` are what a
-script sees, `guard.lua` stops it, and `driver.lua` starts and resumes it.
+The Lua files beside this module hold the other half. `guard.lua` pauses or stops a script, and
+`driver.lua` starts and resumes it. `library.lua` and the other files are what a script sees.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import Any, Final, TypeAlias
 from ringleader import limits
 from ringleader.limits import (
     LUA_CALL_SECONDS,
+    LUA_INSTRUCTIONS_MAX,
     LUA_MEMORY_BYTES_MAX,
     LUA_PAUSE_SECONDS,
     LUA_PIECE_ITEMS,
@@ -30,6 +31,7 @@ from ringleader.runtime.base.replies import (
     INT64_MIN,
     NULL_ARRAY,
     CommandError,
+    Members,
     Reply,
     ReplyError,
     Rows,
@@ -37,13 +39,14 @@ from ringleader.runtime.base.replies import (
     in_pairs,
 )
 from ringleader.services.store.lua.bytecode import vararg_parameters
+from ringleader.services.store.lua.loops import with_pauses
 
 #: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
 Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
 
 # driver.lua has the same numbers for its outcomes, and for the marks in a piece of a reply.
-_CALL, _VALUE, _PIECE, _FAILED, _STOPPED = range(1, 6)
-_ARRAY, _END, _STATUS, _ERROR = range(1, 5)
+_CALL, _VALUE, _PIECE, _FAILED, _STOPPED, _PAUSED = range(1, 7)
+_ARRAY, _END, _STATUS, _ERROR, _DOUBLE, _MAP, _SET = range(1, 8)
 
 _DEPTH_MAX: Final = limits.REPLY_DEPTH_MAX - 2  # a transaction and a batch enclose the reply
 #: Room for what lupa allocates outside a protected call, where a failure would end the process.
@@ -53,13 +56,19 @@ _SLACK_BYTES: Final = 2**20
 _FIRST_PIECE_ITEMS: Final = 32
 _REASONS: Final = {
     b"busy": f"it ran for {limits.LUA_STRETCH_INSTRUCTIONS_MAX} instructions or "
-    f"{limits.LUA_STRETCH_SECONDS_MAX * 1000:g} ms without calling Redis",
+    f"{limits.LUA_STRETCH_SECONDS_MAX * 1000:g} ms where it cannot pause",
+    b"loop": f"it ran for {LUA_INSTRUCTIONS_MAX} instructions without calling Redis",
     b"time": f"it ran for more than {LUA_SECONDS_MAX:g} s",
     b"memory": f"it needed more than {LUA_MEMORY_BYTES_MAX >> 20} MiB, or "
-    f"{LUA_STRETCH_BYTES_MAX >> 20} MiB between two calls of Redis",
+    f"{LUA_STRETCH_BYTES_MAX >> 20} MiB at once",
     b"reply": f"its reply has more than {limits.LUA_REPLY_ITEMS_MAX} elements, "
-    f"{limits.LUA_REPLY_BYTES_MAX >> 20} MiB or {_DEPTH_MAX} levels",
+    f"{limits.LUA_REPLY_BYTES_MAX >> 20} MiB or {_DEPTH_MAX} levels, or more than "
+    f"{limits.LUA_REPLY_MAPPED_ITEMS_MAX} elements in maps and sets",
 }
+_BAD_KEY: Final = (
+    "ERR The script was stopped and has changed nothing, because a map in its reply has a key that "
+    "is neither a string nor a number."
+)
 
 
 class ScriptLimitError(CommandError):
@@ -107,7 +116,7 @@ class Sandbox:
             return script
         lua, number = self._lua, next(self._ids)
         usage = _Usage(lua)
-        ended = False
+        ended, instructions = False, 0
         try:
             size = sum(map(len, keys)) + sum(map(len, argv))
             if len(keys) + len(argv) <= LUA_PIECE_ITEMS and size <= limits.LUA_STRING_BYTES_MAX:
@@ -118,7 +127,15 @@ class Sandbox:
                 tables = (yield from usage.to_lua(keys)), (yield from usage.to_lua(argv))
                 out = usage.step(lua.start, 0, number, script, size >> 10, False, *tables)
                 del tables
-            while out[0] == _CALL:
+            while out[0] == _CALL or out[0] == _PAUSED:
+                if out[0] == _PAUSED:
+                    if (instructions := instructions + out[1]) > LUA_INSTRUCTIONS_MAX:
+                        raise _stopped(b"loop")
+                    usage.pause()
+                    yield None
+                    out = usage.step(lua.proceed, 0, number)
+                    continue
+                instructions = 0
                 if usage.seconds > usage.pause_at:
                     usage.pause()
                     yield None
@@ -157,16 +174,20 @@ class Sandbox:
     def _gather(self, usage: _Usage, number: int, out: tuple[Any, ...]) -> Run:
         """Build a script's reply from its pieces, of which `out` is the first."""
         arrays: list[list[Reply]] = [[]]
+        marks: list[int] = []
         while True:
             values = iter(out[1:])
             for value in values:
                 if value is not True:
                     arrays[-1].append(value if value.__class__ is bytes else _from_lua(value))
-                elif (mark := next(values)) == _ARRAY:
-                    arrays.append([])
-                    arrays[-2].append(arrays[-1])
+                elif (mark := next(values)) in (_ARRAY, _MAP, _SET):
+                    arrays.append(Members() if mark == _SET else [])
+                    marks.append(mark)
                 elif mark == _END:
-                    arrays.pop()
+                    items, is_map = arrays.pop(), marks.pop() == _MAP
+                    arrays[-1].append(dict(in_pairs(items)) if is_map else items)
+                elif mark == _DOUBLE:
+                    arrays[-1].append(float(next(values)))
                 elif mark == _ERROR:
                     arrays[-1].append(ReplyError(next(values).decode(errors="surrogateescape")))
                 else:
@@ -206,7 +227,8 @@ class Sandbox:
         most = limits.LUA_VARARG_PARAMETERS_MAX
         if b"..." in text and vararg_parameters(detail) > most:
             return f"a function with '...' may have at most {most} other parameters"
-        return script
+        # The added statements can exceed a limit of Lua's compiler, such as that on nesting.
+        return self._lua.compile(with_pauses(text))[0] or script
 
     @cached_property
     def _lua(self) -> _Lua:
@@ -237,6 +259,8 @@ class _Lua:
         )
         host = {
             "INSTRUCTIONS": limits.LUA_STRETCH_INSTRUCTIONS_MAX,
+            "CODEC_BYTES": limits.LUA_CODEC_BYTES_MAX,
+            "REPLY_MAPPED_ITEMS": limits.LUA_REPLY_MAPPED_ITEMS_MAX,
             "SECONDS": limits.LUA_STRETCH_SECONDS_MAX,
             "PATTERN_BYTES": limits.LUA_PATTERN_BYTES_MAX,
             "STRING_BYTES": limits.LUA_STRING_BYTES_MAX,
@@ -259,7 +283,12 @@ class _Lua:
             return loadstring((files(__package__) / name).read_bytes())(table, *args)
 
         guard = load("guard.lua")
-        driver = load("driver.lua", guard, *load("library.lua", guard, load("patterns.lua", guard)))
+        codec, names = load("codec.lua", guard), ("bit", "cjson", "cmsgpack", "struct")
+        libraries = runtime.table_from(
+            {it.encode(): load(f"{it}.lua", guard, codec) for it in names}
+        )
+        parts = load("patterns.lua", guard), load("sort.lua", guard), libraries
+        driver = load("driver.lua", guard, *load("library.lua", guard, *parts))
         self.compile, self.start = driver[b"compile"], driver[b"start"]
         self.proceed, self.close = driver[b"proceed"], driver[b"close"]
         self.extend, self.line = driver[b"extend"], driver[b"line"]
@@ -360,6 +389,8 @@ class _Usage:
 
 
 def _stopped(reason: bytes) -> ScriptLimitError:
+    if reason == b"key":
+        return ScriptLimitError(_BAD_KEY)
     return ScriptLimitError(
         f"ERR The script was stopped and has changed nothing, because {_REASONS[reason]}. "
         "Divide its work among several scripts."

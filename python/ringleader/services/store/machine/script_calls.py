@@ -28,6 +28,7 @@ from ringleader.services.store.machine.commands import (
     seeded,
 )
 from ringleader.services.store.machine.internal import Steps
+from ringleader.services.store.machine.missing import missing_error
 from ringleader.services.store.machine.scripts import stopped, whole
 from ringleader.services.store.machine.stepwise import resumed
 
@@ -190,6 +191,8 @@ class ScriptCalls:
         """Answer a call that is no command on keys."""
         name = args[0].upper()
         if name not in _LOCAL:
+            if error := missing_error(name):
+                return ReplyError(error)
             return NOT_ALLOWED if name in _FORBIDDEN or name in COMMANDS else UNKNOWN_COMMAND
         if len(args) not in _LOCAL[name]:
             return WRONG_ARITY

@@ -13,7 +13,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.commands import COMMANDS, DataCommand, keys_of
-from ringleader.services.store.redis.missing import missing_error
+from ringleader.services.store.machine.missing import missing_error
 from ringleader.services.store.redis.requests import Oversized
 
 #: The type of the session on which commands run. `RedisSession` imports this module.
