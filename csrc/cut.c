@@ -15,8 +15,9 @@ static void begin_collection(rl_cut *cut, const rl_entry *entry) {
     rl_collection collection = rl_entry_collection(entry);
     rl_kind kind = cut->kind = rl_entry_kind(entry);
     uint8_t *out = cut->heads[1];
+    cut->meta = kind == RL_STREAM ? collection.table.by_number : NULL;
     if (kind != RL_HASH) {
-        out += rl_pack_array_head(out, kind == RL_STREAM ? 3 : 2);
+        out += rl_pack_array_head(out, cut->meta != NULL ? 4 : kind == RL_STREAM ? 3 : 2);
         out += rl_pack_number(out, kind);
     }
     if (kind == RL_STREAM) {
@@ -26,7 +27,7 @@ static void begin_collection(rl_cut *cut, const rl_entry *entry) {
     }
     cut->sizes[2] = (size_t)(out - cut->heads[1]);
     rl_table table = collection.table;
-    rl_node *root = table.by_number != NULL ? table.by_number : table.by_hash;
+    rl_node *root = kind == RL_HASH || kind == RL_SORTED_SET ? table.by_number : table.by_hash;
     cut->item = begin(cut, root, kind != RL_LIST && kind != RL_SET, &cut->items);
 }
 
@@ -36,6 +37,12 @@ static int advance(rl_cut *cut) {
     rl_kind within = cut->item != NULL ? cut->kind : RL_STRING;
     cut->parts[0] = cut->heads[0];
     cut->parts[2] = cut->heads[1];
+    if (cut->item == NULL && cut->meta != NULL) {
+        cut->kind = RL_HASH;
+        cut->item = begin(cut, cut->meta, 1, &cut->items);
+        cut->meta = NULL;
+        return 1;
+    }
     if (entry == NULL) {
         if (cut->maps == 2) return 0;
         rl_node *root = cut->maps++ == 0 ? cut->table.by_hash : cut->table.by_number;

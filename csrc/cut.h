@@ -10,6 +10,7 @@ typedef struct rl_cut {
     rl_path keys, items;
     const rl_entry *key, *item; /* the next of each, or NULL */
     rl_kind kind;               /* of the collection that `item` is in */
+    rl_node *meta;              /* the metadata that follow the entries of a stream, or NULL */
     int maps;                   /* how many were begun */
     /* What is left of the current pair: head and bytes of the key, and of the value. */
     const uint8_t *parts[4];

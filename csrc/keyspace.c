@@ -180,6 +180,7 @@ static void account(rl_keyspace *space, const rl_entry *entry, int sign) {
         size = items.key_bytes + items.value_bytes;
         space->collections[kind] += times;
         space->items[kind] += times * rl_tree_count(items.by_hash);
+        if (kind == RL_STREAM) space->items[kind] += times * rl_tree_count(items.by_number);
     }
     space->table.key_bytes += times * entry->key_bytes;
     space->table.value_bytes += times * size;
@@ -404,11 +405,37 @@ int rl_change_append(rl_change *change, const uint8_t *id, const void *value, ui
     return 1;
 }
 
+int rl_change_meta(rl_change *change, rl_key name, const void *value, uint32_t size) {
+    rl_path path;
+    rl_node **root = &change->items.table.by_number;
+    rl_entry *entry = NULL;
+    if (prepare(name.size + size) != 0) return -1;
+    rl_entry *old = rl_tree_seek(*root, 0, name.data, name.size, &path);
+    if (value != NULL) {
+        if (rl_tree_count(*root) == UINT32_MAX) return -1;
+        if ((entry = new_entry(name, value, size)) == NULL) return -1;
+        account(&change->items, entry, 1);
+    }
+    if (old == NULL) {
+        if (entry != NULL) rl_tree_insert(root, &path, 0, entry, 1);
+        return 1;
+    }
+    if (entry == NULL) {
+        rl_tree_remove(root, &path);
+    } else {
+        rl_tree_unshare(root, &path);
+        rl_path_item(&path)->to = entry;
+    }
+    account(&change->items, old, -1);
+    release(old);
+    return 1;
+}
+
 int rl_change_remove_at(rl_change *change, size_t position) {
     rl_path path;
     rl_table *table = &change->items.table;
     if (rl_pool_reserve() != 0) return -1;
-    if (table->by_number == NULL) {
+    if (table->by_number == NULL || change->kind == RL_STREAM) {
         rl_tree_at(table->by_hash, position, &path);
     } else {
         const rl_entry *entry = rl_tree_at(table->by_number, position, &path);

@@ -6,7 +6,9 @@
  *     set          by XXH3 of the member                 none
  *     sorted set   by XXH3 of the member                 by score, then by member
  *     list         by position: no ranks and no keys     none
- *     stream       by id, which is the key               none
+ *     stream       by id, which is the key               its metadata, by name
+ *
+ * A stream's metadata are entries of their own, without ranks and numbers.  They count as its items.
  *
  * The hash has no secret, so that all replicas have one order.  Keys that are made to collide still
  * cost only O(log n) comparisons.
@@ -132,7 +134,10 @@ int rl_change_insert(rl_change *change, size_t position, const void *value, uint
 /* Adds an entry to a stream.  Returns 0, and adds nothing, unless `id` is above `last_id`. */
 int rl_change_append(rl_change *change, const uint8_t *id, const void *value, uint32_t size);
 
-/* Removes the item at a position, which exists: in the order of `by_number`, if there is one. */
+/* Sets one of a stream's metadata, or removes it if `value` is NULL. */
+int rl_change_meta(rl_change *change, rl_key name, const void *value, uint32_t size);
+
+/* Removes the item at a position, which exists: for a hash or a sorted set, one in `by_number`. */
 int rl_change_remove_at(rl_change *change, size_t position);
 
 /* How many of the first `count` entries of a tree are in a slot. */

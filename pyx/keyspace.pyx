@@ -125,6 +125,13 @@ cdef size_t _below(c.rl_node *root, uint64_t rank, key, bint inclusive) noexcept
     return c.rl_tree_position(&path) + (exists and inclusive)
 
 
+cdef object _meta(c.rl_node *root, name):
+    cdef rl_path path
+    cdef size_t size = _size(name)
+    cdef rl_entry *entry = c.rl_tree_seek(root, 0, _data(name), size, &path)
+    return None if entry == NULL else _value(entry)
+
+
 cdef inline bint _shows(const rl_entry *entry, int64_t hide_ms) noexcept:
     return entry != NULL and (hide_ms < 0 or entry.number > <uint64_t>hide_ms)
 
@@ -365,6 +372,29 @@ cdef class Stream(Collection):
         """The number of entries with a lower id, or with this one too."""
         return _below(self._space.table.by_hash, c.rl_rank_of_id(_id(id)), id, inclusive)
 
+    @property
+    def meta_count(self):
+        """The number of the metadata, which are strings in the order of their names."""
+        return c.rl_tree_count(self._space.table.by_number)
+
+    def meta(self, name):
+        """The value under a name, or None."""
+        return _meta(self._space.table.by_number, name)
+
+    def meta_below(self, name):
+        """The number of lower names."""
+        _size(name)
+        return _below(self._space.table.by_number, 0, name, False)
+
+    def meta_listed(self, size_t start, size_t count, int64_t size):
+        """Like `listed`.  Returns the next position, and [name, value, ...]."""
+        return _listed(self._space.table.by_number, start, count, size, True, True, False)
+
+    def __eq__(self, other):
+        return Collection.__eq__(self, other) and (
+            self.meta_listed(0, SIZE_MAX, INT64_MAX) == other.meta_listed(0, SIZE_MAX, INT64_MAX)
+        )
+
 
 cdef tuple _VIEWS = (bytes, Fields, List, Set, SortedSet, Stream)
 
@@ -397,7 +427,7 @@ cdef class Keyspace(Table):
 
     @property
     def element_count(self):
-        """The number of items in lists, sets and streams."""
+        """The number of items in lists, sets and streams, with the metadata of streams."""
         cdef uint64_t *counts = self._space.items
         return counts[<int>c.RL_LIST] + counts[<int>c.RL_SET] + counts[<int>c.RL_STREAM]
 
@@ -671,6 +701,23 @@ cdef class Keyspace(Table):
         c.rl_change_close(&change)
         if not _done(result):
             raise ValueError("the ids of a stream must ascend")
+
+    def set_meta(self, key, name, value):
+        """Set one of a stream's metadata, or remove it (None).  Returns its old value, or None."""
+        cdef rl_change change
+        cdef uint32_t size = 0
+        cdef const uint8_t *data = NULL
+        if value is not None:
+            size = _size(value)
+            data = _data(value)
+        _size(name)
+        self._open(&change, key, c.RL_STREAM)
+        try:
+            old = _meta(change.items.table.by_number, name)
+            _done(c.rl_change_meta(&change, _key(name), data, size))
+        finally:
+            c.rl_change_close(&change)
+        return old
 
     def expiry(self, key):
         """When a key expires, or None."""

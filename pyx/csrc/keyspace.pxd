@@ -92,6 +92,7 @@ cdef extern from "keyspace.h":
     int rl_change_append(
         rl_change *change, const uint8_t *id, const void *value, uint32_t size
     ) noexcept
+    int rl_change_meta(rl_change *change, rl_key name, const void *value, uint32_t size) noexcept
     int rl_change_remove_at(rl_change *change, size_t position) noexcept
     size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot) noexcept
 

@@ -36,8 +36,8 @@ ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-fr
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
 #: The quick starts that fail, by database. docs/howto/redis-clients.md gives the reasons.
 FAILING = {
-    0: {"channels_redis", "dramatiq", "limits", "python_redis_lock", "rq", "taskiq"},
-    1: {"taskiq"},
+    0: {"channels_redis", "dramatiq", "limits", "python_redis_lock", "rq"},
+    1: set(),
 }
 SECONDS_MAX = 60
 LINES_SHOWN = 40

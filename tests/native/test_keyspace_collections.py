@@ -54,6 +54,7 @@ def told(space: Any, key: bytes, seed: int) -> Any:
         else:
             some = value.listed(*part, reverse)
             found += some, value.last_id, [value.below(each, reverse) for each in some[1][:4:2]]
+            found += value.meta_listed(*part), value.meta(member), value.meta_below(member)
     return found
 
 
@@ -98,10 +99,15 @@ def churn(seed: int, most: int) -> None:
                 both("set_score", b"zset", member, rng.choice([*SCORES, rng.random(), math.nan]))
                 last_id += rng.choice([0, 1, 1, 2**64, 2**120])
                 both("append", b"stream", last_id.to_bytes(16), rng.choice([FIELDS] * 9 + [None]))
+            for name in items[:100]:
+                both("set_meta", b"stream", name, rng.choice(items))
         else:
             both("pop", b"list", len(items), rng.random() < 0.5, rng.choice([1, 500, LONG]))
             both("remove_members", b"set", items)
             both("remove_scores", b"zset", items)
+            if spaces[1].type_of(b"stream") == "stream":
+                for name in spaces[1][b"stream"].meta_listed(step, min(most, 150), LONG)[1][::2]:
+                    both("set_meta", b"stream", name, None)
             for key in KEYS:
                 start = rng.randrange(len(spaces[1].get(key, ())) + 2)
                 both("remove_range", key, start, len(items) if key in KEYS[:2] else step % 20)

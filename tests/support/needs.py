@@ -27,6 +27,8 @@ PACKAGES = {
     "memcached": "memcached",
     "mkfs.ext4": "e2fsprogs",
     "nginx": "nginx",
+    "node": "nodejs",
+    "npm": "npm",
     "nsenter": "util-linux",
     "openssl": "openssl",
     "promtool": "prometheus",
@@ -35,6 +37,7 @@ PACKAGES = {
     "redis-server": "redis-server",
     "runuser": "util-linux",
     "setpriv": "util-linux",
+    "sidekiq": "ruby-sidekiq",
     "unshare": "util-linux",
     "useradd": "passwd",
 }

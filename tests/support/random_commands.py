@@ -69,9 +69,8 @@ FAMILIES: Final = {
         "ZRANGE": "key 0 -1 WITHSCORES",
         "ZREM": "key item",
     },
-    # Ranges of members are defined only if all scores are equal, so these have a key of their own.
     "sorted sets by member": {
-        "ZADD": "EQUAL 0,item,0,item,0,item",
+        "ZADD": "EQUAL 0,item,0,item,0,item|0,item,0,item|count,item",
         "ZLEXCOUNT": "EQUAL edge edge",
         "ZRANGE": "EQUAL edge edge BYLEX REV|WITHSCORES|BYSCORE|LIMIT,few,few*",
         "ZRANGEBYLEX": "EQUAL edge edge LIMIT,few,few?",
@@ -88,10 +87,27 @@ FAMILIES: Final = {
         "XREVRANGE": "key id|span id|span COUNT,few?",
         "XTRIM": "key MAXLEN,count|MAXLEN,=,count|MINID,id|LIMIT,count+",
     },
+    # Nothing is idle for an hour.
+    "consumer groups": {
+        "XACK": "stream group id|entry|entry+",
+        "XADD": "stream MAXLEN,count? 1-* item item",
+        "XAUTOCLAIM": "stream group consumer idle id|span COUNT,few|JUSTID*",
+        "XCLAIM": "stream group consumer idle entry+ FORCE|JUSTID|RETRYCOUNT,few|LASTID,entry"
+        "|IDLE,few|TIME,-1*",
+        "XDEL": "stream entry",
+        "XGROUP": "CREATE,stream,group,0,MKSTREAM|CREATE,stream,group,0,MKSTREAM|CREATE,key,group,$"
+        "|CREATE,stream,group,id,ENTRIESREAD,few|SETID,stream,group,id|SETID,stream,group,$"
+        "|DESTROY,key,group|CREATECONSUMER,stream,group,consumer|DELCONSUMER,stream,group,consumer",
+        "XINFO": "STREAM,key|GROUPS,stream|CONSUMERS,stream,group",
+        "XPENDING": "stream group span,span,few|-,+,9|-,+,9,consumer|IDLE,idle,-,+,few?",
+        "XREADGROUP": "GROUP group consumer COUNT,few|COUNT,2|NOACK? STREAMS "
+        "stream,>|stream,>|stream,>|stream,0|stream,id|key,key,>,0|stream,$",
+    },
     "bits": {
         "BITCOUNT": "key index,index|index,index,unit?",
         "BITFIELD": "key GET,type,field|SET,type,field,number|INCRBY,type,field,amount"
         "|OVERFLOW,overflow+",
+        "BITFIELD_RO": "key GET,type,field|GET,type,field|OVERFLOW,overflow|SET,type,field,1*",
         "GETBIT": "key offset",
         "SETBIT": "key offset 0|1",
     },
@@ -148,6 +164,11 @@ WORDS: Final = {
     "0x1p1 1798293600123456789 1e400 1e-400 nan 1_0",
     "span": f"- - + + (0-0 (1 (1-1 (3 (- (+ ({_TOP}-{_TOP} (",
     "amount": "0 1 -1 2 100 -100 127 128 -129 255 256 4611686018427387904" + _EXTREMES,
+    "consumer": "ann bob",
+    "entry": "1-0 1-1 1-2 1-3 1-4 1-6",
+    "group": "g g g g h",
+    "idle": "0 0 0 -1 3600000",
+    "stream": "k k k k k k l",
     "count": "0 1 1 2 2 3 5 20 -1",
     "end": "LEFT RIGHT left right",
     "few": "0 1 2 3 5 20 -1 -2 -7",
@@ -187,7 +208,7 @@ def random_sequence(seed: int, length: int = 60) -> list[list[bytes]]:
     source = random.Random(seed)
     everything = [row for rows in (*FAMILIES.values(), OTHERS) for row in rows.items()]
     own = list(list(FAMILIES.values())[seed % len(FAMILIES)].items())
-    own += [row for row in own if row[0].endswith(("ADD", "PUSH"))] * 3
+    own += [row for row in own if row[0].endswith(("ADD", "PUSH", "GROUP"))] * 3
     share = 0.85 if len(own) > 2 else 0.2
     return [
         command(source, *source.choice(own if source.random() < share else everything))

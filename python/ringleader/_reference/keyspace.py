@@ -120,7 +120,7 @@ class Table(Mapping[bytes, Any], Collection):
                 elif type(each) is SortedSet:
                     self.score_count += sign * len(each)
                 else:
-                    self.element_count += sign * len(each)
+                    self.element_count += sign * (len(each) + getattr(each, "meta_count", 0))
         self._values[key] = value
         if value is None:
             del self._values[key]
@@ -219,11 +219,16 @@ class List(Collection):
 
 class Stream(Collection):
     def __init__(
-        self, items: list[tuple[bytes, bytes]] | None = None, last_id: bytes = bytes(_ID_BYTES)
+        self,
+        items: list[tuple[bytes, bytes]] | None = None,
+        last_id: bytes = bytes(_ID_BYTES),
+        meta: dict[bytes, bytes] | None = None,
     ) -> None:
         self._items, self.last_id = items or [], last_id
-        self.key_bytes = _ID_BYTES * len(self._items)
-        self.value_bytes = sum(len(fields) for _, fields in self._items)
+        self._meta = dict(sorted((meta or {}).items()))
+        self.meta_count = len(self._meta)
+        self.key_bytes = _ID_BYTES * len(self._items) + sum(map(len, self._meta))
+        self.value_bytes = sum(len(value) for _, value in (*self._items, *self._meta.items()))
 
     def __len__(self) -> int:
         return len(self._items)
@@ -236,6 +241,17 @@ class Stream(Collection):
     def below(self, id: bytes, inclusive: bool = False) -> int:
         _check_id(id)
         return (bisect_right if inclusive else bisect_left)([each for each, _ in self._items], id)
+
+    def meta(self, name: bytes) -> bytes | None:
+        _check([name])
+        return self._meta.get(name)
+
+    def meta_below(self, name: bytes) -> int:
+        _check([name])
+        return bisect_left(list(self._meta), name)
+
+    def meta_listed(self, start: int, count: int, size: int) -> tuple[int, list[bytes]]:
+        return _listed(list(self._meta.items()), start, count, size)
 
 
 _TYPE_NAMES = {
@@ -258,7 +274,8 @@ def _plain(value: Any) -> Any:
     if type(value) is SortedSet:
         return 4, {member: score for score, member in value._by_score()}
     if type(value) is Stream:
-        return 5, value.last_id, {each: msgspec.Raw(fields) for each, fields in value._items}
+        entries = {each: msgspec.Raw(fields) for each, fields in value._items}
+        return 5, value.last_id, entries, *filter(None, [value._meta])
     return dict(value) if type(value) is Fields else value
 
 
@@ -431,7 +448,8 @@ class Keyspace(Table):
             names = listing(start, count, _NEVER)[1]
             return self._change_names(key, type(old), names, [None] * len(names))
         kept = old._items[:start] + old._items[start + count :]
-        self._set(key, Stream(kept, old.last_id) if type(old) is Stream else List(kept) or None)
+        is_stream = type(old) is Stream
+        self._set(key, Stream(kept, old.last_id, old._meta) if is_stream else List(kept) or None)
         return len(old) - len(kept)
 
     def append(self, key: bytes, id: bytes, fields: bytes | None) -> None:
@@ -444,7 +462,14 @@ class Keyspace(Table):
         old = self._held(key, Stream)
         if id < old.last_id or (id == old.last_id and fields is not None):
             raise ValueError("the ids of a stream must ascend")
-        self._set(key, Stream(old._items + [(id, fields)] * (fields is not None), id))
+        self._set(key, Stream(old._items + [(id, fields)] * (fields is not None), id, old._meta))
+
+    def set_meta(self, key: bytes, name: bytes, value: bytes | None) -> bytes | None:
+        _check([name] if value is None else [name, value])
+        old: Stream = self._held(key, Stream)
+        meta = {each: it for each, it in (old._meta | {name: value}).items() if it is not None}
+        self._set(key, Stream(old._items, old.last_id, meta))
+        return old.meta(name)
 
     def expiry(self, key: bytes) -> int | None:
         _check([key])

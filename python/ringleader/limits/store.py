@@ -186,6 +186,10 @@ STORE_FEW_ARGS: Final = 16
 #: The keys that SUNION, PFCOUNT, XREAD and similar commands read, and the fields of one XADD.
 STORE_COMBINED_KEYS_MAX: Final = 2**12
 STORE_ENTRY_FIELDS_MAX: Final = 2**12
+#: The integers of one BITFIELD_RO, which reads them without a pause.
+STORE_READ_INTEGERS_MAX: Final = 2**10
+#: The name of a consumer group or a consumer, which each of its pending entries repeats.
+STORE_NAME_BYTES_MAX: Final = 2**10
 #: Once the replies of one entry have this many items, further lists of more than
 #: STORE_PACKED_ITEMS_MIN strings are kept as one object each.
 STORE_UNPACKED_ITEMS_MAX: Final = 2**15

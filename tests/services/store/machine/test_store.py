@@ -628,5 +628,5 @@ def test_every_command_is_on_its_page() -> None:
     page = (Path(__file__).parents[4] / "docs" / "reference" / "commands.md").read_text(
         encoding="utf-8"
     )
-    named = set(re.findall(r"[A-Z]+", page))
+    named = set(re.findall(r"[A-Z_]+", page))
     assert {name.decode() for name in commands.COMMANDS} <= named

@@ -36,7 +36,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import bytes_of, parts_of
-from ringleader.services.store.machine.commands import COMMANDS, has_arity, lookup, seeded
+from ringleader.services.store.machine.commands import COMMANDS, as_logged, has_arity, lookup
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.redis.commands.known_scripts import translate
@@ -388,6 +388,9 @@ WHOLE = {
     "stream": "XRANGE %s - +",
 }
 UNORDERED = {b"SDIFF", b"SINTER", b"SMEMBERS", b"SUNION"}
+#: The fields of XINFO that depend on the clock or on Redis's structures, or are counted otherwise.
+ESTIMATED = {b"idle", b"radix-tree-keys", b"radix-tree-nodes", b"entries-read", b"lag"}
+ESTIMATED |= {b"entries-added", b"max-deleted-entry-id"}
 
 
 class Forwarded(ReplyStream):
@@ -441,6 +444,14 @@ def normal(name: bytes, reply: bytes) -> Any:
     elif name in (b"SSCAN", b"ZSCAN") and kind != b"-":
         found, width = content[1][1], 1 + (name == b"ZSCAN")
         content[1] = sorted(repr(found[at : at + width]) for at in range(0, len(found), width))
+    elif name == b"XPENDING" and kind == b"*" and content and content[0][0] == b"*":
+        for _, row in content:
+            row[2] = "some time"
+    elif name == b"XINFO" and kind != b"-":
+        for _, fields in content if content and content[0][0] != b"$" else [(kind, content)]:
+            for at in range(0, len(fields), 2):
+                if fields[at][1] in ESTIMATED:
+                    fields[at + 1] = None
     return kind, content
 
 
@@ -482,11 +493,12 @@ def compare_types(redis: Redis, seed: int) -> None:
     def check(args: list[bytes]) -> None:
         name = args[0].upper()
         command = COMMANDS[name]
-        if (b"LEX" in name or b"BYLEX" in args) and args[1:] and has_several_scores(store, args[1]):
-            return  # Redis leaves the result undefined
-        logged = seeded(command, args) if has_arity(command, args) else args
+        is_by_member = b"LEX" in name or b"BYLEX" in args
+        if is_by_member and b"LIMIT" in args and has_several_scores(store, args[1]):
+            return  # Redis leaves the result undefined, and its offset may skip out of the range
+        logged = as_logged(command, args, 6)[1] if has_arity(command, args) else args
         own = normal(name, sent(ours(*logged), protocol, is_forwarded))
-        if logged is not args:
+        if len(logged) > len(args):
             compare_chosen(redis, args, own)
         elif name in (b"SSCAN", b"ZSCAN") and len(args) > 2:
             if args[2] == b"0":  # other cursors mean something else, and a small value is one call
@@ -556,7 +568,7 @@ def test_the_table_agrees_with_redis(redis: Redis) -> None:
         elif len(words) == 2:
             if words[1] != b"help":
                 assert "unknown subcommand '" not in str(Talk().ask(*words, *[b"x"] * 7)), name
-        elif name.upper() in COMMANDS:
+        elif name.upper() in COMMANDS and name not in (b"xgroup", b"xinfo"):  # keys of subcommands
             (ours,), (theirs,) = (
                 talk.ask("COMMAND", "INFO", name),
                 *replies_in(redis(b"COMMAND", b"INFO", name)),

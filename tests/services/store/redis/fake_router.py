@@ -213,6 +213,7 @@ class FakeRouter:
         self._index += 1
         if any(args[-1] is ATTACHED for args in commands):
             store = self.stores[number]
+            store.level = lambda: self.level.active
             trial = Trial(store, SANDBOX.run, self.no_space_error)
             commands = finish(trial.rewriting(IdleChain(), self.now_ms, commands))
         [replies] = self.stores[number].apply([(self._index, encode_batch(self.now_ms, commands))])

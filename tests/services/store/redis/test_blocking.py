@@ -24,10 +24,12 @@ assert [slot_of(key) // 8192 for key in (b"a", b"b", b"c", b"d")] == [1, 0, 0, 1
 
 
 class Cluster:
-    def __init__(self, consensus: str = "raft") -> None:
-        self.group = group = NodeGroup((NAMES, NAMES), consensus, level=5)
+    def __init__(self, consensus: str = "raft", level: int = 5) -> None:
+        self.group = group = NodeGroup((NAMES, NAMES), consensus, level=level)
         self.states: dict[str, ServerState[RedisSession]] = {
-            name: ServerState(group[name].router, SimpleNamespace(name=name, level=Level(5)), TABLE)
+            name: ServerState(
+                group[name].router, SimpleNamespace(name=name, level=Level(level)), TABLE
+            )
             for name in NAMES
         }
         self.clients: list[Client] = []
@@ -363,3 +365,27 @@ def test_malformed_waits_of_a_peer_are_answered_once() -> None:
         talk.router.leader_calls.call(key_waits.DONE, shard, [word], 1, lambda reply: None)
     assert len(answers) == 3000
     assert talk.state.blocking.waits.held_bytes == 0
+
+
+def test_an_entry_wakes_one_consumer_of_each_group() -> None:
+    cluster = Cluster(level=6)
+    for group in "gh":
+        cluster.ask(f"XGROUP CREATE b {group} $ MKSTREAM")
+    first, second, third, other = (
+        cluster.send(node, f"XREADGROUP GROUP {group} {node} BLOCK 0 STREAMS b >")
+        for node, group in ("ag", "bg", "cg", "ch")
+    )
+    sizes = cluster.log_sizes()
+    cluster.pass_s(2.5)
+    assert cluster.log_sizes() == sizes
+    cluster.ask("XADD b 1-1 f v", "a")
+    assert first.replies() == other.replies() == [[[b"b", [[b"1-1", [b"f", b"v"]]]]]]
+    assert second.replies() == third.replies() == []
+    assert cluster.log_sizes()[0] <= sizes[0] + 3
+    cluster.ask("XGROUP DESTROY b g")
+    assert second.replies()[0].startswith("NOGROUP")
+    assert third.replies()[0].startswith("NOGROUP")
+    late = cluster.send("c", "XREADGROUP GROUP h c BLOCK 100 STREAMS b >")
+    cluster.pass_s(0.2)
+    assert late.replies() == [None]
+    cluster.assert_clean()

@@ -137,3 +137,27 @@ def test_shapes_between_nodes() -> None:
     for wrong in ("d4057e", "92d4057001", "9201d4057e", "91d40578", "92d4057ed4057e"):
         with pytest.raises(FormatError):
             unpack(bytes.fromhex(wrong))
+
+
+@pytest.mark.parametrize(("level", "removed"), [(5, 0), (6, 2)])
+def test_a_range_of_members_is_removed_as_the_level_says(level: int, removed: int) -> None:
+    """Released nodes look only at the lowest score, and so must all replicas of their logs."""
+    talk = Talk()
+    talk.router.level = Level(level)
+    for key in "abc":
+        talk.line(f"ZADD {key} 10 ant 20 bee 30 cat 40 dog")
+    assert talk.line("ZRANGEBYLEX a [bee [cat") == [b"bee", b"cat"]
+    assert talk.line("ZREMRANGEBYLEX a [bee [cat") == removed
+    script = "return redis.call('zremrangebylex', 'b', '[bee', '[cat')"
+    assert talk.ask("EVAL", script, 1, "b") == removed
+    talk.line("MULTI")
+    talk.line("ZREMRANGEBYLEX c [bee [cat")
+    assert talk.line("EXEC") == [removed]
+    assert [talk.ask("ZCARD", key) for key in "abc"] == [4 - removed] * 3
+
+
+def test_a_large_sorted_set_is_bisected_by_member() -> None:
+    talk = Talk()
+    talk.ask("ZADD", "z", *(part for number in range(100, 400) for part in (number, number)))
+    assert talk.line("ZREVRANGEBYLEX z (203 [201") == [b"202", b"201"]
+    assert talk.line("ZLEXCOUNT z (390 +") == 9

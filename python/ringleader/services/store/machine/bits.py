@@ -9,7 +9,12 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final, NamedTuple, cast
 
-from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS, STORE_VALUE_BYTES_MAX
+from ringleader.limits import (
+    STORE_READ_INTEGERS_MAX,
+    STORE_STEP_BYTES,
+    STORE_STEP_ITEMS,
+    STORE_VALUE_BYTES_MAX,
+)
 from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.runtime.base.scheduler import Steps, finish
 from ringleader.runtime.base.streams import computed
@@ -166,6 +171,17 @@ def _operations(args: list[bytes]) -> Iterator[_Operation | None]:
         offset = _offset(operands[1], width)
         operand = 0 if name == b"GET" else integer(operands[2])
         yield _Operation(name, sign == b"i", width, offset, operand, overflow)
+
+
+def bitfield_ro(store: Keys, args: list[bytes]) -> Reply:
+    """Run BITFIELD_RO: return the values of integers within a string."""
+    if len(args) > 2 + 3 * STORE_READ_INTEGERS_MAX:
+        raise CommandError(f"ERR BITFIELD_RO may read at most {STORE_READ_INTEGERS_MAX} integers")
+    operations = list(filter(None, _operations(args)))
+    if any(operation.name != b"GET" for operation in operations):
+        raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
+    value = store.string(args[1]) or b""
+    return [operation.run(value) for operation in operations]
 
 
 def bitfield(store: Keys, args: list[bytes]) -> Steps[Reply]:

@@ -27,6 +27,7 @@ from ringleader.services.store.machine import (
     blocking,
     cross_shard,
     generic,
+    group_commands,
     hashes,
     hyperloglog,
     internal,
@@ -198,6 +199,7 @@ COMMANDS: Final = _table(
     ("BZPOPMAX", -3, "write blocking pop fast value level5", 1, -2, 1, blocking.bzpopmax),
     ("BZPOPMIN", -3, "write blocking pop fast value level5", 1, -2, 1, blocking.bzpopmin),
     ("BITFIELD", -2, "write denyoom value level5", 1, 1, 1, bits.bitfield),
+    ("BITFIELD_RO", -2, "read fast level6", 1, 1, 1, bits.bitfield_ro),
     ("GETBIT", 3, "read fast level5", 1, 1, 1, bits.getbit),
     ("SETBIT", 4, "write denyoom level5", 1, 1, 1, bits.setbit),
     ("RENAME", 3, "write level5", 1, 2, 1, generic.rename),
@@ -234,11 +236,27 @@ COMMANDS: Final = _table(
     ("SSCAN", -3, "read level5", 1, 1, 1, sets.sscan),
     ("SUNION", -2, "read level5", 1, -1, 1, sets.sunion),
     ("SUNIONSTORE", -3, "write denyoom level5", 1, -1, 1, sets.sunionstore),
+    ("XACK", -4, "write fast level6", 1, 1, 1, group_commands.xack),
     ("XADD", -5, "write denyoom fast level5", 1, 1, 1, streams.xadd),
+    ("XAUTOCLAIM", -6, "write pop fast value level6", 1, 1, 1, group_commands.xautoclaim),
+    ("XCLAIM", -6, "write pop fast value level6", 1, 1, 1, group_commands.xclaim),
     ("XDEL", -3, "write fast level5", 1, 1, 1, streams.xdel),
+    ("XGROUP", -2, "write level6", 2, 2, 1, group_commands.subcommand),
+    ("XINFO", -2, "read level6", 2, 2, 1, group_commands.subcommand),
     ("XLEN", 2, "read fast level5", 1, 1, 1, streams.xlen),
+    ("XPENDING", -3, "read level6", 1, 1, 1, group_commands.xpending),
     ("XRANGE", -4, "read level5", 1, 1, 1, streams.xrange),
     ("XREAD", -4, "read level5", 1, -1, 1, streams.xread, streams.read_keys),
+    (
+        "XREADGROUP",
+        -7,
+        "write pop value level6",
+        1,
+        -1,
+        1,
+        group_commands.xreadgroup,
+        streams.read_keys,
+    ),
     ("XREVRANGE", -4, "read level5", 1, 1, 1, streams.xrevrange),
     ("XTRIM", -4, "write level5", 1, 1, 1, streams.xtrim),
     ("ZADD", -4, "write denyoom fast level5", 1, 1, 1, sorted_sets.zadd),
@@ -254,7 +272,7 @@ COMMANDS: Final = _table(
     ("ZRANGEBYSCORE", -4, "read level5", 1, 1, 1, sorted_sets.zrangebyscore),
     ("ZRANK", 3, "read fast level5", 1, 1, 1, sorted_sets.zrank),
     ("ZREM", -3, "write fast level5", 1, 1, 1, sorted_sets.zrem),
-    ("ZREMRANGEBYLEX", 4, "write level5", 1, 1, 1, sorted_sets.zremrangebylex),
+    ("ZREMRANGEBYLEX", 4, "write level5", 1, 1, 1, sorted_sets.zremrangebylex_5),
     ("ZREMRANGEBYRANK", 4, "write level5", 1, 1, 1, sorted_sets.zremrangebyrank),
     ("ZREMRANGEBYSCORE", 4, "write level5", 1, 1, 1, sorted_sets.zremrangebyscore),
     ("ZREVRANGE", -4, "read level5", 1, 1, 1, sorted_sets.zrevrange),
@@ -309,6 +327,7 @@ INTERNAL: Final = _table(
     ("TXN.QUERY", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
     ("TXN.RESUME", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
     ("WATCH", -2, "write fast internal", 1, -1, 1, internal.watch),
+    ("ZSET.REMLEX", 4, "write internal level6", 1, 1, 1, sorted_sets.zremrangebylex),
     ("ZSET.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.zset_unpop),
 )
 
@@ -418,14 +437,29 @@ def check_sizes(command: DataCommand, args: list[bytes]) -> None:
 
 
 def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
-    """Return a client's command as it enters the log. A "random" command gets a seed as its last
-    argument, so that all replicas choose alike."""
+    """Give a "random" command a seed as its last argument, so that all replicas choose alike."""
     return [*args, random.randbytes(8)] if "random" in command.flags else args
 
 
-_SETS_EXPIRY: Final = frozenset(
+#: Old logs must replay as they ran. So a corrected write enters the log under a new name, as soon
+#: as the feature level allows that.
+SUCCESSORS: Final = {COMMANDS[b"ZREMRANGEBYLEX"]: INTERNAL[b"ZSET.REMLEX"]}
+
+
+def as_logged(
+    command: DataCommand, args: list[bytes], level: int
+) -> tuple[DataCommand, list[bytes]]:
+    """Return the command and the arguments that enter the log for a client's command."""
+    successor = SUCCESSORS.get(command)
+    if successor is not None and level >= successor.level:
+        return successor, [successor.name, *args[1:]]
+    return command, seeded(command, args)
+
+
+_USES_TIME: Final = frozenset(
     b"EXPIRE EXPIREAT GETEX PEXPIRE PEXPIREAT PSETEX SETEX "
-    b"LOCK.EXTEND LOCK.REACQUIRE LOCK.SHORTEN".split()
+    b"LOCK.EXTEND LOCK.REACQUIRE LOCK.SHORTEN "
+    b"XAUTOCLAIM XCLAIM XGROUP XINFO XPENDING XREADGROUP".split()
 )
 _EXPIRY_OPTIONS: Final = frozenset((b"EX", b"EXAT", b"PX", b"PXAT"))
 
@@ -436,7 +470,7 @@ def uses_time(command: DataCommand, args: list[bytes]) -> bool:
         return not _EXPIRY_OPTIONS.isdisjoint(map(bytes.upper, args[3:]))
     if command.name == b"XADD":
         return streams.uses_time(args)
-    return command.name in _SETS_EXPIRY or command.name == scripts.RUN
+    return command.name in _USES_TIME or command.name == scripts.RUN
 
 
 def may_grow(command: DataCommand, args: list[bytes]) -> bool:

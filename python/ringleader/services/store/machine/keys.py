@@ -44,6 +44,8 @@ def size_of(key: bytes, value: bytes | keyspace.Collection) -> int:
         return size + len(value)
     has_two_trees = isinstance(value, (keyspace.Fields, keyspace.SortedSet))
     size += len(value) * (FIELD_OVERHEAD_BYTES if has_two_trees else ELEMENT_OVERHEAD_BYTES)
+    if isinstance(value, keyspace.Stream):
+        size += value.meta_count * ELEMENT_OVERHEAD_BYTES
     return size + COLLECTION_OVERHEAD_BYTES + value.key_bytes + value.value_bytes
 
 
@@ -289,6 +291,16 @@ class Keys:
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
         self.touched(key)
+
+    def set_meta(self, key: bytes, name: bytes, value: bytes | None) -> bytes | None:
+        """Set one of a stream's metadata, or remove it, and return its old value or None."""
+        try:
+            result = self.data.set_meta(key, name, value)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result != value:
+            self.touched(key)
+        return result
 
     # --- single keys -----------------------------------------------------------------------------
 

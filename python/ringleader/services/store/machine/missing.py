@@ -10,7 +10,6 @@ _MANUAL: Final = "see the differences from Redis in the manual's page of command
 
 #: The names by advice. "A|B" is the subcommand B of A.
 _MISSING: Final = {
-    "use BITFIELD": "BITFIELD_RO",
     "read the strings with GET, and compute the result in the client": "BITOP BITPOS LCS",
     "use LPOP or RPOP, which take a count": "LMPOP",
     "use BLPOP or BRPOP": "BLMPOP",
@@ -23,10 +22,6 @@ _MISSING: Final = {
         "ZDIFF ZDIFFSTORE ZINTER ZINTERCARD ZINTERSTORE ZRANGESTORE ZUNION ZUNIONSTORE"
     ),
     "use a sorted set, or sort in the client": "SORT SORT_RO",
-    "streams have no consumer groups, so use XREAD, or a list with BLMOVE": (
-        "XACK XAUTOCLAIM XCLAIM XGROUP XPENDING XREADGROUP"
-    ),
-    "use XLEN, XRANGE or XREVRANGE": "XINFO",
     "give XADD an explicit id": "XSETID",
     "there are no geospatial indexes": (
         "GEOADD GEODIST GEOHASH GEOPOS GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER "

@@ -4,17 +4,22 @@ from __future__ import annotations
 
 import math
 import re
+from bisect import bisect_left
 from collections.abc import Callable
 from typing import Final, TypeAlias
 
 from ringleader.kernels import keyspace, requests
-from ringleader.runtime.base.replies import CommandError
+from ringleader.runtime.base.replies import INT64_MAX, CommandError
 from ringleader.services.store.machine.arguments import index_range
 from ringleader.services.store.machine.numbers import FLOAT_TEXT_BYTES_MAX
 from ringleader.services.store.machine.strings import NOT_FLOAT, integer
 
 #: Returns the ranks that a parsed range covers in a sorted set.
 Ranks: TypeAlias = Callable[[keyspace.SortedSet], range]
+
+#: Redis keeps a sorted set of up to this size as a plain sequence.
+_SMALL_MEMBERS: Final = 128
+_SMALL_BYTES: Final = 64 * _SMALL_MEMBERS
 
 #: What C's `strtod` reads, without NaN. The groups are the digits before the exponent.
 _DOUBLE: Final = re.compile(
@@ -67,8 +72,8 @@ def by_score(low: bytes, high: bytes) -> Ranks:
     )
 
 
-def by_member(low: bytes, high: bytes) -> Ranks:
-    """Parse a range of members, such as `[a +`, for a sorted set whose scores are all equal."""
+def by_member_of_lowest(low: bytes, high: bytes) -> Ranks:
+    """Parse a range of members, such as `[a +`, and look for its ends at the lowest score only."""
     if not all(text in (b"-", b"+") or text[:1] in (b"(", b"[") for text in (low, high)):
         raise CommandError("ERR min or max not valid string range item")
 
@@ -79,6 +84,49 @@ def by_member(low: bytes, high: bytes) -> Ranks:
         return scores.below_member(text[1:], text[:1] == after)
 
     return lambda scores: range(rank(scores, low, b"("), rank(scores, high, b"["))
+
+
+def _bisect(scores: keyspace.SortedSet, test: Callable[[bytes], bool]) -> int:
+    """Return the rank from which on the members pass a test."""
+    ranks = range(len(scores))
+    return bisect_left(ranks, True, key=lambda at: test(scores.ranked(at, 1, 1)[1][0]))
+
+
+def by_member(low: bytes, high: bytes, reverse: bool = False) -> Ranks:
+    """Parse a range of members, such as `[a +`. With `reverse`, it is searched from its end.
+
+    If scores differ, the members need not be in order. Like Redis, this then goes through a small
+    set member by member, and bisects a large one.
+    """
+    of_lowest = by_member_of_lowest(low, high)
+
+    def reaches_low(member: bytes) -> bool:
+        """Return whether a member is not below the range."""
+        return low == b"-" or (low != b"+" and (member, low[:1] == b"[") > (low[1:], False))
+
+    def passes_high(member: bytes) -> bool:
+        """Return whether a member is above the range."""
+        return high == b"-" or (high != b"+" and (member, high[:1] == b"(") > (high[1:], False))
+
+    def ranks(scores: keyspace.SortedSet) -> range:
+        """Return the ranks of the range in a sorted set."""
+        every = range(len(scores))
+        if scores.below(scores.ranked(0, 1, 1)[2][0], True) == len(every):
+            return of_lowest(scores)
+        if len(every) > _SMALL_MEMBERS or scores.key_bytes > _SMALL_BYTES:
+            return range(_bisect(scores, reaches_low), _bisect(scores, passes_high))
+        members = scores.ranked(0, len(every), INT64_MAX)[1]
+        if passes_high(members[0]) or not reaches_low(members[-1]):
+            return range(0)
+        if reverse:
+            stop = 1 + max(at for at in every if not passes_high(members[at]))
+            below = (at for at in every[:stop] if not reaches_low(members[at]))
+            return range(1 + max(below, default=-1), stop)
+        start = min(at for at in every if reaches_low(members[at]))
+        above = (at for at in every[start:] if passes_high(members[at]))
+        return range(start, min(above, default=len(every)))
+
+    return ranks
 
 
 def by_rank(low: bytes, high: bytes) -> Ranks:

@@ -15,17 +15,18 @@ from ringleader.limits import (
     STORE_KEY_BYTES_MAX,
     TRANSACTION_BYTES_MAX,
 )
-from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream, Rows
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream
 from ringleader.services.store.machine import scripts
 from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.commands import (
     COMMANDS,
     INTERNAL,
     DataCommand,
+    as_logged,
+    check_level,
     check_sizes,
     has_arity,
     keys_of,
-    seeded,
 )
 from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.missing import missing_error
@@ -75,6 +76,8 @@ TOO_LARGE: Final = (
     f"its writes and its reply do not fit into one log entry, which holds {BATCH_COMMANDS_MAX} "
     f"writes and {TRANSACTION_BYTES_MAX >> 20} MiB"
 )
+#: A script proves that this level is active, even if its leader has not learnt that yet.
+_SCRIPTS_LEVEL: Final = INTERNAL[scripts.RUN].level
 #: What each argument adds to a log entry besides its own bytes.
 _ARGUMENT_BYTES: Final = 5
 
@@ -147,7 +150,7 @@ class ScriptCalls:
                 if (kind := reply.__class__) is not int and kind is not bytes:
                     if kind is GeneratorType:
                         reply = yield from resumed(store, reply)
-                    if isinstance(reply, (ReplyStream, Rows)):
+                    if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
                         reply = yield from whole(reply)
                 if store.keys.data.value_bytes > most_bytes:
                     raise stopped(f"it added more than {COMMAND_BYTES_MAX >> 20} MiB of data")
@@ -169,6 +172,8 @@ class ScriptCalls:
             return _READ_ONLY
         size = sum(map(len, args))
         try:
+            if command.level > _SCRIPTS_LEVEL:
+                check_level(command, self._store.level())
             if size > STORE_KEY_BYTES_MAX:
                 check_sizes(command, args)
             if self._slots is not None:
@@ -178,7 +183,7 @@ class ScriptCalls:
                     raise CommandError(_UNDECLARED)
         except CommandError as error:
             return error.reply
-        args = seeded(command, args)
+        command, args = as_logged(command, args, self._store.level())
         if command.is_write:
             # A write that fails is logged too, because it may have removed an expired key.
             self.writes.append(args)

@@ -58,6 +58,9 @@ READ_ONLY: Final = b"r"
 SHARDED: Final = b"s"
 NOT_RUN: Final = "TRYAGAIN the shard's leader was not ready for scripts: this one was not executed"
 
+#: A longer list that a command returns holds no stream.
+_NESTING_ITEMS_MAX: Final = 4
+
 _encode = msgspec.msgpack.Encoder().encode
 decode_texts = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
 
@@ -154,13 +157,20 @@ def stopped(why: str) -> CommandError:
     )
 
 
+def has_streams_inside(reply: Reply) -> bool:
+    """Return whether a command's reply may hold streams, as those of XREAD and XAUTOCLAIM do."""
+    if reply.__class__ is list and len(reply) <= _NESTING_ITEMS_MAX:
+        return ValueStream in map(type, reply)
+    return isinstance(reply, Rows)
+
+
 def whole(reply: Reply) -> Generator[None, None, Reply]:
     """Read the streams in a reply in steps, and return it as an ordinary value.
 
     Raises:
         CommandError: it is too large for a script.
     """
-    if isinstance(reply, Rows):
+    if has_streams_inside(reply):
         for at, item in enumerate(reply):
             reply[at] = yield from whole(item)
         return reply

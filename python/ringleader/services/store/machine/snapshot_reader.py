@@ -146,10 +146,10 @@ def _read_key(reader: Reader, data: keyspace.Keyspace, key: bytes) -> Iterator[N
         yield
         data.put(key, value, False)
         return
-    kind = _HASH
+    kind, length = _HASH, 0
     if first_byte in ARRAY:
         length, kind = reader.number(ARRAY), reader.number(NUMBER, _STREAM)
-        if kind < _LIST or length != 2 + (kind == _STREAM):
+        if kind < _LIST or length not in ((3, 4) if kind == _STREAM else (2,)):
             raise invalid("a value has an unknown type")
     last_id = (yield from reader.string()) if kind == _STREAM else None
     count = reader.number(ARRAY if kind in (_LIST, _SET) else MAP)
@@ -161,6 +161,12 @@ def _read_key(reader: Reader, data: keyspace.Keyspace, key: bytes) -> Iterator[N
         raise invalid("a collection is empty")
     if len(data[key]) != count:
         raise invalid("a field or member occurs twice")
+    for at in range(1, reader.number(MAP) + 1 if length == 4 else 0):
+        name = yield from reader.string()
+        if data.set_meta(key, name, (yield from reader.string())) is not None:
+            raise invalid("a name occurs twice in the metadata of a stream")
+        if at % 128 == 0:
+            yield
 
 
 def _read_item(

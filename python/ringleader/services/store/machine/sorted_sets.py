@@ -21,6 +21,7 @@ from ringleader.services.store.machine.ranges import remove_and_reply
 from ringleader.services.store.machine.scores import (
     Ranks,
     by_member,
+    by_member_of_lowest,
     by_rank,
     by_score,
     parse_score,
@@ -215,7 +216,10 @@ def _range(store: Keys, args: list[bytes], parse: _Parse | None, reverse: bool |
     if with_scores and parse is by_member:
         raise CommandError(f"{SYNTAX}, WITHSCORES not supported in combination with BYLEX")
     is_swapped = reverse and parse is not by_rank
-    ranks_in = parse(args[3], args[2]) if is_swapped else parse(args[2], args[3])
+    if is_swapped and parse is by_member:
+        ranks_in = by_member(args[3], args[2], reverse=True)
+    else:
+        ranks_in = parse(args[3], args[2]) if is_swapped else parse(args[2], args[3])
     scores = store.sorted_set_at(args[1])
     if scores is None:
         return []
@@ -298,6 +302,11 @@ def zremrangebyscore(store: Keys, args: list[bytes]) -> Reply:
 def zremrangebylex(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREMRANGEBYLEX: remove the members in a range of members, and return how many."""
     return _remove(store, args, by_member)
+
+
+def zremrangebylex_5(store: Keys, args: list[bytes]) -> Reply:
+    """Run ZREMRANGEBYLEX as feature level 5 has logged it. That differs if the scores do."""
+    return _remove(store, args, by_member_of_lowest)
 
 
 def _pop(store: Keys, args: list[bytes], highest: bool) -> Reply:

@@ -1,4 +1,4 @@
-"""The Redis commands on streams, without consumer groups. An empty stream keeps its key.
+"""The Redis commands on the entries of streams. An empty stream keeps its key.
 
 An id is written `milliseconds-sequence`. Here it is one number, with the sequence in its low 64
 bits. The keyspace has it as 16 bytes, and has an entry's fields as one MessagePack array.
@@ -22,13 +22,12 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, CommandError, Reply, Rows
 from ringleader.runtime.base.streams import VALUES, Parts, ValueStream, listing
 from ringleader.services.store.machine.arguments import OPTIONS_MAX, check_key_count, parts
+from ringleader.services.store.machine.groups import ID_BYTES, ID_MAX, count_removals
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.ranges import remove_and_reply
 from ringleader.services.store.machine.strings import SYNTAX, integer, wrong_arity
 
-_ID_BYTES: Final = 16
-_ID_MAX: Final = 2**128 - 1
 _SEQUENCE_MAX: Final = 2**64 - 1
 _ID_TEXT_BYTES_MAX: Final = 127
 _INVALID_ID: Final = "ERR Invalid stream ID specified as stream command argument"
@@ -36,10 +35,11 @@ _ID_TOO_LOW: Final = (
     "ERR The ID specified in XADD is equal or smaller than the target stream top item"
 )
 #: XREAD lists the entries of only so many streams at once, and the others as the client reads.
-_STREAMS_AT_ONCE: Final = 4
+STREAMS_AT_ONCE: Final = 4
 
 _pack = msgspec.msgpack.Encoder().encode
-_unpack = msgspec.msgpack.Decoder(list[bytes]).decode
+#: Returns [field, value, ...] for an entry as the keyspace has it.
+unpack_fields = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
 # --- ids ---------------------------------------------------------------------------------------
@@ -69,14 +69,25 @@ def last_id(stream: keyspace.Stream | None) -> int:
 
 
 def _below(stream: keyspace.Stream, entry_id: int, inclusive: bool = False) -> int:
-    return stream.below(entry_id.to_bytes(_ID_BYTES), inclusive)
+    return stream.below(entry_id.to_bytes(ID_BYTES), inclusive)
 
 
 def _bound(text: bytes, sequence: int) -> tuple[int, bool]:
     """Parse one end of a range of ids, and return it and whether it is excluded."""
     if text in (b"-", b"+"):
-        return 0 if text == b"-" else _ID_MAX, False
+        return 0 if text == b"-" else ID_MAX, False
     return parse_id(text.removeprefix(b"("), sequence), text[:1] == b"("
+
+
+def interval(start: bytes, end: bytes) -> tuple[int, int]:
+    """Parse a range of ids, and return the first and the last id in it."""
+    first, skips_first = _bound(start, 0)
+    if skips_first and first == ID_MAX:
+        raise CommandError("ERR invalid start ID for the interval")
+    last, skips_last = _bound(end, _SEQUENCE_MAX)
+    if skips_last and not last:
+        raise CommandError("ERR invalid end ID for the interval")
+    return first + skips_first, last - skips_last
 
 
 # --- adding and trimming -----------------------------------------------------------------------
@@ -183,17 +194,22 @@ def xadd(store: Keys, args: list[bytes]) -> Reply:
     last = last_id(store.stream_at(key))
     if not options.creates and key not in store.data:
         return None
-    if last == _ID_MAX:
+    if last == ID_MAX:
         raise CommandError(
             "ERR The stream has exhausted the last possible ID, unable to add more items"
         )
     new = max(wanted, last + 1)
     if text != b"*" and (new != wanted if is_given else new >> 64 != wanted >> 64):
         raise CommandError(_ID_TOO_LOW)
-    store.append(key, new.to_bytes(_ID_BYTES), _pack(fields))
-    return remove_and_reply(
-        store, key, range(_excess(store.stream_at(key), options)), format_id(new)
-    )
+    store.append(key, new.to_bytes(ID_BYTES), _pack(fields))
+    return _trim(store, key, _excess(store.stream_at(key), options), format_id(new))
+
+
+def _trim(store: Keys, key: bytes, count: int, reply: Reply) -> Reply:
+    """Remove the oldest entries like `remove_and_reply`."""
+    if count:
+        count_removals(store, key, count)
+    return remove_and_reply(store, key, range(count), reply)
 
 
 def xtrim(store: Keys, args: list[bytes]) -> Reply:
@@ -201,7 +217,7 @@ def xtrim(store: Keys, args: list[bytes]) -> Reply:
     and return how many."""
     options = _options(args, False)
     count = _excess(store.stream_at(args[1]), options)
-    return remove_and_reply(store, args[1], range(count), count)
+    return _trim(store, args[1], count, count)
 
 
 def xdel(store: Keys, args: list[bytes]) -> Reply:
@@ -215,7 +231,10 @@ def xdel(store: Keys, args: list[bytes]) -> Reply:
         assert stream is not None
         start, stop = _below(stream, entry_id), _below(stream, entry_id, True)
         del stream  # or else the removal would copy nodes of the tree
-        return stop - start and store.remove_range(args[1], start, 1)
+        if start == stop:
+            return 0
+        count_removals(store, args[1], 1, entry_id)
+        return store.remove_range(args[1], start, 1)
 
     def steps() -> Generator[None, None, int]:
         """Check all ids, and then remove their entries."""
@@ -240,11 +259,11 @@ def xlen(store: Keys, args: list[bytes]) -> Reply:
     return len(store.stream_at(args[1]) or ())
 
 
-def _pages(stream: keyspace.Stream, positions: range, reverse: bool = False) -> Parts:
+def pages(stream: keyspace.Stream, positions: range, reverse: bool = False) -> Parts:
     """Return the `Parts` of the entries at these positions, which count from the newest entry if
     `reverse`."""
 
-    def pages() -> Iterator[list[Reply]]:
+    def listed() -> Iterator[list[Reply]]:
         """Yield short lists of [id, [field, value, ...]]."""
         at = positions.start
         while at < positions.stop:
@@ -252,21 +271,16 @@ def _pages(stream: keyspace.Stream, positions: range, reverse: bool = False) -> 
             count = min(positions.stop - at, STORE_STEP_ITEMS // 4 + 1)
             at, found = stream.listed(at, count, STORE_STEP_BYTES // 16 + 1, reverse)
             yield [
-                [format_id(int.from_bytes(entry_id)), _unpack(fields)]
+                [format_id(int.from_bytes(entry_id)), unpack_fields(fields)]
                 for entry_id, fields in zip(found[::2], found[1::2], strict=True)
             ]
 
-    return pages
+    return listed
 
 
 def _range(store: Keys, args: list[bytes], reverse: bool) -> Reply:
     """Run `XRANGE key start end [COUNT count]`, or XREVRANGE, which has the end first."""
-    first, skips_first = _bound(args[2 + reverse], 0)
-    if skips_first and first == _ID_MAX:
-        raise CommandError("ERR invalid start ID for the interval")
-    last, skips_last = _bound(args[3 - reverse], _SEQUENCE_MAX)
-    if skips_last and not last:
-        raise CommandError("ERR invalid end ID for the interval")
+    first, last = interval(args[2 + reverse], args[3 - reverse])
     count = INT64_MAX
     for at in range(4, len(args), 2):
         if args[at].upper() != b"COUNT" or at + 1 == len(args) or at > OPTIONS_MAX:
@@ -277,9 +291,9 @@ def _range(store: Keys, args: list[bytes], reverse: bool) -> Reply:
         return []
     if count <= 0:
         return NULL_ARRAY
-    start, stop = _below(stream, first, skips_first), _below(stream, last, not skips_last)
+    start, stop = _below(stream, first), _below(stream, last, True)
     positions = range(len(stream) - stop, len(stream) - start) if reverse else range(start, stop)
-    return listing(_pages(stream, positions[:count], reverse), len(positions[:count]))
+    return listing(pages(stream, positions[:count], reverse), len(positions[:count]))
 
 
 def xrange(store: Keys, args: list[bytes]) -> Reply:
@@ -294,40 +308,56 @@ def xrevrange(store: Keys, args: list[bytes]) -> Reply:
 
 @dataclass(slots=True)
 class Read:
-    """The arguments of `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key ... id ...`.
+    """The arguments of `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key ... id ...`, or of
+    XREADGROUP, which also takes `GROUP group consumer` and NOACK.
 
     Attributes:
         count: the most entries to return from each stream.
         block_ms: the value of BLOCK, or None.
         keys, ids: the streams, and for each the text of the id after which to read.
+        acks: False after NOACK.
     """
 
     count: int
     block_ms: int | None
     keys: list[bytes]
     ids: list[bytes]
+    group: bytes
+    consumer: bytes
+    acks: bool
 
 
 def parse_read(args: list[bytes]) -> Read:
-    """Parse the arguments of XREAD apart from its ids, or raise `CommandError`."""
-    count, block_ms = 0, None
-    for at in range(1, min(len(args), OPTIONS_MAX), 2):
+    """Parse XREAD or XREADGROUP apart from its ids, or raise `CommandError`."""
+    count, block_ms, names, acks, at = 0, None, [], True, 1
+    has_group = args[0].upper() == b"XREADGROUP"
+    while at < min(len(args), OPTIONS_MAX):
         option, left = args[at].upper(), len(args) - at - 1
         if option == b"NOACK" or (option == b"GROUP" and left >= 2):
-            raise CommandError(
-                f"ERR The {option.decode()} option is only supported by XREADGROUP. "
-                "You called XREAD instead."
-            )
+            if not has_group:
+                raise CommandError(
+                    f"ERR The {option.decode()} option is only supported by XREADGROUP. "
+                    "You called XREAD instead."
+                )
+            if option == b"NOACK":
+                acks, at = False, at + 1
+            else:
+                names, at = args[at + 1 : at + 3], at + 3
+            continue
         if option == b"STREAMS" and left:
             if left % 2:
                 raise CommandError(
                     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must "
                     "be specified."
                 )
+            if has_group and not names:
+                raise CommandError("ERR Missing GROUP option for XREADGROUP")
             check_key_count(left // 2)
             middle = len(args) - left // 2
-            count = count if count > 0 else INT64_MAX
-            return Read(count, block_ms, args[at + 1 : middle], args[middle:])
+            count, (group, consumer) = count if count > 0 else INT64_MAX, names or (b"", b"")
+            return Read(
+                count, block_ms, args[at + 1 : middle], args[middle:], group, consumer, acks
+            )
         if option == b"COUNT" and left:
             count = integer(args[at + 1])
         elif option == b"BLOCK" and left:
@@ -337,11 +367,12 @@ def parse_read(args: list[bytes]) -> Read:
                 raise CommandError("ERR timeout is negative")
         else:
             break
+        at += 2
     raise CommandError(SYNTAX)
 
 
 def read_keys(args: list[bytes]) -> list[bytes]:
-    """Return the keys of an XREAD, or raise `CommandError`."""
+    """Return the keys of an XREAD or an XREADGROUP, or raise `CommandError`."""
     return parse_read(args).keys
 
 
@@ -355,8 +386,8 @@ def xread(store: Keys, args: list[bytes]) -> Reply:
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                 "<group> <consumer> option."
             )
-        after = _ID_MAX if text == b"$" else parse_id(text)
+        after = ID_MAX if text == b"$" else parse_id(text)
         if stream and (positions := range(_below(stream, after, True), len(stream))[: read.count]):
-            make = listing if len(rows) < 2 * _STREAMS_AT_ONCE else ValueStream
-            rows += key, make(_pages(stream, positions), len(positions), VALUES)
+            make = listing if len(rows) < 2 * STREAMS_AT_ONCE else ValueStream
+            rows += key, make(pages(stream, positions), len(positions), VALUES)
     return rows or NULL_ARRAY

@@ -209,6 +209,8 @@ class BlockedCommand:
         is_attempting: True while its pop or read is in flight.
     """
 
+    _waits_across_shards = True
+
     def __init__(
         self,
         owner: BlockedCommands,
@@ -405,7 +407,7 @@ class BlockedCommand:
             self._unseen.difference_update(keys)
             self._answered_s = owner.timers.now_s()
             self._begin_round()
-        elif is_error and reply.text == CROSSSLOT and self._kind != key_waits.STREAM:
+        elif is_error and reply.text == CROSSSLOT and self._waits_across_shards:
             self._begin_round(is_first=True)  # a split has come between the keys
         elif is_error and reply.text.startswith("TRYAGAIN ") and self._may_begin_again(reply):
             self._answered_s = now_s = owner.timers.now_s()
@@ -435,16 +437,19 @@ class BlockedCommand:
 
 @final
 class BlockedRead(BlockedCommand):
-    """One XREAD with BLOCK. Its streams are in one shard.
+    """One XREAD or XREADGROUP with BLOCK. Its streams are in one shard.
 
-    It first reads as XREAD does. Then it replaces each id `$` by the stream's last id, and waits.
+    It first reads without waiting. Then it replaces each id `$` by the stream's last id, and waits.
+    A delivery to a consumer is never undone, because its entries stay pending.
     """
+
+    _waits_across_shards = False
 
     def start(self) -> None:
         """Read the streams, and wait if they have no entries to return."""
         self._owner.commands[self] = None
         self._read = streams.parse_read(self._args)
-        self._execute(COMMANDS[b"XREAD"], self._args, self._shard, self._on_first_read)
+        self._execute(COMMANDS[self._name], self._args, self._shard, self._on_first_read)
 
     @property
     def _shard(self) -> int:
@@ -466,7 +471,9 @@ class BlockedRead(BlockedCommand):
         self._on_attempt(self._keys, reply)
 
     def _wanted(self, keys: list[bytes]) -> list[bytes]:
-        """Return each key with the lowest id after which the command reads it."""
+        """Return each key, for XREAD with the lowest id after which the command reads it."""
+        if self._kind != key_waits.STREAM:
+            return keys
         lowest: dict[bytes, bytes] = {}
         for key, text in zip(self._read.keys, self._read.ids, strict=True):
             id = streams.parse_id(text).to_bytes(16)
@@ -479,4 +486,4 @@ class BlockedRead(BlockedCommand):
             self._finish(ReplyError(CROSSSLOT))  # a split has come between the streams
         else:
             done = partial(self._on_attempt, self._keys)
-            self._execute(COMMANDS[b"XREAD"], self._args, shard, done)
+            self._execute(COMMANDS[self._name], self._args, shard, done)

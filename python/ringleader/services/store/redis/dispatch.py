@@ -19,7 +19,7 @@ from ringleader.services.store.redis.requests import Oversized
 #: The type of the session on which commands run. `RedisSession` imports this module.
 S = TypeVar("S")
 Run: TypeAlias = Callable[[S, list[bytes], ReplyWaiter], Reply]
-Translate: TypeAlias = Callable[[list[bytes], int], tuple[DataCommand, list[bytes]]]
+Translate: TypeAlias = Callable[[list[bytes], int], tuple[DataCommand, list[bytes]] | None]
 
 
 class ShardExecutor(Protocol):

@@ -6,7 +6,8 @@
 A *ticket* names one blocking command. Its wait is answered with the position of a key that has an
 element for it. That element is then *reserved*, so that it wakes no other waiter, until the command
 is done or waits again. The waiter with the lowest `since_ms` is woken first. Reading a stream
-removes nothing, so a new entry wakes all who wait for an id above theirs.
+removes nothing, so a new entry wakes all who wait for an id above theirs. The elements of
+a consumer group are the entries that it has not delivered yet.
 
 A wait that wakes nobody ends with `EMPTY` or `RESERVED`. A *strict* wait begins only when the
 replica's state is known to be current, so its `EMPTY` is a linearizable read. It is also woken by a
@@ -18,6 +19,7 @@ they need neither the log nor any handling of lost nodes, new leaders and splits
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_left, insort
 from collections.abc import Callable
 from functools import partial
@@ -36,6 +38,7 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.replica import Args, Replica
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.routing.leader_calls import Answer
+from ringleader.services.store.machine.groups import Group
 from ringleader.services.store.machine.store import Store
 
 WAIT: Final = b"KEYS.WAIT"
@@ -44,6 +47,8 @@ DONE: Final = b"KEYS.DONE"
 LIST: Final = b"list"
 SORTED_SET: Final = b"zset"
 STREAM: Final = b"stream"
+#: This and the name of a consumer group make one more kind.
+GROUP: Final = b"group "
 #: The replies to a wait whose keys have no elements, and only elements for other waiters.
 EMPTY: Final = -1
 RESERVED: Final = -2
@@ -92,27 +97,42 @@ class _Wait:
 
 @final
 class _Queue:
-    """The waits for one key, by kind and oldest first, and the number of its reserved elements."""
+    """The waits for one key, by kind and oldest first, and those for which it reserves elements."""
 
-    __slots__ = ("_changed", "key", "reserved_count", "store", "waits")
+    __slots__ = ("_changed", "key", "reserved", "store", "waits")
 
     def __init__(self, store: Store, key: bytes, changed: dict[_Queue, None]) -> None:
         self.store = store
         self.key = key
         self.waits: dict[bytes, list[_Wait]] = {}
-        self.reserved_count = 0
+        self.reserved: dict[bytes, set[_Wait]] = {}
         self._changed = changed
 
     def __call__(self) -> None:
         """Note that the key was modified. The store calls this."""
         self._changed[self] = None
 
+    def _count(self, kind: bytes) -> int:
+        """Return the number of the key's elements for a kind of wait. All who wait for a group that
+        is gone are woken, to get their error."""
+        data = self.store.keys.data
+        held = data.type_of(self.key).encode()
+        if not kind.startswith(GROUP):
+            return len(data[self.key]) if held == kind else 0
+        stream: Any = data[self.key] if held == STREAM else None
+        group = Group.of(stream, kind.removeprefix(GROUP))
+        return sys.maxsize if group is None else len(group.undelivered())
+
+    def free_count(self, kind: bytes) -> int:
+        """Return how many of the key's elements for a kind of wait are not reserved."""
+        return max(self._count(kind) - len(self.reserved.get(kind, ())), 0)
+
     def has_element_for(self, wait: _Wait) -> bool:
         """Return whether the key has an element that the wait wants, even if it is reserved."""
-        data = self.store.keys.data
-        if data.type_of(self.key).encode() != wait.kind:
+        if not self._count(wait.kind):
             return False
-        return wait.kind != STREAM or _has_entry_after(data.get(self.key), wait.ids[self.key])
+        data = self.store.keys.data
+        return wait.kind != STREAM or _has_entry_after(data[self.key], wait.ids[self.key])
 
 
 def _has_entry_after(stream: Any, id: bytes) -> bool:
@@ -128,7 +148,8 @@ def _is_valid(args: Args) -> bool:
     if not keys or not all(len(it) < 20 and it.isdigit() for it in args[1:4]):
         return False
     if args[4] != STREAM:
-        return args[4] in (LIST, SORTED_SET) and len(keys) <= BLOCKING_KEYS_MAX
+        is_known = args[4] in (LIST, SORTED_SET) or args[4].startswith(GROUP)
+        return is_known and len(keys) <= BLOCKING_KEYS_MAX
     is_even = len(keys) % 2 == 0 and len(keys) <= 2 * BLOCKING_KEYS_MAX
     return is_even and all(len(id) == 16 for id in keys[1::2])
 
@@ -228,7 +249,7 @@ class KeyWaits:
         if wait.kind == STREAM:
             return True
         ahead = bisect_left(queue.waits[wait.kind], wait.rank, key=_rank)
-        return ahead + queue.reserved_count < len(queue.store.keys.data.get(queue.key) or ())
+        return ahead < queue.free_count(wait.kind)
 
     def wake_changed(self, has_time: Callable[[], bool]) -> None:
         """Wake the waiters of modified keys: one, and more while `has_time()`."""
@@ -236,12 +257,10 @@ class KeyWaits:
         while changed:
             queue = next(iter(changed))
             del changed[queue]
-            kind = queue.store.keys.data.type_of(queue.key).encode()
-            waits = queue.waits.get(kind, [])
-            if kind != STREAM:
-                count = len(queue.store.keys.data.get(queue.key) or ()) - queue.reserved_count
-                waits = waits[: max(0, count)]
-            for wait in waits.copy():
+            waits: list[_Wait] = []
+            for kind, some in queue.waits.items():
+                waits += some if kind == STREAM else some[: queue.free_count(kind)]
+            for wait in waits:
                 # An answer may have run other commands, which have ended or woken this wait.
                 if wait.answer is None or not queue.has_element_for(wait):
                     continue
@@ -258,7 +277,7 @@ class KeyWaits:
         if wait.kind == STREAM:
             self._end(wait, at)
             return
-        queue.reserved_count += 1
+        queue.reserved.setdefault(wait.kind, set()).add(wait)
         self._leave_queues(wait)
         wait.queues = [queue]
         self._set_timer(wait, self._timers.now_s() + BLOCKING_WAIT_SECONDS)
@@ -291,7 +310,9 @@ class KeyWaits:
             answer(reply)
             return
         (queue,) = wait.queues
-        queue.reserved_count -= 1
+        queue.reserved[wait.kind].remove(wait)
+        if not queue.reserved[wait.kind]:
+            del queue.reserved[wait.kind]
         if queue.waits:
             queue()
         self._drop_if_unused(queue)
@@ -307,5 +328,5 @@ class KeyWaits:
 
     @staticmethod
     def _drop_if_unused(queue: _Queue) -> None:
-        if not queue.waits and not queue.reserved_count:
+        if not queue.waits and not queue.reserved:
             del queue.store.keys.awaited[queue.key]

@@ -1,4 +1,4 @@
-"""Begins BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BZPOPMIN, BZPOPMAX, and XREAD with BLOCK.
+"""Begins BLPOP, BRPOP, BLMOVE, BRPOPLPUSH, BZPOPMIN, BZPOPMAX, and reads of streams with BLOCK.
 
 Each runs alone on its connection, as a `BlockedCommand`. A transaction queues the data command of
 the same name instead, which does not wait.
@@ -20,11 +20,9 @@ from ringleader.services.store.redis.blocked import BlockedCommand, BlockedRead
 from ringleader.services.store.redis.commands import conditional
 from ringleader.services.store.redis.databases import NO_SHARDS
 from ringleader.services.store.redis.dispatch import LocalCommand, Run
-from ringleader.services.store.redis.key_waits import LIST, SORTED_SET, STREAM
+from ringleader.services.store.redis.key_waits import GROUP, LIST, SORTED_SET, STREAM
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import BLOCKED
-
-_XREAD: Final = commands.COMMANDS[b"XREAD"]
 
 
 def _check_keys(command: DataCommand, args: list[bytes], keys: list[bytes]) -> None:
@@ -55,18 +53,20 @@ def _pop(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
 
 
 def _xread(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run XREAD. With BLOCK, wait until one of its streams has an entry to return."""
-    check_level(_XREAD, session.state.cluster.level.active)
+    """Run XREAD or XREADGROUP. With BLOCK, wait until a stream has an entry to return."""
+    command = commands.COMMANDS[args[0].upper()]
+    check_level(command, session.state.cluster.level.active)
     read = streams.parse_read(args)
     if read.block_ms is None:
-        return session.route(_XREAD, args, waiter)
-    _check_keys(_XREAD, args, read.keys)
+        return session.route(command, args, waiter)
+    _check_keys(command, args, read.keys)
     if len({session.shards[slot_of(key)] for key in read.keys}) > 1:
         raise CommandError(CROSSSLOT)
     if session.shards is NO_SHARDS and not session.await_database(True):  # a wait needs a leader
         return BLOCKED
     owner, timeout_s = session.state.blocking, read.block_ms / 1000
-    return session.block(BlockedRead(owner, session, args, read.keys, STREAM, timeout_s, waiter))
+    kind = GROUP + read.group if command.is_write else STREAM
+    return session.block(BlockedRead(owner, session, args, read.keys, kind, timeout_s, waiter))
 
 
 def _local(command: DataCommand, run: Run[RedisSession]) -> LocalCommand[RedisSession]:
@@ -75,5 +75,5 @@ def _local(command: DataCommand, run: Run[RedisSession]) -> LocalCommand[RedisSe
 
 COMMANDS: Final = (
     *(_local(it, _pop) for it in commands.COMMANDS.values() if "blocking" in it.flags),
-    _local(_XREAD, _xread),
+    *(_local(commands.COMMANDS[name], _xread) for name in (b"XREAD", b"XREADGROUP")),
 )

@@ -134,7 +134,8 @@ class _Attempt:
         if atomic.has_one_time(self._session):
             self.time_ms = yield from self._beginning(scripts.declared_keys(run))
         yield from self._watching(scripts.declared_keys(run))
-        empty = Store(has_time=lambda: False)  # it gives the script only its time
+        # This store gives the script only its time and the feature level.
+        empty = Store(lambda: state.cluster.level.active, has_time=lambda: False)
         empty.keys.now = self.time_ms or state.router.clock.wall_ms()
         calls = ScriptCalls(empty, lambda command, args: None, self._calling)
         self.writes = calls.writes
