@@ -186,6 +186,7 @@ static void do_job(lane *own, rl_job *job) {
     int how = job->flush & ~RL_FLUSH_DIRECT;
     job->error = job->flush & RL_FLUSH_DIRECT ? write_direct(own, job) : write_pieces(job);
     if (!job->error && how != RL_FLUSH_NONE) job->error = flush(job->fd, how);
+    if (!job->error) job->error = write_run(job->then_fd, job->then.data, job->then.size, 0, 1);
     job->nanoseconds = now() - start;
 }
 

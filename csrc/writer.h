@@ -27,6 +27,10 @@ typedef struct rl_job {
     uint64_t offset;
     int fd;
     int flush;
+    /* Unless it is empty, `then` is written to the start of then_fd once the flush has succeeded.
+     * It is not flushed. */
+    rl_span then;
+    int then_fd;
     /* Set when it is taken: 0 or an errno, and how long it took at the disk. */
     int error;
     uint64_t nanoseconds;

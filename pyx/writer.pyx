@@ -91,14 +91,16 @@ cdef class Writer:
         """Number of jobs that `poll()` has not returned yet."""
         return self._pending
 
-    def submit(self, token, fd, offset, buffers, flush=RL_FLUSH_DATA, lane=0):
+    def submit(self, token, fd, offset, buffers, flush=RL_FLUSH_DATA, lane=0, then=None):
         """Write `buffers` in order at `offset`, then sync as `flush` says.
 
-        The buffers are held, and must not change, until `poll()` returns `token`.
+        The buffers are held, and must not change, until `poll()` returns `token`. If `then` is a
+        descriptor and a buffer, that buffer is written to the start of that file once the sync has
+        succeeded, and is not synced.
         """
         self._check()
         cdef uint64_t number, start
-        cdef int descriptor = fd, how = flush
+        cdef int descriptor = fd, how = flush, then_fd = -1
         cdef Py_ssize_t index = lane
         cdef size_t at
         if not 0 <= index < self._lanes:
@@ -112,6 +114,10 @@ cdef class Writer:
         if how & RL_FLUSH_DIRECT and start % RL_WRITER_BLOCK_BYTES:
             raise ValueError(f"offset {offset} is not a multiple of {RL_WRITER_BLOCK_BYTES}")
         cdef list items = list(buffers)
+        cdef size_t count = len(items)
+        if then is not None:
+            then_fd, last = then
+            items.append(last)
         cdef Held *held = hold(len(items))
         try:
             for at in range(<size_t>len(items)):
@@ -124,7 +130,9 @@ cdef class Writer:
             raise
         held.token = number
         held.job.pieces = held.pieces
-        held.job.count = held.count
+        held.job.count = count
+        held.job.then = held.pieces[count] if then is not None else rl_span(NULL, 0)
+        held.job.then_fd = then_fd
         held.job.offset = start
         held.job.fd = descriptor
         held.job.flush = how

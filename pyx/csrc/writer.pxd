@@ -16,6 +16,8 @@ cdef extern from "writer.h" nogil:
         uint64_t offset
         int fd
         int flush
+        rl_span then
+        int then_fd
         int error
         uint64_t nanoseconds
     ctypedef struct rl_writer:

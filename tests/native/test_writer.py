@@ -72,6 +72,17 @@ def test_what_is_written(kernel: ModuleType, file: int) -> None:
     assert writer.poll() == []
 
 
+def test_a_second_write_follows_only_a_job_that_succeeded(kernel: ModuleType, file: int) -> None:
+    writer, closed = kernel.Writer(), 2**30
+    writer.submit(1, file, 4, [b"log"], then=(file, b"one"))
+    writer.submit(2, closed, 4, [b"log"], then=(file, b"two"))
+    writer.submit(3, closed, 0, [], then=(file, b"two"))
+    writer.submit(4, file, 0, [], then=(closed, b"two"))
+    assert collect(writer, 4) == [(1, 0), (2, errno.EBADF), (3, errno.EBADF), (4, errno.EBADF)]
+    assert contents(file) == b"one\0log"
+    writer.close()
+
+
 def test_lanes_do_not_wait_for_each_other(kernel: ModuleType, file: int) -> None:
     out, into = os.pipe()
     writer = kernel.Writer(2)

@@ -966,6 +966,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             RECOVERY,
             ("        if witness is not None:", "        if witness is None and False:"),
+            ("        if self.sequence < watermark:", "        if False:"),
         ),
     ),
     _mutant(

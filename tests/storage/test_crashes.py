@@ -7,6 +7,7 @@ spoiled bytes are refused.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from random import Random
 
@@ -17,10 +18,11 @@ from ringleader.consensus.driver import Recovered
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot, SnapshotChunk
-from ringleader.errors import StorageError
+from ringleader.errors import LogDamagedError, StorageError
 from ringleader.hashing import crc32c
+from ringleader.limits import WAL_WATERMARK_BATCHES
 from ringleader.sim.clock import Clock
-from ringleader.sim.disk import SimDisk
+from ringleader.sim.disk import LOST_ENDS, SimDisk
 from ringleader.sim.profiles import FAULTS, SYNC_NVME, DiskFaults
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupLog, GroupStorage, Wal
@@ -367,6 +369,54 @@ def test_what_failed_is_never_acknowledged_to_any_group(seed: int) -> None:
     lives = Lives(seed, replace(HARSH, sync_error_rate=0.02))
     lives.run(10)
     lives.check()
+
+
+@pytest.mark.sampled(24)
+@pytest.mark.parametrize("how", ["flipped", *LOST_ENDS])
+@pytest.mark.parametrize("seed", range(150 if not kernels.PURE else 1))
+def test_damage_to_the_end_is_refused_and_changes_no_file(seed: int, how: str) -> None:
+    lives = Lives(seed, replace(HARSH, sync_error_rate=seed % 2 * 0.02))
+    lives.run(3)
+    assert lives.disk.flip_newest() if how == "flipped" else lives.disk.lose_end(how)
+    before = lives.disk.image()
+    with pytest.raises(LogDamagedError):
+        lives.open()
+    assert lives.disk.image() == before
+
+
+@pytest.mark.sampled(12)
+@pytest.mark.parametrize("seed", range(300 if not kernels.PURE else 1))
+def test_after_a_killed_process_any_lost_end_is_refused_or_harmless(seed: int) -> None:
+    lives = Lives(seed, HARSH)
+    lives.run(2)
+    lives.live()
+    lives.disk.crash(power=False)
+    files = lives.disk.image()
+    name = max(name for name in files if name.endswith(".log"))
+    at = max(0, len(files[name]) - lives.random.randint(1, lives.random.choice((50, 2000))))
+    lives.disk.revert({**files, name: files[name][:at]})
+    with suppress(LogDamagedError):
+        lives.check()
+
+
+@pytest.mark.parametrize("delay_us", range(3))
+@pytest.mark.parametrize("cause", ["mark", "batches", "segment"])
+def test_a_synced_watermark_outlasts_a_power_failure(cause: str, delay_us: int) -> None:
+    clock = Clock()
+    disk = SimDisk(clock, Random(0), sync=SYNC_NVME)
+    storage = GroupStorage(disk, IDENTITY, segment_bytes=1 if cause == "segment" else 10**6)
+    life = Life(Random(0), storage, Model())
+    for _ in range(WAL_WATERMARK_BATCHES if cause == "batches" else 1):
+        life.vote()
+        clock.run(clock.now_us + 10**6)
+    if cause == "mark":
+        storage.mark()
+    name = disk.names()[-1]
+    clock.run(clock.now_us + delay_us)
+    disk.crash()
+    disk.truncate(name, disk.open(name).total_bytes - 40)
+    with pytest.raises(LogDamagedError, match="watermark"):
+        GroupStorage(disk, IDENTITY).load()
 
 
 def test_spoiled_bytes_of_a_shared_log_are_refused_or_harmless() -> None:

@@ -22,7 +22,7 @@ from ringleader.consensus.ready import (
     Snapshot,
     SnapshotChunk,
 )
-from ringleader.errors import MisuseError, StorageError
+from ringleader.errors import LogDamagedError, MisuseError, StorageError
 from ringleader.hashing import crc32c
 from ringleader.limits import SNAPSHOT_PAGE_BYTES
 from ringleader.storage import layout, record
@@ -466,7 +466,7 @@ def test_a_damaged_snapshot_is_refused() -> None:
     assert size > SNAPSHOT_PAGE_BYTES
     for at in [0, SNAPSHOT_PAGE_BYTES - 1, SNAPSHOT_PAGE_BYTES, *range(size - 60, size)]:
         for damaged in flips(files[name], at, at + 1):
-            with pytest.raises(StorageError, match=name):
+            with pytest.raises(LogDamagedError, match=name):
                 recovered({**files, name: damaged})
     with pytest.raises(StorageError, match=name):
         recovered({**files, name: files[name][:-1]})

@@ -32,7 +32,7 @@ BLOCK_BYTES = 4096
 _LANES_MAX = 8
 _has_pwrite = hasattr(os, "pwrite")
 
-Job = tuple[int, int, int, list[memoryview], int]
+Job = tuple[int, int, int, list[memoryview], int, tuple[int, memoryview] | None]
 
 
 class _Lane:
@@ -93,10 +93,13 @@ class Writer:
         buffers: Sequence[Buffer],
         flush: int = DATA,
         lane: int = 0,
+        then: tuple[int, Buffer] | None = None,
     ) -> None:
         """Write `buffers` in order at `offset`, then sync as `flush` says.
 
-        The buffers are held, and must not change, until `poll()` returns `token`.
+        The buffers are held, and must not change, until `poll()` returns `token`. If `then` is a
+        descriptor and a buffer, that buffer is written to the start of that file once the sync has
+        succeeded, and is not synced.
         """
         if self._out.fileno() < 0:
             raise MisuseError("the writer is closed")
@@ -116,10 +119,11 @@ class Writer:
             if offset % BLOCK_BYTES:
                 raise ValueError(f"offset {offset} is not a multiple of {BLOCK_BYTES}")
             views = [_aligned(views)] if any(views) else []
+        last = None if then is None else (then[0], memoryview(then[1]).cast("B"))
         chosen = self._lanes[lane]
         with self._lock:
             self._pending += 1
-            chosen.jobs.append((token, fd, offset, views, flush))
+            chosen.jobs.append((token, fd, offset, views, flush, last))
             chosen.ready.notify()
 
     def poll(self) -> list[tuple[int, int, int]]:
@@ -160,7 +164,7 @@ class Writer:
                     lane.ready.wait()
                 if not lane.jobs:
                     return
-                token, fd, offset, views, flush = lane.jobs.popleft()
+                token, fd, offset, views, flush, then = lane.jobs.popleft()
             started = time.perf_counter_ns()
             number = 0
             try:
@@ -168,6 +172,8 @@ class Writer:
                     offset = _write(fd, view, offset, BLOCK_BYTES if flush & DIRECT else 1)
                 if flush & 3 != NONE:
                     descriptors.sync(fd, data_only=flush & 3 == DATA)
+                if then is not None:
+                    _write(*then, 0, 1)
             except OSError as error:
                 number = error.errno or errno.EIO
             taken = time.perf_counter_ns() - started

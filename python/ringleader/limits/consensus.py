@@ -51,6 +51,8 @@ WAL_SEGMENT_BYTES: Final = 2**24
 WAL_FILE_BYTES: Final = WAL_SEGMENT_BYTES + 2**20
 #: If a group's entries are in a segment older than the last N, the group must take a snapshot.
 WAL_SEGMENTS_MAX: Final = 8
+#: The log's watermark is synced in the background after at most this many batches.
+WAL_WATERMARK_BATCHES: Final = 256
 #: Obsolete segments that are kept for reuse.
 WAL_RECYCLED_MAX: Final = 8
 #: Segments are kept for reuse only while the file system has free space for this many more.

@@ -1,17 +1,22 @@
 """A disk on virtual time, with the faults of real ones.
 
-`SimDisk` implements `ringleader.storage.files.Disk` and outlives its node's crashes. Where the
-interface does not say which data survives a crash, `crash` decides at random.
+`SimDisk` implements `ringleader.storage.files.WatermarkDisk` and outlives its node's crashes. Where
+the interface does not say which data survives a crash, `crash` decides at random.
 """
 
 from __future__ import annotations
 
 from random import Random
+from typing import Final
 
 from ringleader.errors import StorageError
 from ringleader.sim.clock import Clock
 from ringleader.sim.profiles import LATENCY_TABLE_BITS, DiskFaults, Latency
+from ringleader.storage import layout, record
 from ringleader.storage.files import Bytes, Done
+
+#: The ways in which `SimDisk.lose_end` loses the end of a log.
+LOST_ENDS: Final = ("truncated", "zeroed", "missing")
 
 
 class _File:
@@ -71,10 +76,11 @@ _Op = tuple[str | None, str | None, _File | None]
 class _Sync:
     """A pending sync of a file's first `until` bytes, or the first `until` directory operations.
 
-    `boot` and `power` are the disk's counters at the time of the request.
+    `boot` and `power` are the disk's counters at the time of the request. `watermark` is written
+    when the sync has succeeded.
     """
 
-    __slots__ = ("boot", "cuts", "done", "file", "power", "until")
+    __slots__ = ("boot", "cuts", "done", "file", "power", "until", "watermark")
 
     def __init__(self, file: _File | None, until: int, done: Done, boot: int, power: int) -> None:
         self.file = file
@@ -83,6 +89,7 @@ class _Sync:
         self.done = done
         self.boot = boot
         self.power = power
+        self.watermark = b""
 
 
 class SimDisk:
@@ -101,8 +108,8 @@ class SimDisk:
         full: if set, appends fail. The nemesis sets it.
         slow_us: extra latency of every sync.
         hangs: syncs neither finish nor fail; see `hang`.
-        flipped: the (name, offset) of synced bytes that `crash` damaged. If recovery needs them, it
-            must refuse the disk. Then call `wipe`.
+        flipped: the (name, offset) of synced bytes that were damaged or lost. If recovery needs
+            them, it must refuse the disk. Then call `wipe`.
     """
 
     def __init__(
@@ -138,6 +145,10 @@ class SimDisk:
         self._power = 0
         self._busy_until_us = 0
         self._unwritten_bytes = 0
+        #: The watermark that reads see, the synced one, and the last one that was written.
+        self._watermark = self._synced_watermark = self._last_watermark = b""
+        #: The watermark that follows the next sync of a file, by the file's name.
+        self._next_watermarks: dict[str, bytes] = {}
 
     @property
     def used_bytes(self) -> int:
@@ -176,7 +187,9 @@ class SimDisk:
         """Make a file's current bytes durable after a delay. Then call `done` with None, or with
         the error if the sync failed."""
         file = self._file(name)
-        self._submit(_Sync(file, len(file.data), done, self._boot, self._power))
+        request = _Sync(file, len(file.data), done, self._boot, self._power)
+        request.watermark = self._next_watermarks.pop(name, b"")
+        self._submit(request)
 
     def sync_names(self, done: Done) -> None:
         """Make all creations, renames and deletions so far durable after a delay. Then call `done`
@@ -196,6 +209,7 @@ class SimDisk:
         self._durable_files = dict(self._files)
         self._ops_durable += len(self._ops)
         self._ops.clear()
+        self.sync_watermark()
 
     def rewrite(self, name: str, offset: int, data: Bytes) -> None:
         """Write the same bytes again, so that they can become durable after a failed sync."""
@@ -228,6 +242,21 @@ class SimDisk:
         """Delete a file. Raise `StorageError` if it does not exist."""
         self._file(name)
         self._do((name, None, None))
+
+    def read_watermark(self) -> bytes:
+        """Return the watermark, or no bytes if there is none."""
+        return self._watermark
+
+    def write_watermark(self, data: bytes, after: str | None = None) -> None:
+        """Replace the watermark now, or when the next sync of the file `after` has succeeded."""
+        if after is None:
+            self._watermark = self._last_watermark = data
+        else:
+            self._next_watermarks[after] = data
+
+    def sync_watermark(self) -> None:
+        """Make the watermark durable at once, so that one which was written too early shows."""
+        self._synced_watermark = self._watermark
 
     def _file(self, name: str) -> _File:
         try:
@@ -279,6 +308,8 @@ class SimDisk:
             file.cut = b""
             file.make_durable(request.until)
         if request.boot == self._boot:
+            if request.watermark and error is None:
+                self.write_watermark(request.watermark)
             request.done(error)
 
     # --- faults ------------------------------------------------------------------------------
@@ -298,8 +329,13 @@ class SimDisk:
         """Crash the node: pending callbacks never run. With `power`, unsynced data is also lost or
         damaged, as the interface and the faults allow."""
         self._boot += 1
+        self._next_watermarks.clear()
         if not power:
             return
+        if self._watermark != self._synced_watermark:
+            # The time decides, so that the watermark changes no other draw of a seed.
+            left = (self._watermark, self._synced_watermark, self._watermark[::-1])
+            self._watermark = self._synced_watermark = left[self.clock.now_us % len(left)]
         self._power += 1
         self._busy_until_us = self._unwritten_bytes = 0
         random = self._random
@@ -316,8 +352,7 @@ class SimDisk:
     def flip_synced(self) -> bool:
         """Flip a bit that was durable before its file's last sync. Return False if there is none.
 
-        Without later data, recovery cannot tell damage within the last sync from a torn write; see
-        `ringleader.storage.wal`.
+        The file may be a segment or a snapshot, and recovery may no longer need it.
         """
         old = [name for name in self.names() if self._files[name].durable_before]
         if not old:
@@ -329,6 +364,66 @@ class SimDisk:
         self.flipped.append((name, at))
         return True
 
+    def flip_newest(self) -> bool:
+        """Flip a bit in the newest record that may have been acknowledged. Return False if there is
+        none. The node must be down, and its next start must refuse the disk."""
+        records = self._vouched_records()
+        if not records:
+            return False
+        name, start, end = records[-1]
+        at = self._random.randrange(start, end)
+        self._files[name].data[at] ^= 1 << self._random.randrange(8)
+        self.flipped.append((name, at))
+        return True
+
+    def lose_end(self, how: str | None = None) -> bool:
+        """Lose the end of the log, with at least one record that may have been acknowledged. Return
+        False if there is none. The node must be down, and its next start must refuse the disk.
+
+        Args:
+            how: one of `LOST_ENDS`, or None for any. The segment of that record is truncated,
+                zeroed up to its end, or missing. Later segments are missing.
+        """
+        if how is not None and how not in LOST_ENDS:
+            raise ValueError(f"{how!r}: not one of {', '.join(LOST_ENDS)}")
+        records = self._vouched_records()
+        if not records:
+            return False
+        random = self._random
+        how = how or random.choice(LOST_ENDS)
+        name, start, end = random.choice(records[-random.choice((1, 4, len(records))) :])
+        data = self._files[name].data
+        at = random.choice((start, start + random.randrange(len(data[start:end].rstrip(b"\0")))))
+        if how == "zeroed":
+            data[at:] = bytes(len(data) - at)
+        elif how == "truncated":
+            self.truncate(name, at)
+        for other in self.names():
+            if other.endswith(".log") and (other > name or (other == name and how == "missing")):
+                self.delete(other)
+        self.settle()
+        self.flipped.append((name, at))
+        return True
+
+    def _vouched_records(self) -> list[tuple[str, int, int]]:
+        """Return the file, start and end of the records that the last watermark covers, in the
+        newest segment that has any.
+
+        If a power failure took that watermark, it is put back, as if the power had lasted until its
+        sync. Without it, no reader can tell damage to these records from a torn write.
+        """
+        self._watermark = self._synced_watermark = self._last_watermark
+        watermark = record.parse(memoryview(self._watermark), 0)
+        records: list[tuple[str, int, int]] = []
+        for name in reversed(self.names()):
+            if watermark is None or records or not name.endswith(".log"):
+                continue
+            data, at = memoryview(bytes(self._files[name].data)), 0
+            while (found := record.parse(data, at)) and found.sequence <= watermark.durable:
+                records.append((name, at, found.end))
+                at = found.end
+        return records
+
     def wipe(self) -> None:
         """Erase the disk, as an operator does before adding a lost node again."""
         self._boot += 1
@@ -338,18 +433,24 @@ class SimDisk:
         self._ops_durable += len(self._ops)
         self._ops.clear()
         self.flipped.clear()
+        self._watermark = self._synced_watermark = self._last_watermark = b""
+        self._next_watermarks.clear()
         self._busy_until_us = self._unwritten_bytes = 0
 
     def image(self) -> dict[str, bytes]:
         """Return a copy of all files, as a disk snapshot of a running machine would hold them."""
-        return {name: bytes(file.data) for name, file in self._files.items()}
+        image = {name: bytes(file.data) for name, file in self._files.items()}
+        return image | ({layout.WATERMARK_NAME: self._watermark} if self._watermark else {})
 
     def revert(self, image: dict[str, bytes]) -> None:
         """Replace all files with those of `image`."""
         self.wipe()
         for name, data in image.items():
-            file = self._files[name] = _File()
-            file.data += data
+            if name == layout.WATERMARK_NAME:
+                self.write_watermark(data)
+            else:
+                file = self._files[name] = _File()
+                file.data += data
         self.settle()
 
     def _crash_file(self, file: _File) -> None:

@@ -15,6 +15,7 @@ cdef class _File:
     cdef public int64_t syncs
     cdef public bint wants_spare
     cdef public bint closes
+    cdef public object then
 
 
 cdef class Directory:
@@ -30,15 +31,18 @@ cdef class Directory:
     cdef public bint _closed
     cdef public object _writer
     cdef public object _spares
+    cdef public object _watermark
 
     @cython.locals(file=_File)
     cpdef append(self, name, data)
     @cython.locals(file=_File, parts=list)
     cpdef sync(self, name, done)
     @cython.locals(file=_File)
+    cpdef write_watermark(self, data, after=*)
+    @cython.locals(file=_File)
     cdef _deliver(self, token, number, nanoseconds)
     cdef _check_usable(self)
-    cdef _submit(self, tuple job, fd, at, list parts, flush, lane)
+    cdef _submit(self, tuple job, fd, at, list parts, flush, lane, then=*)
 
 
 cdef bytes _last(list parts, Py_ssize_t count)

@@ -1,5 +1,5 @@
 # cython: auto_pickle=False
-"""A real directory as a `storage.files.Disk`.
+"""A real directory as a `storage.files.WatermarkDisk`.
 
 Appended bytes stay in memory until their file is synced. A worker thread (`kernels.writer`) then
 writes and flushes them without Python. `poll()` runs the callbacks on the caller's thread, and an
@@ -14,7 +14,8 @@ A sync is fast because it only has to write the bytes:
                 written in whole blocks, and the last, partial block is written again with the next
                 bytes.
 
-So a segment ends with zeros, or with old records that are out of sequence.
+So a segment ends with zeros, or with old records that are out of sequence. The worker writes the
+watermark right after a segment's sync, into the page cache.
 
 An open `Directory` locks the file `LOCK`, so only one process can use it. Other users of the
 machine can neither read nor lock its files.
@@ -34,7 +35,7 @@ from ringleader._internal import descriptors
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
 from ringleader.limits import WAL_FILE_BYTES
-from ringleader.storage import durable, freeing, layout
+from ringleader.storage import durable, freeing, layout, record
 from ringleader.storage.files import Bytes, Done
 from ringleader.storage.spares import MAKING_NAME, SPARE_NAME, SPARE_TOKEN, Spares, is_spare
 
@@ -124,11 +125,12 @@ class _File:
     parts       bytes appended since the last sync, which ends at `written`.
     tail        with O_DIRECT, the bytes from the start of the last block to `written`.
     syncs       number of syncs in progress.
+    then        the watermark's descriptor and the bytes to write there after the next sync.
     """
 
     __slots__ = (
         *("closes", "direct", "end", "fd", "is_log", "parts", "path", "syncs", "tail"),
-        *("wants_spare", "written"),
+        *("then", "wants_spare", "written"),
     )
 
     def __init__(self, path: Path, fd: int, end: int, direct: bool, is_log: bool) -> None:
@@ -140,6 +142,7 @@ class _File:
         self.parts: list[Bytes] = []
         self.tail = b""
         self.syncs = 0
+        self.then: tuple[int, bytes] | None = None
         #: Whether this is a segment that has not requested a spare yet.
         self.wants_spare = False
         #: Whether to close the file after its last sync.
@@ -185,6 +188,8 @@ class Directory:
         #: Syncs in progress, by token.
         self._jobs: dict[int, _Job] = {}
         self._token = 0
+        #: The watermark's file, from its first write on.
+        self._watermark: _File | None = None
         self._closed = False
         descriptors.reserve_standard()
         try:
@@ -217,7 +222,7 @@ class Directory:
     # --- the interface of storage ------------------------------------------------------------
 
     def names(self) -> list[str]:
-        """See `storage.files.Disk`. The lock and the spare segments are not listed."""
+        """See `storage.files.Disk`. The lock, the watermark and the spares are not listed."""
         try:
             with os.scandir(self.path) as entries:
                 found = [entry.name for entry in entries if entry.is_file(follow_symlinks=False)]
@@ -276,6 +281,7 @@ class Directory:
             file = self._open_again(name)
         count = file.end - file.written
         parts, file.parts = file.parts, []
+        then, file.then = file.then, None
         file.syncs += 1
         job = (file, done, count)
         if file.direct:
@@ -283,13 +289,13 @@ class Directory:
             at = file.written - len(file.tail)
             file.tail = _last(parts, file.end % _BLOCK_BYTES)
             file.written = file.end
-            self._submit(job, file.fd, at, parts, writer.DATA | writer.DIRECT, _LOG)
+            self._submit(job, file.fd, at, parts, writer.DATA | writer.DIRECT, _LOG, then)
         else:
             at, file.written = file.written, file.end
             if not file.is_log:
                 self._spares.keep_what_fits()
             lane = _LOG if file.is_log else _BESIDE
-            self._submit(job, file.fd, at, parts, writer.DATA, lane)
+            self._submit(job, file.fd, at, parts, writer.DATA, lane, then)
 
     def sync_names(self, done: Done) -> None:
         """See `storage.files.Disk`."""
@@ -314,6 +320,9 @@ class Directory:
                     descriptors.sync(fd)
                 finally:
                     os.close(fd)
+            if self._watermark is not None:
+                path = self._watermark.path
+                descriptors.sync(self._watermark.fd)
             path = self.path
             if self._directory_fd >= 0:
                 descriptors.sync(self._directory_fd)
@@ -375,6 +384,35 @@ class Directory:
         except OSError as error:
             raise self._fail(failure(self.path / name, "it cannot be deleted", error)) from error
 
+    def read_watermark(self) -> bytes:
+        """See `storage.files.WatermarkDisk`."""
+        return read_watermark(self.path)
+
+    def write_watermark(self, data: bytes, after: str | None = None) -> None:
+        """See `storage.files.WatermarkDisk`."""
+        self._check_usable()
+        try:
+            if self._watermark is None:
+                path = self.path / layout.WATERMARK_NAME
+                fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
+                self._watermark = _File(path, fd, 0, False, False)
+            if after is None:
+                _write_at(self._watermark.fd, data, 0)
+            else:
+                file = self._files[after]
+                file.then = (self._watermark.fd, data)
+        except OSError as error:
+            path = self.path / layout.WATERMARK_NAME
+            raise self._fail(failure(path, "it cannot be written", error)) from error
+
+    def sync_watermark(self) -> None:
+        """See `storage.files.WatermarkDisk`. If the sync fails, so does the next write."""
+        self._check_usable()
+        if (file := self._watermark) is not None:
+            file.syncs += 1
+            job = (file, lambda error: None, record.HEADER_BYTES)
+            self._submit(job, file.fd, 0, [], writer.DATA, _NAMES)
+
     # --- completions -------------------------------------------------------------------------
 
     def fileno(self) -> int:
@@ -411,12 +449,15 @@ class Directory:
         return self.poll() if descriptors.wait_readable(self._writer.fileno(), seconds) else 0
 
     def close(self) -> None:
-        """Wait for syncs in progress, skip their callbacks, and unlock the directory. Bytes that
-        were appended but not synced are dropped."""
+        """Wait for syncs in progress, skip their callbacks, sync the watermark, and unlock the
+        directory. Bytes that were appended but not synced are dropped."""
         if not self._closed:
             self._closed = True
             self._writer.close()
             self._spares.close()
+            if self._watermark is not None and self.failed is None:
+                with contextlib.suppress(OSError):  # the log itself is durable
+                    descriptors.sync(self._watermark.fd, data_only=True)
             self._release()
 
     def __enter__(self) -> Directory:
@@ -472,9 +513,11 @@ class Directory:
 
     def _release(self) -> None:
         """Close all descriptors."""
-        under_way = {file for file, _, _ in self._jobs.values() if file is not None}
-        for file in {*self._files.values(), *under_way}:
-            os.close(file.fd)
+        under_way = [file for file, _, _ in self._jobs.values()]
+        for file in {*self._files.values(), *under_way, self._watermark}:
+            if file is not None:
+                os.close(file.fd)
+        self._watermark = None
         self._files.clear()
         self._jobs.clear()
         if self._directory_fd >= 0:
@@ -485,12 +528,19 @@ class Directory:
             self._lock = -1
 
     def _submit(
-        self, job: _Job, fd: int, at: int, parts: list[Bytes], flush: int, lane: int
+        self,
+        job: _Job,
+        fd: int,
+        at: int,
+        parts: list[Bytes],
+        flush: int,
+        lane: int,
+        then: tuple[int, bytes] | None = None,
     ) -> None:
         """Hand a job to the worker.  If that is not possible, the file is in an unknown state."""
         self._token += 1
         try:
-            self._writer.submit(self._token, fd, at, parts, flush, lane)
+            self._writer.submit(self._token, fd, at, parts, flush, lane, then)
         except (OSError, MemoryError) as error:
             file = job[0]
             path = self.path
@@ -603,9 +653,15 @@ class Directory:
         return not number
 
 
+def read_watermark(directory: Path) -> bytes:
+    """The watermark of the log in a directory, or no bytes if there is none."""
+    path = directory / layout.WATERMARK_NAME
+    return FileReader(path).read(0, record.HEADER_BYTES) if os.path.exists(path) else b""
+
+
 def _is_own(name: str) -> bool:
-    """Whether a file is the lock, a spare or already deleted, which `names()` hides."""
-    return name == LOCK_NAME or is_spare(name) or freeing.is_deleted(name)
+    """Whether `names()` hides a file: the lock, the watermark, a spare, or a deleted file."""
+    return name in (LOCK_NAME, layout.WATERMARK_NAME) or is_spare(name) or freeing.is_deleted(name)
 
 
 def _is_ours(name: str) -> bool:

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from ringleader.consensus.log import Block
 from ringleader.errors import FormatError, StorageError
 from ringleader.storage import layout, record
-from ringleader.storage.directory import FileReader, failure
+from ringleader.storage.directory import FileReader, failure, read_watermark
 from ringleader.storage.files import Bytes, Done
 from ringleader.storage.layout import ChunkRecord, SegmentRecord, SnapshotRecord
 from ringleader.storage.record import LogIdentity, Record
@@ -38,7 +38,7 @@ _OF_NO_GROUP = frozenset(("segment", "mark"))
 
 
 class ExaminedDisk:
-    """A directory as a read-only `storage.files.Disk`.
+    """A directory as a read-only `storage.files.WatermarkDisk`.
 
     cuts        file name -> length to which recovery would truncate it.
     deletes     files that recovery would delete.
@@ -58,6 +58,9 @@ class ExaminedDisk:
 
     def open(self, name: str) -> FileReader:
         return FileReader(self.path / name)
+
+    def read_watermark(self) -> bytes:
+        return read_watermark(self.path)
 
     def truncate(self, name: str, total_bytes: int) -> None:
         self.cuts[name] = total_bytes
@@ -81,6 +84,12 @@ class ExaminedDisk:
         raise AssertionError("the disk is read-only")
 
     def sync_names(self, done: Done) -> None:
+        raise AssertionError("the disk is read-only")
+
+    def write_watermark(self, data: bytes, after: str | None = None) -> None:
+        raise AssertionError("the disk is read-only")
+
+    def sync_watermark(self) -> None:
         raise AssertionError("the disk is read-only")
 
     def rename(self, old: str, new: str) -> None:

@@ -24,7 +24,7 @@ virtual time, a real one after its thread has finished. A disk in memory may cal
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Protocol, TypeGuard
 
 from ringleader.errors import StorageError
 
@@ -110,3 +110,34 @@ class Disk(Protocol):
     def delete(self, name: str) -> None:
         """Delete a file. The deletion is durable after the next `sync_names`."""
         ...
+
+
+class WatermarkDisk(Disk, Protocol):
+    """A disk that also keeps the log's watermark: a few bytes that are replaced in place, and that
+    `names()` does not list. On any other disk, a lost end of the log looks like a torn write.
+
+    The newest watermark survives a crash of the process. A crash of the machine may leave any one
+    since the last that was synced, or garbage. `settle` and an orderly close sync it.
+    """
+
+    def read_watermark(self) -> bytes:
+        """Return the watermark, or no bytes if there is none."""
+        ...
+
+    def write_watermark(self, data: bytes, after: str | None = None) -> None:
+        """Replace the watermark, without a sync.
+
+        Args:
+            after: a file that was appended to. The watermark is then replaced only when the next
+                `sync` of that file has succeeded, and before that sync calls back.
+        """
+        ...
+
+    def sync_watermark(self) -> None:
+        """Begin to make the watermark durable. Nothing waits for that."""
+        ...
+
+
+def has_watermark(disk: Disk) -> TypeGuard[WatermarkDisk]:
+    """Whether a disk keeps a watermark."""
+    return hasattr(disk, "write_watermark")

@@ -22,6 +22,9 @@ VERSION_SHARED = 3
 VERSION_DROP = 4
 FORMAT_VERSION = VERSION_DROP
 
+#: The file that says how far the log is durable.
+WATERMARK_NAME = "watermark"
+
 _NAME = re.compile(r"([0-9a-f]{16})\.(log|snapshot|part)")
 _SEGMENT = struct.Struct("<HHIQQQ")
 _HARD_STATE = struct.Struct("<QQ")

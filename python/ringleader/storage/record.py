@@ -16,10 +16,9 @@ In a shared log, `group` is the record's consensus group. Tag and sequence belon
 last completed sync. So an invalid record ends the log, unless a later record (a *witness*) says
 that it was durable. In that case the disk has lost durable data.
 
-This works only if a witness survives. If the disk loses the whole end of the log, of any length,
-recovery treats that as a torn write. The records of the last sync have no witness until the next
-batch, the next start, or `Wal.mark`. Only the owner can know that the whole log is gone (`Wal`,
-`has_begun`).
+The records of the last sync have no witness in the log, and a lost end takes its witnesses with it.
+So one more witness stands outside the log: the *watermark* is an empty mark in a file of its own,
+which is replaced after each sync (`storage.files.WatermarkDisk`).
 
 Zeros are never a valid record, because neither kind nor tag can be 0.
 """
@@ -226,6 +225,11 @@ def encode(
     sealed = records.seal(word, payload, tag, sequence, durable)
     parts.append(sealed)
     return len(sealed)
+
+
+def watermark(tag: int, durable: int) -> bytes:
+    """The watermark which says that all records up to the sequence `durable` are durable."""
+    return records.seal(MARK, b"", tag, durable + 1, durable)
 
 
 def parse(data: memoryview, at: int) -> Record | None:

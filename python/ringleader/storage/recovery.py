@@ -5,8 +5,8 @@ of sequence ends its segment. Then:
 
     1. If the next segment begins with the missing sequence, an earlier recovery stopped here too.
        Reading continues in that segment.
-    2. If a later record says that the missing one was durable, the disk damaged it.
-       `LogDamagedError` names file and offset, and the node must not start.
+    2. If a later record or the watermark says that the missing one was durable, the disk damaged or
+       lost it. `LogDamagedError` names file and offset, and no file is changed.
     3. Otherwise a crash tore the record. The log ends here, and the rest is cut off.
 
 These rules apply to the whole log, because all groups share one sequence. The contents of the
@@ -30,7 +30,7 @@ from ringleader.consensus.ready import FoundedState, HardState, Snapshot
 from ringleader.errors import FormatError, LogDamagedError, LogError, LogIndexError, StorageError
 from ringleader.limits import SNAPSHOT_PIECE_BYTES
 from ringleader.storage import layout, record
-from ringleader.storage.files import Bytes, Disk
+from ringleader.storage.files import Bytes, Disk, has_watermark
 from ringleader.storage.layout import ChunkRecord, NewerVersion, SegmentRecord, SnapshotRecord
 from ringleader.storage.record import LogIdentity, Record
 from ringleader.storage.snapshot import Received, SnapshotFile
@@ -238,6 +238,7 @@ class Recovery:
     version     the highest segment version.
     groups      the state of each group.
     next_file   a number that no snapshot file has.
+    notices     what was cut off or ignored, as sentences for the operator.
     """
 
     def __init__(
@@ -259,6 +260,11 @@ class Recovery:
         self.next_file = 1
         #: Where the last batch begins in the last segment that has records.
         self._batch_at = 0
+        self.notices: list[str] = []
+        #: The file, offset and bytes of the last batch.
+        self._last_batch: tuple[str, int, Bytes] | None = None
+        #: The segment to truncate, and its new length.
+        self._cut: tuple[str, int] | None = None
 
     def run(self) -> None:
         """Read the log, cut off a torn end, and delete obsolete files.
@@ -267,6 +273,7 @@ class Recovery:
             StorageError: the log has another identity or a newer format, or cannot be read.
             LogDamagedError: the log has damage that a crash cannot explain.
         """
+        watermark = self._read_watermark()  # first, because an examined log may be growing
         kinds: dict[str, list[int]] = {"log": [], "snapshot": [], "part": []}
         for name in self.disk.names():
             if (parsed := layout.parse_name(name)) is not None:
@@ -275,14 +282,38 @@ class Recovery:
         numbers = _run_at_end(kinds["log"])
         if self.has_begun and not numbers:
             raise LogDamagedError("the log is gone: all *.log files are missing")
-        self._read(numbers)
+        where = self._read(numbers)
         if not self.sequence and kinds["snapshot"]:
             name = layout.snapshot_name(kinds["snapshot"][0])
             raise LogDamagedError(f"{name}: there is a snapshot, but the log is gone")
-        keep = {layout.log_name(number) for number in self.segments}
+        if self.sequence < watermark:
+            raise LogDamagedError(
+                f"{where}: record {self.sequence + 1} is missing, but the file "
+                f"`{layout.WATERMARK_NAME}` says that all up to record {watermark} were durable"
+            )
         for group in self.groups.values():
             group.check_end(self.segments)
             group.open_snapshot(self.disk, self.identity.tag)
+        self._clean_up()
+
+    def _read_watermark(self) -> int:
+        """The sequence up to which the watermark says that the log is durable, or 0."""
+        data = self.disk.read_watermark() if has_watermark(self.disk) else b""
+        found = record.parse(memoryview(data), 0)
+        if found is not None and found.tag == self.identity.tag:
+            return found.durable
+        if data:
+            self.notices.append(f"{layout.WATERMARK_NAME}: ignored, because it is not valid")
+        return 0
+
+    def _clean_up(self) -> None:
+        """Change the files of a log that has no damage, and make them durable."""
+        if self._cut is not None:
+            self.disk.truncate(*self._cut)
+        if self._last_batch is not None:
+            _rewrite(self.disk, *self._last_batch)
+        keep = {layout.log_name(number) for number in self.segments}
+        for group in self.groups.values():
             group.open_partial(self.disk)
             if group.snapshot is not None:
                 keep.add(layout.snapshot_name(group.snapshot.file))
@@ -302,9 +333,9 @@ class Recovery:
 
     # --- records -----------------------------------------------------------------------------
 
-    def _read(self, numbers: list[int]) -> None:
+    def _read(self, numbers: list[int]) -> str:
+        """Replay all segments. Returns where the log ends, as the start of an error message."""
         following = self._load(numbers[0]) if numbers else b""
-        last_batch: tuple[str, int, Bytes] | None = None
         for place, number in enumerate(numbers):
             data, following = following, b""
             view = memoryview(data)
@@ -316,7 +347,7 @@ class Recovery:
             end = self._read_segment(number, view, limit)
             name = layout.log_name(number)
             if end:
-                last_batch = name, self._batch_at, view[self._batch_at : end]
+                self._last_batch = name, self._batch_at, view[self._batch_at : end]
             if limit is not None and limit == self.sequence + 1:
                 continue
             if limit is not None:
@@ -328,9 +359,9 @@ class Recovery:
             where = f"{name}: the log is damaged at byte {end}"
             if end == len(data) and later:
                 where = f"{layout.log_name(later[0])}: the log is damaged at byte 0"
-            self._refuse_damage(where, number, view, end)
+            self._discard(where, number, data, end)
             for other in later:
-                self._refuse_damage(where, other, memoryview(self._load(other)), 0)
+                self._discard(where, other, self._load(other), 0)
             if end == 0:
                 if place == 0 and (number > 1 or self.has_begun):
                     raise LogDamagedError(
@@ -338,12 +369,10 @@ class Recovery:
                         f"there is no earlier segment"
                     )
                 self.segments.pop()  # not even its first record was written
-                self.disk.delete(name)
             elif end < len(data):
-                self.disk.truncate(name, end)
-            if last_batch is not None:
-                _rewrite(self.disk, *last_batch)
-            return
+                self._cut = name, end
+            return where
+        return "all *.log files are gone"
 
     def _load(self, number: int) -> bytes:
         reader = self.disk.open(layout.log_name(number))
@@ -410,14 +439,20 @@ class Recovery:
             at = found.end
         return at
 
-    def _refuse_damage(self, where: str, number: int, view: memoryview, start: int) -> None:
-        """Raise if a record from byte `start` on says that the missing next record was durable."""
+    def _discard(self, where: str, number: int, data: bytes, start: int) -> None:
+        """Note that a segment's bytes from `start` on are cut off. Raise if a record among them
+        says that the missing next record was durable."""
         missing = self.sequence + 1
-        witness = record.find_witness(view, start, self.identity.tag, missing)
+        witness = record.find_witness(memoryview(data), start, self.identity.tag, missing)
         if witness is not None:
             raise LogDamagedError(
                 f"{where}: record {missing} was durable, says record {witness.sequence} in "
                 f"{layout.log_name(number)}"
+            )
+        if (count := len(data.rstrip(b"\0")) - start) > 0:
+            self.notices.append(
+                f"{layout.log_name(number)}: cut off {count} bytes at byte {start}, after record "
+                f"{self.sequence}: they are from an incomplete write or an earlier use of the file"
             )
 
     def _begin(self, number: int, found: Record) -> None:

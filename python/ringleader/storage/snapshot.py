@@ -107,18 +107,22 @@ class SnapshotFile:
         (_, version, _, of_tag, checksum, index, term, total, page_bytes, crc) = _TRAILER.unpack(
             trailer
         )
-        if version > FORMAT_VERSION:
+        pages = -(-total // page_bytes) if page_bytes else 0
+        is_whole = total + 4 * pages + TRAILER_BYTES == count
+        sums = self._reader.read(total, 4 * pages) if is_whole else b""
+        # If the checksum fits the current version, any other number there is damage.
+        current = _MAGIC + FORMAT_VERSION.to_bytes(2, "little") + trailer[6:-4]
+        is_current = crc32c(current, crc32c(sums)) == crc
+        if version > FORMAT_VERSION and not is_current:
             raise StorageError(
                 f"{name}: snapshot format version {version} is newer than this ringleader reads "
                 f"({FORMAT_VERSION}): upgrade it"
             )
-        pages = -(-total // page_bytes) if page_bytes else 0
-        if total + 4 * pages + TRAILER_BYTES != count:
+        if not is_whole:
             raise LogDamagedError(
                 f"{name}: the snapshot's trailer is damaged, or bytes are missing"
             )
-        sums = self._reader.read(total, 4 * pages)
-        if crc32c(trailer[:-4], crc32c(sums)) != crc or version < 1:
+        if not is_current or version != FORMAT_VERSION:
             raise LogDamagedError(f"{name}: the snapshot's trailer is damaged")
         if of_tag != tag:
             raise StorageError(f"{name}: the snapshot belongs to another log")

@@ -25,6 +25,9 @@ cdef class Wal:
     cdef public object _sequence
     cdef public object _durable
     cdef public bint _unmarked
+    cdef public object _watermarks
+    cdef public int64_t _unsynced_batches
+    cdef public bint _owes_watermark
     cdef public list _segments
     cdef public dict _checkpoints
     cdef public object _segment_name

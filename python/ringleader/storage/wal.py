@@ -15,6 +15,10 @@ The records of a `Ready` are written in its order, except that old blocks aside 
 after the entries that replace them. A crash between these records may leave an entry in both
 places, but never in neither.
 
+Before a batch is acknowledged, the watermark says that it is durable (`storage.record`). No write
+waits for the watermark's own sync, which begins after `limits.WAL_WATERMARK_BATCHES` batches, with
+each new segment, and at `Wal.mark`.
+
 After a disk error the state of the files is unknown, so no write of any group is acknowledged.
 `failed` holds the error. Only `load()` of a new `Wal` can tell what is durable. Any other exception
 during a batch has the same effect, because a partial write cannot be undone. An exception from a
@@ -23,6 +27,7 @@ callback does not fail the log: it is raised to the caller at the end.
 
 from __future__ import annotations
 
+import logging
 from collections import deque
 from collections.abc import Callable
 
@@ -35,9 +40,10 @@ from ringleader.limits import (
     WAL_JOIN_BYTES_MAX,
     WAL_SEGMENT_BYTES,
     WAL_SEGMENTS_MAX,
+    WAL_WATERMARK_BATCHES,
 )
 from ringleader.storage import layout, record
-from ringleader.storage.files import Bytes, Disk
+from ringleader.storage.files import Bytes, Disk, has_watermark
 from ringleader.storage.group_log import GroupLog, _Item, _Saving
 from ringleader.storage.layout import SegmentRecord
 from ringleader.storage.record import LogIdentity
@@ -45,6 +51,8 @@ from ringleader.storage.recovery import Recovery
 from ringleader.storage.snapshot import SnapshotFile
 
 __all__ = ["GroupLog", "GroupStorage", "Wal"]
+
+_log = logging.getLogger("ringleader.storage")
 
 
 class Wal:
@@ -103,6 +111,11 @@ class Wal:
         self._durable = 0
         #: Whether the last records still lack a witness (see `storage.record`).
         self._unmarked = False
+        #: The disk, if it keeps a watermark, and the batches since that was last synced.
+        self._watermarks = disk if has_watermark(disk) else None
+        self._unsynced_batches = 0
+        #: Whether `_finish` has to write the watermark of the current batch.
+        self._owes_watermark = False
         self._segments: list[int] = []
         #: Segment -> last sequence of its checkpoint, for segments created since the start.
         self._checkpoints: dict[int, int] = {}
@@ -141,7 +154,8 @@ class Wal:
 
     def load(self) -> None:
         """Recover the log from the disk, and start a new segment. On return, all recovered data is
-        durable. See `ringleader.storage.recovery`.
+        durable. Whatever is cut off is reported to the logger `ringleader.storage`. See
+        `ringleader.storage.recovery`.
 
         Raises:
             StorageError: the log has another identity or a newer format, or the disk fails.
@@ -153,7 +167,10 @@ class Wal:
             self.disk, self.identity, shared=self._shared, has_begun=self._has_begun
         )
         recovery.run()
+        for notice in recovery.notices:
+            _log.info("write-ahead log: %s", notice)
         self._sequence = self._durable = recovery.sequence
+        self._write_watermark(None)
         self._segments = recovery.segments
         self._version = recovery.version
         self._next_file = recovery.next_file
@@ -215,12 +232,14 @@ class Wal:
         self._pump()
 
     def mark(self) -> None:
-        """Record that all writes so far are durable, unless a record already says so.
+        """Record durably that all writes so far are durable, unless that is on record already.
 
-        Call this when the log has been quiet for a while. Until then, damage to the last batch
-        looks like a torn write (`storage.record`).
+        Call this every few seconds. If the machine loses power before that, damage to the last
+        writes may look like a torn write (`storage.record`).
         """
         self._check_usable()
+        if self.failed is None and self._unsynced_batches:
+            self._step(self._sync_watermark)
         if self.failed is None and self.idle and self._unmarked:
             self._marking = True
             self._pump()
@@ -342,6 +361,12 @@ class Wal:
         witnessed, self._durable = self._durable, self._sequence
         batch, self._batch = self._batch, []
         self.batch_count += 1
+        if batch:
+            self._unsynced_batches += 1
+        if self._owes_watermark:
+            self._write_watermark(None)
+        if self._owes_watermark or self._unsynced_batches >= WAL_WATERMARK_BATCHES:
+            self._sync_watermark()
         for group, item in batch:
             if item.snapshot is not None:
                 name = layout.snapshot_name(item.snapshot.file)
@@ -350,6 +375,17 @@ class Wal:
             self._tidy(witnessed)
         self._call_back(batch)
         self._busy = False
+
+    def _write_watermark(self, after: str | None) -> None:
+        """Say that all records are durable: now, or after the next sync of the file `after`."""
+        if self._watermarks is not None:
+            data = record.watermark(self.identity.tag, self._sequence)
+            self._watermarks.write_watermark(data, after)
+
+    def _sync_watermark(self) -> None:
+        self._unsynced_batches = 0
+        if self._watermarks is not None:
+            self._watermarks.sync_watermark()
 
     def _call_back(self, batch: list[tuple[GroupLog, _Item]]) -> None:
         """Run all callbacks even if one raises, because they belong to different groups."""
@@ -410,6 +446,10 @@ class Wal:
             self._finish_empty()
             return
         self._append(parts)
+        # The records of a new segment are durable only once its name is, too.
+        self._owes_watermark = is_new
+        if not is_new:
+            self._write_watermark(self._segment_name)
         has_names = is_new or any(received.values())
         self._syncs = 1 + len(received) + has_names
         for name in received:

@@ -94,7 +94,8 @@ class _Log:
             done()
 
     def close(self) -> None:
-        """Forget the syncs in progress."""
+        """Sync the watermark, and forget the syncs in progress."""
+        self._disk.sync_watermark()
         self._disk.crash(power=False)
 
 
