@@ -40,6 +40,9 @@ class Holds(Protocol):
         """Return whether a command helps to release locks. It is never held, and neither a full
         queue nor a split that waits for a lock refuses it."""
 
+    def must_admit(self, commands: list[list[bytes]]) -> bool:
+        """Return whether these commands must pass through `admit` even if nothing is locked."""
+
     def meets_lock(self, args: list[bytes]) -> bool:
         """Return whether a read needs something that is locked now. Something must be locked."""
 
@@ -89,4 +92,8 @@ class NoHolds:
 
     def is_urgent(self, args: list[bytes]) -> bool:
         """Return False, because no command releases a lock."""
+        return False
+
+    def must_admit(self, commands: list[list[bytes]]) -> bool:
+        """Return False, because no command waits."""
         return False

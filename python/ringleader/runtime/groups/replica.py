@@ -635,7 +635,7 @@ class Replica:
         locks or to rewrite it. Its commands wait until then."""
         chain = self.chain
         if chain.rewriting is None:
-            if self.machine.locked or self.holds.is_active:
+            if self.machine.locked or self.holds.is_active or self.holds.must_admit(self._commands):
                 self._admit(now_s)
                 if not self._commands or self._last_admitted != self.sequence:
                     return not (self._commands or self.holds.is_due)

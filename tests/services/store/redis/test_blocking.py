@@ -389,3 +389,36 @@ def test_an_entry_wakes_one_consumer_of_each_group() -> None:
     cluster.pass_s(0.2)
     assert late.replies() == [None]
     cluster.assert_clean()
+
+
+@pytest.mark.parametrize("nodes", ["aa", "ac", "ca", "cc", "bc"])
+@pytest.mark.parametrize(
+    ("wait", "push", "pop"),
+    [
+        ("BLPOP b 0", "RPUSH b", "LPOP b"),
+        ("BLMOVE b c LEFT LEFT 0", "RPUSH b", "rpoplpush b c"),
+        ("BZPOPMIN b 0", "ZADD b 0", "ZPOPMIN b"),
+    ],
+)
+def test_a_later_pop_does_not_overtake_a_waiter(
+    cluster: Cluster, nodes: str, wait: str, push: str, pop: str
+) -> None:
+    """No time passes, so nothing here waits for a reservation to run out."""
+    first, second = cluster.send(nodes[0], wait), cluster.send(nodes[0], wait)
+    other = Client(cluster, nodes[1])
+    other.send(f"{push} x", pop, f"{push} y", pop, f"{push} z", pop)
+    for _ in range(3):
+        cluster.settle()
+    assert ("x" in str(first.replies()), "y" in str(second.replies())) == (True, True)
+    *missed, last = other.replies()[1::2]
+    assert (len(missed), any(missed), "z" in str(last)) == (2, False, True)
+    cluster.assert_clean()
+
+
+def test_a_pop_yields_only_for_a_second_to_a_waiter_whose_node_is_gone(cluster: Cluster) -> None:
+    cluster.send("c", "BLPOP b 0")
+    cluster.group.cut("c")
+    other = Client(cluster, "a").send("RPUSH b x", "LPOP b")
+    assert other.replies() == [1]
+    cluster.pass_s(1.1)
+    assert other.replies() == [b"x"]

@@ -7,6 +7,9 @@ Commands pass through here just before they are proposed, unless nothing is lock
 The chain of batches lets a batch take effect only after those that its leader proposed before it.
 So a prepare counts as a lock, and a commit or an abort as its release, once it is *admitted* to the
 log. docs/design/transactions.md gives the reasons.
+
+A pop that does not block also *yields* here to the clients that already wait for its key. It is
+held until the earlier commands are applied, and those clients have taken what is due to them.
 """
 
 from __future__ import annotations
@@ -59,6 +62,9 @@ TOO_MANY_HELD: Final = ReplyError(
 )
 #: Stands for all slots in the table of reservations.
 _ALL: Final = -1
+#: The commands that yield to blocked clients. `_POPS` add no element anywhere.
+_POPS: Final = frozenset((b"LPOP", b"RPOP", b"ZPOPMAX", b"ZPOPMIN"))
+_YIELDING: Final = _POPS | {b"LMOVE", b"RPOPLPUSH"}
 
 
 class Holder(NamedTuple):
@@ -95,9 +101,11 @@ class _Held:
         found: for a read of all keys, the transactions that it waits for.
         wait_s: how long it may wait, if that is less than the replica's timeout.
         error: its reply if it waits for longer.
+        yields: for a pop that yields, the sequence number of the last command that may have added
+            an element, and a function that tells whether a blocked client is still due one.
     """
 
-    __slots__ = ("error", "found", "need", "order", "queued", "since_s", "wait_s")
+    __slots__ = ("error", "found", "need", "order", "queued", "since_s", "wait_s", "yields")
 
     def __init__(self, queued: Queued, need: Need, order: int, since_s: float) -> None:
         self.queued = queued
@@ -107,6 +115,13 @@ class _Held:
         self.found: Iterable[bytes] = ()
         self.wait_s = math.inf
         self.error = BEHIND_LOCKED
+        self.yields: tuple[int, Callable[[], bool]] | None = None
+
+
+def _name_and_key(args: list[bytes]) -> tuple[bytes, bytes]:
+    """Return the name of a command, which may be in a request, and its first argument."""
+    at = 2 if args[0] == ONCE else 0
+    return (args[at], args[at + 1]) if len(args) > at + 1 else (b"", b"")
 
 
 def _connection(queued: Queued) -> Hashable:
@@ -162,6 +177,19 @@ class SlotHolds:
         #: The commands that `admit` will return, and the sequence number before the first.
         self._admitted: list[Queued] = []
         self._sequence = 0
+        #: The sequence numbers up to which commands have an outcome, of the last admitted command,
+        #: and of the last one that may have added an element.
+        self._settled = self._last_admitted = self._last_adding = 0
+        #: The lowest sequence number for whose outcome a pop waits.
+        self._awaited_sequence = math.inf
+
+    def must_admit(self, commands: list[list[bytes]]) -> bool:
+        """Return whether a command of the next batch may have to yield to a blocked client."""
+        if awaited := self._store.keys.awaited:
+            for name, key in map(_name_and_key, commands[:SHARD_BATCH_COMMANDS_MAX]):
+                if key in awaited and name.upper() in _YIELDING:
+                    return True
+        return False
 
     def has_commands_of(self, origin: Origin | None) -> bool:
         """Return whether a local connection may have a command here."""
@@ -220,7 +248,11 @@ class SlotHolds:
     ) -> list[Queued]:
         """Take new commands, and return those, new or held, that may enter the log now."""
         self._forget(settled)
-        self._sequence = sequence
+        self._sequence, self._settled = sequence, settled
+        if sequence != self._last_admitted:  # commands have entered the log without this check
+            self._last_adding = sequence
+        if settled >= self._awaited_sequence:
+            self._is_released, self._awaited_sequence = True, math.inf
         for queued in commands:
             if self.is_urgent(queued[0]):
                 self._admit_urgent(queued)
@@ -238,6 +270,7 @@ class SlotHolds:
         self.is_due = bool(self._retries or self._new)
         self.is_active = bool(self.count or self._in_flight)
         admitted, self._admitted = self._admitted, []
+        self._last_admitted = sequence + len(admitted)
         return admitted
 
     def _examine(self) -> None:
@@ -320,9 +353,27 @@ class SlotHolds:
             return False
         elif held.found and not self._holders().keys().isdisjoint(held.found):
             return False
+        if self._yields(held):
+            return False
         self._admitted.append(queued)
         self.count -= 1
+        if _name_and_key(queued[0])[0].upper() not in _POPS:
+            self._last_adding = self._sequence + len(self._admitted)
         return True
+
+    def _yields(self, held: _Held) -> bool:
+        """Return whether a command is a pop that could take the element of a blocked client."""
+        if held.yields is None:
+            name, key = _name_and_key(held.queued[0])
+            waiters = self._store.keys.awaited.get(key)
+            if waiters is None or name.upper() not in _YIELDING:
+                return False
+            held.yields = self._last_adding, waiters.precedence()
+        sequence, is_owed = held.yields
+        if sequence > self._settled:
+            self._awaited_sequence = min(self._awaited_sequence, sequence)
+            return True
+        return is_owed()
 
     @staticmethod
     def _may_wait(age: bytes, oldest: bytes) -> bool:
@@ -380,6 +431,7 @@ class SlotHolds:
     def _admit_urgent(self, queued: Queued) -> None:
         """Admit a command that never waits. Count a commit or an abort as a release."""
         self._admitted.append(queued)
+        self._last_adding = self._sequence + len(self._admitted)
         args = queued[0]
         if len(args) > 1 and args[0] in (two_phase.COMMIT, two_phase.ABORT):
             name = two_phase.key_of(two_phase.id_in(args))

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import Final, TypeVar, final
+from typing import Final, Protocol, TypeVar, final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
@@ -93,6 +93,16 @@ class Expiries(Mapping[bytes, int]):
         return repr(dict(self))
 
 
+class Waiters(Protocol):
+    """The blocked clients that wait for one key at a leader."""
+
+    def __call__(self) -> None:
+        """Note that the key may have got elements."""
+
+    def precedence(self) -> Callable[[], bool]:
+        """Return a function that tells whether a client who waits now is due an element."""
+
+
 @final
 class Keys:
     """The keys of one shard, with their expiries and watches. Commands operate on this class.
@@ -109,8 +119,8 @@ class Keys:
         watched_until: when each watch ends, in ms, earliest first.
         hide_ms: keys that expire at or before this time are hidden. It is set only while `Store`
             applies an entry or serves a read.
-        awaited: the keys for which blocking commands wait at this replica, each with a function to
-            call when the key may have got elements. This is not part of the replicated state.
+        awaited: the keys for which blocking commands wait at this replica, each with its waiters.
+            This is not part of the replicated state.
     """
 
     __slots__ = (
@@ -134,7 +144,7 @@ class Keys:
         self.watched_until: dict[bytes, int] = {}
         due = data.next_due
         self.hide_ms = HIDE_NONE if due is None or due > now else now
-        self.awaited: dict[bytes, Callable[[], None]] = {}
+        self.awaited: dict[bytes, Waiters] = {}
 
     # --- all keys --------------------------------------------------------------------------------
 

@@ -13,6 +13,8 @@ A wait that wakes nobody ends with `EMPTY` or `RESERVED`. A *strict* wait begins
 replica's state is known to be current, so its `EMPTY` is a linearizable read. It is also woken by a
 key of the wrong type, for which the pop gives the error, and by a locked key, for which it waits.
 
+A pop that does not block is held until the earlier waiters are served (`machine/holds.py`).
+
 Waits and reservations last at most `BLOCKING_WAIT_SECONDS`, and are only hints: the pop decides. So
 they need neither the log nor any handling of lost nodes, new leaders and splits.
 """
@@ -23,6 +25,7 @@ import sys
 from bisect import bisect_left, insort
 from collections.abc import Callable
 from functools import partial
+from itertools import count
 from operator import attrgetter
 from typing import Any, Final, cast, final
 
@@ -65,6 +68,7 @@ class _Wait:
         ids: for each stream, the id after which an entry is wanted.
         answer: receives the reply. It is None once the wait is answered.
         generation: the number of its shard's splits when the wait began.
+        serial: it is higher for a later wait at this node.
         queues: the queues of its keys while it waits. Then the queue of its reserved element.
     """
 
@@ -77,12 +81,14 @@ class _Wait:
         "name",
         "queues",
         "rank",
+        "serial",
         "size",
         "timer",
     )
 
-    def __init__(self, number: int, args: Args, answer: Answer) -> None:
+    def __init__(self, number: int, serial: int, args: Args, answer: Answer) -> None:
         self.name = number, args[0]
+        self.serial = serial
         self.rank = int(args[1]), args[0]
         self.kind = args[4]
         keys = args[_HEAD_ARGS:]
@@ -99,18 +105,32 @@ class _Wait:
 class _Queue:
     """The waits for one key, by kind and oldest first, and those for which it reserves elements."""
 
-    __slots__ = ("_changed", "key", "reserved", "store", "waits")
+    __slots__ = ("_changed", "key", "newest", "reserved", "store", "waits")
 
     def __init__(self, store: Store, key: bytes, changed: dict[_Queue, None]) -> None:
         self.store = store
         self.key = key
         self.waits: dict[bytes, list[_Wait]] = {}
         self.reserved: dict[bytes, set[_Wait]] = {}
+        #: The highest serial number of a wait that was queued here.
+        self.newest = -1
         self._changed = changed
 
     def __call__(self) -> None:
         """Note that the key was modified. The store calls this."""
         self._changed[self] = None
+
+    def precedence(self) -> Callable[[], bool]:
+        """Return a function that tells whether a client who waits now is due an element."""
+        return partial(self._owes, self.newest)
+
+    def _owes(self, serial: int) -> bool:
+        """Return whether a wait up to this one has an element reserved, or is about to get one."""
+        for kind in (LIST, SORTED_SET):
+            first = self.waits.get(kind, [])[: min(self.free_count(kind), 1)]
+            if any(wait.serial <= serial for wait in (*first, *self.reserved.get(kind, ()))):
+                return True
+        return False
 
     def _count(self, kind: bytes) -> int:
         """Return the number of the key's elements for a kind of wait. All who wait for a group that
@@ -169,6 +189,7 @@ class KeyWaits:
         self._waits: dict[tuple[int, bytes], _Wait] = {}
         self.changed: dict[_Queue, None] = {}
         self.held_bytes = 0
+        self._serials = count()
         router.leader_calls.handlers.update({WAIT: self._on_wait, DONE: self._on_done})
 
     def _on_wait(self, replica: Replica, args: Args, answer: Answer) -> None:
@@ -176,7 +197,7 @@ class KeyWaits:
         if not _is_valid(args):
             answer(None)
             return
-        wait = _Wait(replica.number, args, answer)
+        wait = _Wait(replica.number, next(self._serials), args, answer)
         if (earlier := self._waits.get(wait.name)) is not None:
             self._end(earlier, None)
         if self.held_bytes + wait.size > BLOCKING_WAITS_BYTES_MAX:
@@ -221,6 +242,7 @@ class KeyWaits:
             if (queue := cast("_Queue | None", store.keys.awaited.get(key))) is None:
                 queue = store.keys.awaited[key] = _Queue(store, key, self.changed)
             insort(queue.waits.setdefault(wait.kind, []), wait, key=_rank)
+            queue.newest = max(queue.newest, wait.serial)
             queues.append(queue)
         wait.queues, wait.generation = queues, replica.machine.generation
         for queue in queues:
@@ -278,6 +300,8 @@ class KeyWaits:
             self._end(wait, at)
             return
         queue.reserved.setdefault(wait.kind, set()).add(wait)
+        if len(wait.queues) > 1:
+            queue.store.on_unlock()  # a pop may be held behind this wait at its other keys
         self._leave_queues(wait)
         wait.queues = [queue]
         self._set_timer(wait, self._timers.now_s() + BLOCKING_WAIT_SECONDS)
@@ -305,6 +329,8 @@ class KeyWaits:
         self.held_bytes -= wait.size
         self._timers.cancel(wait.timer)
         answer, wait.answer = wait.answer, None
+        if wait.queues:
+            wait.queues[0].store.on_unlock()  # a pop may be held behind this wait
         if answer is not None:
             self._leave_queues(wait)
             answer(reply)
