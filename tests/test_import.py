@@ -5,7 +5,9 @@ from __future__ import annotations
 import dataclasses
 import subprocess
 import sys
+import typing
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
@@ -71,6 +73,7 @@ def test_a_ring_loads_nothing_slow_before_its_first_array() -> None:
         "from ringleader import HashRing",
         "ring = HashRing({'a': 1, 'b': 2.5}); ring['key']",
         "slow = {'typing', 're', 'dataclasses', 'inspect', 'threading', 'decimal', 'numpy'}",
+        "slow |= {'functools', 'ringleader.limits.store'}",
         "print(slow & {*sys.modules} - old, ring.lookup(['key']).dtype)",
     )
     assert said == "set() uint32"
@@ -138,10 +141,29 @@ def test_an_old_numpy_says_what_to_do() -> None:
     assert said.endswith('needs numpy ≥ 2, but 1.26.4 is installed: pip install "numpy>=2"')
 
 
-def test_the_annotations_of_the_constructor_can_be_evaluated() -> None:
+@pytest.mark.parametrize("module", [ringleader, ringleader.placement, ringleader.hashing])
+def test_public_annotations_can_be_evaluated(module: ModuleType) -> None:
+    """Validators, and libraries that build objects from settings, evaluate them."""
+    for exported in filter(callable, (getattr(module, name) for name in module.__all__)):
+        typing.get_type_hints(exported)
+        for name in dir(exported) if isinstance(exported, type) else ():
+            member = getattr(exported, name, None)
+            function = getattr(member, "fget", member)
+            if (name == "__init__" or not name.startswith("_")) and callable(function):
+                typing.get_type_hints(function)
+
+
+def test_annotations_evaluate_to_the_real_types() -> None:
+    assert typing.get_type_hints(ringleader.HashRing.lookup)["keys"] == ringleader.keys.KeyColumn
+    hints = typing.get_type_hints(ringleader.HashRing.__init__)
+    assert hints["replicas"] == ringleader.Replicas | None
+
+
+def test_all_limits_are_there_although_only_those_of_placement_are_loaded() -> None:
     said = output_of(
-        "from ringleader import HashRing",
-        "from typing import get_type_hints",
-        "print(get_type_hints(HashRing), get_type_hints(HashRing.__init__)['replicas'])",
+        "from ringleader import limits",
+        "print('SHARDS_MAX' in dir(limits), hasattr(limits, 'UNKNOWN_MAX'))",
+        "from ringleader.limits import *",
+        "print(SHARDS_MAX == limits.SHARDS_MAX, POINTS_MAX == limits.POINTS_MAX, CELL_NEWS_S > 0)",
     )
-    assert said == "{} ringleader.placement.topology.Replicas | None"
+    assert said.split() == ["True", "False", "True", "True", "True"]

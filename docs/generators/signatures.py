@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import ast
+import re
 
 from generators.source import Definition, Function, decorators
 
 WIDTH = 88
 SHOWN_DECORATORS = ("classmethod", "staticmethod", "contextmanager", "contextlib.contextmanager")
+#: Modules that are imported on first use, so that annotations name their types through them.
+LAZY = re.compile(
+    r"\b(columns|locator|movement|npt|owners|ranges|snapshots|spaces|statistics|topology|typing)\."
+)
 
 
 def signature(name: str, definition: Definition, *, constructor: bool = True) -> str:
@@ -25,7 +30,7 @@ def signature(name: str, definition: Definition, *, constructor: bool = True) ->
     is_bound = "." in definition.name and "staticmethod" not in marks
     head = "".join(f"@{mark}\n" for mark in marks if mark in SHOWN_DECORATORS)
     keyword = "async def" if isinstance(node, ast.AsyncFunctionDef) else "def"
-    returns = f" -> {ast.unparse(node.returns)}" if node.returns else ""
+    returns = f" -> {_type(node.returns)}" if node.returns else ""
     return head + _call(f"{keyword} {name}", _parameters(node.args, is_bound), returns)
 
 
@@ -98,8 +103,12 @@ def _parameters(args: ast.arguments, is_bound: bool) -> list[str]:
     return written[1:] if is_bound and positional else written
 
 
+def _type(annotation: ast.expr) -> str:
+    return LAZY.sub("", ast.unparse(annotation))
+
+
 def _typed(name: str, annotation: ast.expr | None, default: ast.expr | None = None) -> str:
-    text = f"{name}: {ast.unparse(annotation)}" if annotation else name
+    text = f"{name}: {_type(annotation)}" if annotation else name
     if default is None:
         return text
     return text + (" = " if annotation else "=") + ast.unparse(default).replace(" ** ", "**")

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 import time
-import warnings
 from _thread import RLock, allocate_lock  # `threading` and `weakref` are slow to import
 from _weakref import ref
 
@@ -70,6 +69,8 @@ def _before_fork() -> None:
             _taken.append(lock)
         lock._is_wanted = False
     if len(_taken) < len(locks):
+        import warnings
+
         warnings.warn(
             f"a fork waited {limits.FORK_WAIT_S_MAX} s for a change of a locator or its loads; "
             "the child may see half of that change, so build the object again there",

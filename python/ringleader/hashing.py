@@ -38,15 +38,15 @@ from ringleader.kernels import hashing as _kernel
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from typing import Final
+    import typing
 
     import numpy as np
-    from numpy.typing import NDArray
+    import numpy.typing as npt
 
     from ringleader import keys as columns
-    from ringleader.keys import Column, KeyColumn
 else:
-    np, columns = LazyModule("numpy"), LazyModule("ringleader.keys")
+    typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")
+    columns = LazyModule("ringleader.keys")
 
 __all__ = [
     "HASHES",
@@ -90,13 +90,13 @@ xxh64 = _kernel.xxh64
 
 
 def hash_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     hash: str = "xxh3",
     seed: int = 0,
     *,
-    out: NDArray[np.uint64] | None = None,
+    out: npt.NDArray[np.uint64] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint64]:
+) -> npt.NDArray[np.uint64]:
     """The 64-bit hash of every key, by one of the hash functions for rings.
 
         >>> hash_column([1, 2], "xxh64").tolist() == [xxh64(1), xxh64(2)]
@@ -116,19 +116,19 @@ def hash_column(
     """
     kind, low, high = resolve_hash(hash, seed)
 
-    def kernel(column: Column, result: NDArray[np.uint64], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint64], lo: int, hi: int) -> None:
         _kernel.hash_column(column, kind, low, high, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint64, out=out, threads=threads)
 
 
 def xxh3_64_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     seed: int = 0,
     *,
-    out: NDArray[np.uint64] | None = None,
+    out: npt.NDArray[np.uint64] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint64]:
+) -> npt.NDArray[np.uint64]:
     """`xxh3_64` of every key.
 
     Args:
@@ -144,12 +144,12 @@ def xxh3_64_column(
 
 
 def xxh64_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     seed: int = 0,
     *,
-    out: NDArray[np.uint64] | None = None,
+    out: npt.NDArray[np.uint64] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint64]:
+) -> npt.NDArray[np.uint64]:
     """`xxh64` of every key.
 
     Args:
@@ -165,12 +165,12 @@ def xxh64_column(
 
 
 def murmur3_x64_128_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     seed: int = 0,
     *,
-    out: NDArray[np.uint64] | None = None,
+    out: npt.NDArray[np.uint64] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint64]:
+) -> npt.NDArray[np.uint64]:
     """`murmur3_x64_128` of every key: its first half in column 0, its second in column 1.
 
     Args:
@@ -184,19 +184,19 @@ def murmur3_x64_128_column(
     """
     murmur3_x64_128(b"", seed)  # refuses it even when there are no keys
 
-    def kernel(column: Column, result: NDArray[np.uint64], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint64], lo: int, hi: int) -> None:
         _kernel.murmur3_x64_128_column(column, seed, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint64, width=2, out=out, threads=threads)
 
 
 def murmur3_x86_32_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     seed: int = 0,
     *,
-    out: NDArray[np.uint32] | None = None,
+    out: npt.NDArray[np.uint32] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint32]:
+) -> npt.NDArray[np.uint32]:
     """`murmur3_x86_32` of every key.
 
     Args:
@@ -210,19 +210,19 @@ def murmur3_x86_32_column(
     """
     murmur3_x86_32(b"", seed)  # refuses it even when there are no keys
 
-    def kernel(column: Column, result: NDArray[np.uint32], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.murmur3_x86_32_column(column, seed, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
 
 
 def siphash13_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     key: bytes | bytearray | memoryview,
     *,
-    out: NDArray[np.uint64] | None = None,
+    out: npt.NDArray[np.uint64] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint64]:
+) -> npt.NDArray[np.uint64]:
     """`siphash13` of every key.
 
     Args:
@@ -240,11 +240,11 @@ def siphash13_column(
 
 
 def md5_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     *,
-    out: NDArray[np.uint8] | None = None,
+    out: npt.NDArray[np.uint8] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint8]:
+) -> npt.NDArray[np.uint8]:
     """`md5` of every key: the 16 bytes of its digest in a row.
 
     Keys of up to 55 bytes are hashed 8 or 16 at a time on AVX2, AVX-512 or NEON.
@@ -258,18 +258,18 @@ def md5_column(
         uint8, shape (n, 16); `out` itself when it was given.
     """
 
-    def kernel(column: Column, result: NDArray[np.uint8], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint8], lo: int, hi: int) -> None:
         _kernel.md5_column(column, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint8, width=16, out=out, threads=threads)
 
 
 def crc16_xmodem_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     *,
-    out: NDArray[np.uint16] | None = None,
+    out: npt.NDArray[np.uint16] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint16]:
+) -> npt.NDArray[np.uint16]:
     """`crc16_xmodem` of every key.
 
     Args:
@@ -281,23 +281,23 @@ def crc16_xmodem_column(
         uint16, shape (n,); `out` itself when it was given.
     """
 
-    def kernel(column: Column, result: NDArray[np.uint16], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint16], lo: int, hi: int) -> None:
         _kernel.crc16_xmodem_column(column, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint16, out=out, threads=threads)
 
 
 #: Number of Cassandra's hash in csrc/hash.h. It returns tokens with the sign bit flipped.
-_CASSANDRA: Final = 6
-_SIGN: Final = 1 << 63
+_CASSANDRA: typing.Final = 6
+_SIGN: typing.Final = 1 << 63
 
 
 def cassandra_token_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     *,
-    out: NDArray[np.int64] | None = None,
+    out: npt.NDArray[np.int64] | None = None,
     threads: int = 1,
-) -> NDArray[np.int64]:
+) -> npt.NDArray[np.int64]:
     """`cassandra_token` of every key.
 
     Args:
@@ -309,7 +309,7 @@ def cassandra_token_column(
         int64, shape (n,); `out` itself when it was given.
     """
 
-    def kernel(column: Column, result: NDArray[np.int64], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.int64], lo: int, hi: int) -> None:
         words = result.view(np.uint64)
         _kernel.hash_column(column, _CASSANDRA, 0, 0, words, lo, hi)
         np.bitwise_xor(words[lo:hi], _SIGN, out=words[lo:hi])
@@ -318,11 +318,11 @@ def cassandra_token_column(
 
 
 def redis_slot_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     *,
-    out: NDArray[np.uint16] | None = None,
+    out: npt.NDArray[np.uint16] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint16]:
+) -> npt.NDArray[np.uint16]:
     """`redis_slot` of every key.
 
     Args:
@@ -334,19 +334,19 @@ def redis_slot_column(
         uint16, shape (n,); `out` itself when it was given.
     """
 
-    def kernel(column: Column, result: NDArray[np.uint16], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint16], lo: int, hi: int) -> None:
         _kernel.redis_slot_column(column, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint16, out=out, threads=threads)
 
 
 def crc32_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     value: int = 0,
     *,
-    out: NDArray[np.uint32] | None = None,
+    out: npt.NDArray[np.uint32] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint32]:
+) -> npt.NDArray[np.uint32]:
     """`crc32` of every key, each continued from the same `value`.
 
     Args:
@@ -360,19 +360,19 @@ def crc32_column(
     """
     crc32(b"", value)  # refuses it even when there are no keys
 
-    def kernel(column: Column, result: NDArray[np.uint32], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.crc32_column(column, value, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)
 
 
 def crc32c_column(
-    keys: KeyColumn,
+    keys: columns.KeyColumn,
     value: int = 0,
     *,
-    out: NDArray[np.uint32] | None = None,
+    out: npt.NDArray[np.uint32] | None = None,
     threads: int = 1,
-) -> NDArray[np.uint32]:
+) -> npt.NDArray[np.uint32]:
     """`crc32c` of every key, each continued from the same `value`.
 
     Args:
@@ -386,7 +386,7 @@ def crc32c_column(
     """
     crc32c(b"", value)  # refuses it even when there are no keys
 
-    def kernel(column: Column, result: NDArray[np.uint32], lo: int, hi: int) -> None:
+    def kernel(column: columns.Column, result: npt.NDArray[np.uint32], lo: int, hi: int) -> None:
         _kernel.crc32c_column(column, value, result, lo, hi)
 
     return columns.compute(keys, kernel, np.uint32, out=out, threads=threads)

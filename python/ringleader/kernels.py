@@ -18,16 +18,16 @@ cannot know that cheaply, so it copies. It reads a table's cell with `PyList_Get
 
 from __future__ import annotations
 
-import importlib.machinery
 import os
 import sys
-import warnings
 
+from ringleader._internal.lazy import import_module
 from ringleader.errors import BuildError, SettingError
 
 TYPE_CHECKING = False  # every program imports this module, and `typing` is slow to import
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+    from importlib.machinery import ModuleSpec
     from types import ModuleType
 
 __all__ = [
@@ -177,7 +177,7 @@ def _load(name: str) -> ModuleType:
     package = "_reference" if PURE or name in _REFERENCE_ONLY else "_native"
     _refuse_old_numpy()
     try:
-        kernel = importlib.import_module(f"ringleader.{package}.{name}")
+        kernel = import_module(f"ringleader.{package}.{name}")
     except ImportError as error:
         if PURE:
             raise
@@ -250,7 +250,7 @@ class _SourceFinder:
     @staticmethod
     def find_spec(
         name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
-    ) -> importlib.machinery.ModuleSpec | None:
+    ) -> ModuleSpec | None:
         if name not in COMPILED:
             return None
         from importlib.util import spec_from_file_location
@@ -289,10 +289,13 @@ def _warn_if_outdated() -> None:
     checkout = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
     if PURE or not os.path.exists(os.path.join(checkout, "setup.py")):
         return
+    import warnings  # only a checkout pays for these imports
+    from importlib.machinery import EXTENSION_SUFFIXES
+
     cores = [] if _RUNS_SOURCE else [_stem(name) for name in COMPILED]
     folders = {_stem("ringleader._native"), *map(os.path.dirname, cores)}
     sources = [os.path.join(checkout, name) for name in ("csrc", "pyx", "pyx/csrc")]
-    built_at, _ = _newest(_files(folders, importlib.machinery.EXTENSION_SUFFIXES[0]))
+    built_at, _ = _newest(_files(folders, EXTENSION_SUFFIXES[0]))
     changed_at, name = _newest(
         [
             *_files(sources, (".c", ".h", ".pyx", ".pxd")),

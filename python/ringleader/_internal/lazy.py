@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
-from importlib import import_module
+import sys
 
 from ringleader.errors import MissingExtra
 
 TYPE_CHECKING = False  # importing `typing` would take longer than all of `import ringleader`
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
+    from types import ModuleType
     from typing import Any
 
 
+def import_module(name: str) -> ModuleType:
+    """`importlib.import_module`, whose package is slow to import."""
+    __import__(name)
+    return sys.modules[name]
+
+
 class LazyModule:
-    """Stands for a module, and imports it when one of its attributes is first read."""
+    """Stands for a module, and imports it when one of its attributes is first read.
+
+    An annotation such as `typing.Any` that goes through it still works with `get_type_hints`.
+    """
 
     def __init__(self, name: str) -> None:
         self._module_name = name

@@ -6,14 +6,17 @@ Pass the class, not an instance: `HashClient(servers, hasher=Hasher)`. In Django
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from ringleader import kernels
+from ringleader._internal.lazy import LazyModule
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from typing import Any
+    import typing
+else:
+    typing = LazyModule("typing")
 
 __all__ = ["Hasher"]
 
@@ -42,19 +45,19 @@ class Hasher:
 
     # A user's subclass may use any name that `RendezvousHash` does not, so ours have a prefix.
     _ringleader_seed = 0
-    _ringleader_function: Callable[[str], Any] | None = None
+    _ringleader_function: Callable[[str], typing.Any] | None = None
     #: A copy of the nodes, and the table of that copy.
-    _ringleader_table: tuple[list[Any] | None, Any] = (None, None)
+    _ringleader_table: tuple[list[typing.Any] | None, typing.Any] = (None, None)
 
     def __init__(
         self,
-        nodes: Iterable[Any] | None = None,
+        nodes: Iterable[typing.Any] | None = None,
         seed: int = 0,
-        hash_function: Callable[[str, int], Any] | None = None,
+        hash_function: Callable[[str, int], typing.Any] | None = None,
     ) -> None:
         if not isinstance(nodes, list):
             nodes = [] if nodes is None else list(nodes)
-        self.nodes: list[Any] = nodes
+        self.nodes: list[typing.Any] = nodes
         self.seed = seed  # As in pymemcache, assigning to it moves no key.
         if hash_function is None:
             self._ringleader_seed = seed & 0xFFFFFFFF
@@ -62,15 +65,15 @@ class Hasher:
             self._ringleader_function = partial(_seeded, hash_function, seed)
 
     @property
-    def hash_function(self) -> Callable[[str], Any]:
+    def hash_function(self) -> Callable[[str], typing.Any]:
         """The function that scores the text "<node>-<key>". You can assign another one."""
         return self._ringleader_function or partial(_murmur3, self._ringleader_seed)
 
     @hash_function.setter
-    def hash_function(self, function: Callable[[str], Any]) -> None:
+    def hash_function(self, function: Callable[[str], typing.Any]) -> None:
         self._ringleader_function = function
 
-    def __setstate__(self, state: Any) -> None:
+    def __setstate__(self, state: typing.Any) -> None:
         attributes, slots = state if isinstance(state, tuple) else (state, {})
         vars(self).update(attributes)
         if not {"_ringleader_seed", "_ringleader_function"} & attributes.keys():
@@ -78,12 +81,12 @@ class Hasher:
         for name, value in slots.items():
             setattr(self, name, value)
 
-    def add_node(self, node: Any) -> None:
+    def add_node(self, node: typing.Any) -> None:
         """Add a node, unless it is there already. Keys move only to this node."""
         if node not in self.nodes:
             self.nodes.append(node)
 
-    def remove_node(self, node: Any) -> None:
+    def remove_node(self, node: typing.Any) -> None:
         """Remove a node. Only its keys move.
 
         Raises:
@@ -94,7 +97,7 @@ class Hasher:
         except ValueError:
             raise ValueError(f"there is no node {node!r} to remove") from None
 
-    def get_node(self, key: object) -> Any:
+    def get_node(self, key: object) -> typing.Any:
         """Return the node of a key, or None if there are no nodes."""
         if (score := self._ringleader_function) is not None:
             return _highest(self.nodes, key, score)
@@ -112,7 +115,7 @@ class Hasher:
         return servers.owner(key)
 
 
-def _seeded(function: Callable[[str, int], Any], seed: int, text: str) -> Any:
+def _seeded(function: Callable[[str, int], typing.Any], seed: int, text: str) -> typing.Any:
     return function(text, seed)
 
 
@@ -120,7 +123,9 @@ def _murmur3(seed: int, text: str) -> int:
     return kernels.hashing.murmur3_x86_32(bytes(ord(letter) & 255 for letter in text), seed)
 
 
-def _highest(nodes: Iterable[Any], key: object, score: Callable[[str], Any]) -> Any:
+def _highest(
+    nodes: Iterable[typing.Any], key: object, score: Callable[[str], typing.Any]
+) -> typing.Any:
     """The node of the highest score. As in pymemcache, a score below -1 never wins."""
     best, winner = -1, None
     for node in tuple(nodes):

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from ringleader import kernels
+from ringleader._internal.lazy import LazyModule
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from typing import Any, TypeVar
+    import typing
 
     from ringleader.keys import Kernel
-
-    Self = TypeVar("Self", bound="CopyMixin")
+else:
+    typing = LazyModule("typing")
 
 #: Answers for exact lists, tuples and arrays in compiled code. The decorated method does the rest.
 DIRECT = kernels.lookups.DirectPath(kernels)
@@ -26,7 +27,7 @@ class TableLocator:
     if TYPE_CHECKING:
 
         @property
-        def table(self) -> Any: ...
+        def table(self) -> typing.Any: ...
         def _keyed(self, kernel: Kernel) -> Kernel: ...
 
 
@@ -35,10 +36,10 @@ class CopyMixin:
 
     if TYPE_CHECKING:
 
-        def copy(self: Self) -> Self: ...
+        def copy(self) -> typing.Self: ...
 
-    def __copy__(self: Self) -> Self:
+    def __copy__(self) -> typing.Self:
         return self.copy()
 
-    def __deepcopy__(self: Self, memo: dict[int, Any]) -> Self:
+    def __deepcopy__(self, memo: dict[int, typing.Any]) -> typing.Self:
         return self.copy()

@@ -19,14 +19,17 @@ from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 from ringleader import kernels, limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import EmptyRingError, NodeNotFound, NodeTypeError, SettingTypeError
 from ringleader.placement.node import Node
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from typing import Any, Self
+    import typing
 
-    from ringleader.placement.topology import Replicas
+    from ringleader.placement import topology
+else:
+    typing, topology = LazyModule("typing"), LazyModule("ringleader.placement.topology")
 
 
 class Exclusion(frozenset[str]):
@@ -58,11 +61,11 @@ class Exclusion(frozenset[str]):
 
     __slots__ = ()
 
-    def __new__(cls, nodes: Iterable[str | Node] = ()) -> Self:
+    def __new__(cls, nodes: Iterable[str | Node] = ()) -> typing.Self:
         return super().__new__(cls, names_in(nodes))
 
 
-def names_in(nodes: Any) -> frozenset[str]:
+def names_in(nodes: typing.Any) -> frozenset[str]:
     """The names in the argument `exclude`."""
     if isinstance(nodes, (str, bytes, Node)) or not isinstance(nodes, Iterable):
         raise NodeTypeError(
@@ -82,13 +85,15 @@ def _name_of(node: object) -> str:
 class _Kept:
     """The tables that were derived from one table."""
 
-    def __init__(self, table: Any) -> None:
+    def __init__(self, table: typing.Any) -> None:
         self.table = table
-        self.prepared: WeakKeyDictionary[Exclusion, Any] = WeakKeyDictionary()
-        self.plain: dict[frozenset[str], Any] = {}
+        self.prepared: WeakKeyDictionary[Exclusion, typing.Any] = WeakKeyDictionary()
+        self.plain: dict[frozenset[str], typing.Any] = {}
 
 
-def table_without(locator: Any, table: Any, exclude: Iterable[str | Node]) -> Any:
+def table_without(
+    locator: typing.Any, table: typing.Any, exclude: Iterable[str | Node]
+) -> typing.Any:
     """The table for lookups in `table` of `locator` without the nodes `exclude`.
 
     Raises:
@@ -103,7 +108,9 @@ def table_without(locator: Any, table: Any, exclude: Iterable[str | Node]) -> An
     kept = tables.prepared if is_prepared else tables.plain
     # A set that is in the cache has been checked before.
     is_set = type(exclude) in (set, frozenset)
-    names: Any = exclude if is_prepared else frozenset(exclude) if is_set else names_in(exclude)
+    names: typing.Any = (
+        exclude if is_prepared else frozenset(exclude) if is_set else names_in(exclude)
+    )
     derived = kept.get(names)
     if derived is None:
         if is_set:
@@ -130,13 +137,13 @@ def table_without(locator: Any, table: Any, exclude: Iterable[str | Node]) -> An
     return derived
 
 
-def _ours(locator: Any, name: str) -> Any:
+def _ours(locator: typing.Any, name: str) -> typing.Any:
     """Return the package's own method of this name, even if a user's subclass has another one."""
     classes = (it for it in type(locator).__mro__ if it.__module__.startswith("ringleader."))
     return next(vars(it)[name] for it in classes if name in vars(it))
 
 
-def positions_of(locator: Any, table: Any, names: Iterable[str]) -> frozenset[int]:
+def positions_of(locator: typing.Any, table: typing.Any, names: Iterable[str]) -> frozenset[int]:
     """The positions of those nodes that the table has."""
     nodes, found = table.nodes, []
     for name in names:
@@ -145,7 +152,9 @@ def positions_of(locator: Any, table: Any, names: Iterable[str]) -> frozenset[in
     return frozenset(found)
 
 
-def _skipping(table: Any, positions: frozenset[int], rehashes: bool, is_prepared: bool) -> Any:
+def _skipping(
+    table: typing.Any, positions: frozenset[int], rehashes: bool, is_prepared: bool
+) -> typing.Any:
     nodes = table.nodes
     names = table.names if isinstance(nodes, tuple) else None
     if hasattr(table, "state"):  # what a table holds in its cell must not refer back to it
@@ -161,11 +170,11 @@ def drained(nodes: Iterable[Node], positions: frozenset[int]) -> tuple[Node, ...
     return tuple(node.with_weight(0) if at in positions else node for at, node in enumerate(nodes))
 
 
-def is_skipping(table: Any) -> bool:
+def is_skipping(table: typing.Any) -> bool:
     return hasattr(getattr(table, "state", None), "positions")
 
 
-def live_flags(table: Any) -> list[bool]:
+def live_flags(table: typing.Any) -> list[bool]:
     """For each position of a table, whether its node can have replicas."""
     count = len(table.nodes)
     if not hasattr(table, "state"):
@@ -187,11 +196,11 @@ class PossiblePolicy:
 
     nbytes = 0
 
-    def __init__(self, table: Any, policy: Replicas) -> None:
+    def __init__(self, table: typing.Any, policy: topology.Replicas) -> None:
         self.policy = _possible_policy(table, policy)
 
 
-def _possible_policy(table: Any, policy: Replicas) -> Replicas:
+def _possible_policy(table: typing.Any, policy: topology.Replicas) -> topology.Replicas:
     """The policy, with no more replicas than the table has nodes for in each datacenter.
 
     If none of its datacenters has a node, it stays as it is, and so raises its error later.

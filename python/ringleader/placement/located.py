@@ -26,28 +26,26 @@ from ringleader.placement.values import checked_int as checked_int
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from functools import partial
-    from typing import Any, overload
+    import functools
+    import typing
+    from typing import overload
 
     import numpy as np
-    from numpy.typing import NDArray
+    import numpy.typing as npt
 
     from ringleader import keys as columns
-    from ringleader.keys import Kernel, Key, KeyColumn
-    from ringleader.placement import exclusion, owners, snapshot, topology
+    from ringleader.placement import exclusion, movement, owners, topology
+    from ringleader.placement import snapshot as snapshots  # a method has the name
     from ringleader.placement.locator import Placing as Placing
     from ringleader.placement.locator import Table as Table
-    from ringleader.placement.movement import Movement
-    from ringleader.placement.owners import Library, Nulls
-    from ringleader.placement.snapshot import Snapshot
-    from ringleader.placement.topology import Replicas
 else:
-    from _functools import partial  # `functools` is slow to import
-
-    np, columns = LazyModule("numpy"), LazyModule("ringleader.keys")
+    functools, typing = LazyModule("functools"), LazyModule("typing")
+    np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
+    columns = LazyModule("ringleader.keys")
     exclusion = LazyModule("ringleader.placement.exclusion")
+    movement = LazyModule("ringleader.placement.movement")
     owners = LazyModule("ringleader.placement.owners")
-    snapshot = LazyModule("ringleader.placement.snapshot")
+    snapshots = LazyModule("ringleader.placement.snapshot")
     topology = LazyModule("ringleader.placement.topology")
 
     #: Classes that programs may import from here, and the modules that define them.
@@ -73,7 +71,7 @@ class _NodeNames(Sequence[str]):
     def __len__(self) -> int:
         return len(self._nodes)
 
-    def __getitem__(self, at: Any) -> Any:
+    def __getitem__(self, at: typing.Any) -> typing.Any:
         return self._nodes[at].name
 
     def __iter__(self) -> Iterator[str]:
@@ -88,7 +86,7 @@ class Located(TableLocator):
 
     if TYPE_CHECKING:
         _changing: forks.Lock
-        _int_key: Any  # `foreign.IntKeys` in other systems' formats, else None
+        _int_key: typing.Any  # `foreign.IntKeys` in other systems' formats, else None
 
         @property
         def table(self) -> Table: ...
@@ -98,13 +96,10 @@ class Located(TableLocator):
     _skips_excluded = True
     #: Whether that order is the one of `rl_placer_rehash_replicas`.
     _rehashes = False
-    if TYPE_CHECKING:  # `get_type_hints` of the class would not find `Any`
-        _drain: Any
-        _tables_without: Any
     #: None, or a method for a copy that nobody else sees. It takes a frozenset of positions, and
     #: returns the table in which these nodes have the weight 0.
-    _drain = None
-    _tables_without = None
+    _drain: typing.Any = None
+    _tables_without: typing.Any = None
 
     @property
     def nodes(self) -> tuple[Node, ...]:
@@ -184,7 +179,7 @@ class Located(TableLocator):
         with self._changing:
             self._update(name, changes)
 
-    def _update(self, name: str, changes: dict[str, Any]) -> None:
+    def _update(self, name: str, changes: dict[str, typing.Any]) -> None:
         old = self.node(name)
         new = replaced(old, **changes)
         if new.weight != old.weight:
@@ -208,7 +203,7 @@ class Located(TableLocator):
         """
         return None if self._int_key is None else self._int_key.choice
 
-    def snapshot(self, *, exclude: Iterable[str | Node] | None = None) -> Snapshot:
+    def snapshot(self, *, exclude: Iterable[str | Node] | None = None) -> snapshots.Snapshot:
         """Return an immutable `Snapshot` of the locator in O(1), for threads and compiled code.
 
             >>> from ringleader import HashRing
@@ -226,13 +221,13 @@ class Located(TableLocator):
         """
         return self._lookup_snapshot(exclude)
 
-    def _lookup_snapshot(self, exclude: Iterable[str | Node] | None = None) -> Snapshot:
+    def _lookup_snapshot(self, exclude: Iterable[str | Node] | None = None) -> snapshots.Snapshot:
         """`snapshot`, also where that name has another meaning. The C API calls it."""
         table, ints = self._table_without(exclude), getattr(self, "_int_key", None)
         table.check_wanted(1)
         nodes, choice = table.nodes, None if ints is None else ints.choice
         names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
-        return snapshot.Snapshot(table, names, choice, ints if choice is None else None)
+        return snapshots.Snapshot(table, names, choice, ints if choice is None else None)
 
     def _table_without(self, exclude: Iterable[str | Node] | None) -> Table:
         """The current table, or one without these nodes in which positions are the same."""
@@ -242,7 +237,12 @@ class Located(TableLocator):
         return table
 
     def _nodes_among(
-        self, table: Any, key: Key, n: Any, exclude: Any, allow_fewer: bool
+        self,
+        table: typing.Any,
+        key: columns.Key,
+        n: typing.Any,
+        exclude: typing.Any,
+        allow_fewer: bool,
     ) -> list[str]:
         """`get_nodes` with its options. The kernels answer by themselves where they can."""
         if exclude is not None:
@@ -255,7 +255,9 @@ class Located(TableLocator):
         names: list[str] = table.walk_names(key, n)
         return names
 
-    def _possible(self, table: Any, n: Any, exclude: Any, allow_fewer: bool) -> Any:
+    def _possible(
+        self, table: typing.Any, n: typing.Any, exclude: typing.Any, allow_fewer: bool
+    ) -> typing.Any:
         """The int or the policy that the table will satisfy when it is asked for `n`."""
         if allow_fewer is not False:
             exclusion.check_allow_fewer(allow_fewer)
@@ -285,7 +287,7 @@ class Located(TableLocator):
             ) from None
         return n
 
-    def _keyed(self, kernel: Kernel) -> Kernel:
+    def _keyed(self, kernel: columns.Kernel) -> columns.Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""
         ints = getattr(self, "_int_key", None)  # a subclass may have only `table`
         return kernel if ints is None else ints.around(kernel)
@@ -293,13 +295,13 @@ class Located(TableLocator):
     @DIRECT.lookup
     def lookup(
         self,
-        keys: KeyColumn,
-        out: NDArray[np.uint32] | None = None,
+        keys: columns.KeyColumn,
+        out: npt.NDArray[np.uint32] | None = None,
         threads: int = 1,
-        nulls: Nulls = "refuse",
+        nulls: owners.Nulls = "refuse",
         *,
         exclude: Iterable[str | Node] | None = None,
-    ) -> NDArray[np.uint32]:
+    ) -> npt.NDArray[np.uint32]:
         """Look up many keys at once, and return the position in `nodes` of each key's owner.
 
             >>> from ringleader import HashRing
@@ -336,23 +338,27 @@ class Located(TableLocator):
         table = self._table_without(exclude)
         table.check_wanted(1)
         if nulls != "refuse":
-            return owners.with_nulls(partial(self._lookup_in, table, threads), keys, nulls, out)
+            return owners.with_nulls(
+                functools.partial(self._lookup_in, table, threads), keys, nulls, out
+            )
         return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, out, threads)
 
-    def _lookup_in(self, table: Table, threads: int, keys: KeyColumn) -> NDArray[np.uint32]:
+    def _lookup_in(
+        self, table: Table, threads: int, keys: columns.KeyColumn
+    ) -> npt.NDArray[np.uint32]:
         table.check_wanted(1)
         return columns.compute(keys, self._keyed(table.lookup), np.uint32, None, None, threads)
 
     @DIRECT.lookup_names
     def lookup_names(
         self,
-        keys: KeyColumn,
+        keys: columns.KeyColumn,
         *,
-        to: Library | None = None,
+        to: owners.Library | None = None,
         threads: int = 1,
-        nulls: Nulls = "refuse",
+        nulls: owners.Nulls = "refuse",
         exclude: Iterable[str | Node] | None = None,
-    ) -> Any:
+    ) -> typing.Any:
         """Return the name of each key's owner. Another thread may change the nodes meanwhile.
 
             >>> from ringleader import HashRing
@@ -372,18 +378,20 @@ class Located(TableLocator):
             MissingExtra: the library is not installed.
         """
         table = self._table_without(exclude)
-        return owners.named(partial(self._lookup_in, table, threads), table.names, keys, to, nulls)
+        return owners.named(
+            functools.partial(self._lookup_in, table, threads), table.names, keys, to, nulls
+        )
 
     @DIRECT.group_keys
     def group_keys(
         self,
-        keys: KeyColumn,
+        keys: columns.KeyColumn,
         *,
         rows: bool = False,
         threads: int = 1,
-        nulls: Nulls = "refuse",
+        nulls: owners.Nulls = "refuse",
         exclude: Iterable[str | Node] | None = None,
-    ) -> dict[str, Any]:
+    ) -> dict[str, typing.Any]:
         """Group the keys by the name of their owner, so that you can send each node one batch.
 
             >>> from ringleader import HashRing
@@ -402,20 +410,20 @@ class Located(TableLocator):
         """
         table = self._table_without(exclude)
         return owners.grouped(
-            partial(self._lookup_in, table, threads), table.names, keys, rows, nulls
+            functools.partial(self._lookup_in, table, threads), table.names, keys, rows, nulls
         )
 
     def lookup_replicas(
         self,
-        keys: KeyColumn,
-        n: int | Replicas,
-        out: NDArray[np.uint32] | None = None,
+        keys: columns.KeyColumn,
+        n: int | topology.Replicas,
+        out: npt.NDArray[np.uint32] | None = None,
         threads: int = 1,
-        nulls: Nulls = "refuse",
+        nulls: owners.Nulls = "refuse",
         *,
         exclude: Iterable[str | Node] | None = None,
         allow_fewer: bool = False,
-    ) -> NDArray[np.uint32]:
+    ) -> npt.NDArray[np.uint32]:
         """Return the positions in `nodes` of each key's replicas, with the owner first.
 
         This method has the arguments and errors of `lookup`, and also the following ones.
@@ -439,10 +447,12 @@ class Located(TableLocator):
         filled = possible.total if is_policy else possible
         width = n.total if isinstance(n, topology.Replicas) else checked_int("n", n)
 
-        def lookup(some: Any, into: NDArray[np.uint32] | None = None) -> NDArray[np.uint32]:
-            kernel: Kernel = table.lookup_replicas
+        def lookup(
+            some: typing.Any, into: npt.NDArray[np.uint32] | None = None
+        ) -> npt.NDArray[np.uint32]:
+            kernel: columns.Kernel = table.lookup_replicas
             if is_policy:
-                kernel = partial(self._replicas(table, possible).lookup, table)
+                kernel = functools.partial(self._replicas(table, possible).lookup, table)
             elif exclude is None or not exclusion.is_skipping(table):
                 kernel = self._walks(table, filled, some)
             if filled < width:
@@ -453,7 +463,9 @@ class Located(TableLocator):
             return owners.with_nulls(lambda rows: lookup(rows.keys), keys, nulls, out)
         return lookup(keys, out)
 
-    def handoffs(self, key: Key, n: int | Replicas, limit: int | None = None) -> list[str]:
+    def handoffs(
+        self, key: columns.Key, n: int | topology.Replicas, limit: int | None = None
+    ) -> list[str]:
         """Return the names of the nodes to try, in order, when replicas of the key have failed.
 
             >>> from ringleader import HashRing
@@ -492,16 +504,16 @@ class Located(TableLocator):
 
         @overload
         def local_first(
-            self, replicas: NDArray[np.uint32], dc: str, zone: str | None = None
-        ) -> NDArray[np.uint32]: ...
+            self, replicas: npt.NDArray[np.uint32], dc: str, zone: str | None = None
+        ) -> npt.NDArray[np.uint32]: ...
         @overload
         def local_first(
             self, replicas: Sequence[str], dc: str, zone: str | None = None
         ) -> list[str]: ...
 
     def local_first(
-        self, replicas: Sequence[str] | NDArray[np.uint32], dc: str, zone: str | None = None
-    ) -> list[str] | NDArray[np.uint32]:
+        self, replicas: Sequence[str] | npt.NDArray[np.uint32], dc: str, zone: str | None = None
+    ) -> list[str] | npt.NDArray[np.uint32]:
         """Sort replicas by their distance to a reader, nearest first.
 
         First come nodes of the reader's zone (if given), then those of its datacenter, then all
@@ -550,42 +562,46 @@ class Located(TableLocator):
             for at in np.argsort(topology.closeness(some, dc, zone), kind="stable").tolist()
         ]
 
-    def _position(self, nodes: Any, name: str) -> int:
+    def _position(self, nodes: typing.Any, name: str) -> int:
         """The position of the node of this name in a table's nodes, or NodeNotFound."""
         return found_position(nodes, name)
 
-    def _replicas(self, table: Any, policy: Any) -> Placing:
+    def _replicas(self, table: typing.Any, policy: typing.Any) -> Placing:
         """The policy applied to this table. Computed once per table, then cached."""
         if not isinstance(policy, topology.Replicas):
             table.check_wanted(policy)  # raises the error
         placing: Placing | None = table.policies.get(policy)
         return self._keep(table, policy, policy) if placing is None else placing
 
-    def _keep(self, table: Any, key: Any, policy: Replicas) -> Placing:
+    def _keep(self, table: typing.Any, key: typing.Any, policy: topology.Replicas) -> Placing:
         is_placer = hasattr(table, "state")  # a ring that skips nodes is one too
         placing = (_on_placer if is_placer else self._placing)(table, policy)
         self._remember(table, key, placing)
         return placing
 
-    def _remember(self, table: Any, key: Any, value: Any) -> None:
+    def _remember(self, table: typing.Any, key: typing.Any, value: typing.Any) -> None:
         """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
-        policies: dict[Any, Any] = table.policies
+        policies: dict[typing.Any, typing.Any] = table.policies
         while len(policies) >= limits.POLICIES_CACHED_MAX:
             policies.pop(next(iter(list(policies)), None), None)
         policies[key] = value
 
-    def _walks(self, table: Any, n: int, keys: KeyColumn) -> Kernel:
+    def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         """The kernel that finds the first `n` distinct nodes for such a column."""
-        kernel: Kernel = table.lookup_replicas
+        kernel: columns.Kernel = table.lookup_replicas
         return kernel
 
-    def _placing(self, table: Any, policy: Replicas) -> Placing:
+    def _placing(self, table: typing.Any, policy: topology.Replicas) -> Placing:
         """Apply the policy to this table, which is not a placer."""
         raise NotImplementedError
 
     def diff(
-        self, other: Any, policy: Replicas | int | None = None, *, down: Iterable[str] = ()
-    ) -> Movement:
+        self,
+        other: typing.Any,
+        policy: topology.Replicas | int | None = None,
+        *,
+        down: Iterable[str] = (),
+    ) -> movement.Movement:
         """Return the exact ranges of keys that move if `other` replaces this locator.
 
         The result names the source and the target of each range. The time is proportional to the
@@ -607,32 +623,30 @@ class Located(TableLocator):
                 them cannot satisfy it.
             NodeTypeError: `other` is not a locator.
         """
-        from ringleader.placement.movement import diff
-
-        return diff(self, other, policy, down)
+        return movement.diff(self, other, policy, down)
 
     def assign_bounded(
         self,
-        keys: KeyColumn,
+        keys: columns.KeyColumn,
         c: float = 1.25,
-        out: NDArray[np.uint32] | None = None,
+        out: npt.NDArray[np.uint32] | None = None,
         threads: int = 1,
-    ) -> NDArray[np.uint32]:
+    ) -> npt.NDArray[np.uint32]:
         """Assign each key to a node, so that no node gets more than `c` times its fair share.
 
         Returns positions in `nodes`. See `ringleader.placement.assign_bounded`.
         """
         from ringleader.placement.bounded import assign_bounded
 
-        locator: Any = self  # subclasses have the other methods of a Locator
+        locator: typing.Any = self  # subclasses have the other methods of a Locator
         return assign_bounded(locator, keys, c, out, threads)
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        kind: Any = type(self)
+    def __reduce__(self) -> tuple[typing.Any, ...]:
+        kind: typing.Any = type(self)
         return (kind.from_bytes, (kind.to_bytes(self),))
 
 
-def _on_placer(table: Any, policy: Replicas) -> Placing:
+def _on_placer(table: typing.Any, policy: topology.Replicas) -> Placing:
     table.check_wanted(1)
     rule = policy.rule(table.nodes, exclusion.live_flags(table))
     return kernels.replicas.PlacerReplicas(table, rule)
@@ -646,7 +660,7 @@ def heading(locator: object, names: Sequence[str]) -> str:
     return f"{type(locator).__name__} of {len(names)} nodes [{', '.join(shown)}]"
 
 
-def joined(nodes: Iterable[Any], added: Iterable[Node]) -> tuple[Node, ...]:
+def joined(nodes: Iterable[typing.Any], added: Iterable[Node]) -> tuple[Node, ...]:
     """Merge nodes and added nodes, sorted by name.
 
     Raises:
@@ -677,7 +691,7 @@ def swapped(nodes: tuple[Node, ...], node: Node) -> tuple[Node, ...]:
     return (*nodes[:at], node, *nodes[at + 1 :])
 
 
-def checked_names(names: object) -> list[Any]:
+def checked_names(names: object) -> list[typing.Any]:
     """Convert names of nodes to a list. `found_position` checks each name.
 
     Raises:
@@ -706,13 +720,13 @@ def check_owners_only(n: object, what: str) -> None:
         )
 
 
-def position_of(nodes: tuple[Any, ...], name: str) -> tuple[int, bool]:
+def position_of(nodes: tuple[typing.Any, ...], name: str) -> tuple[int, bool]:
     """Position of the node of this name (or where it would be inserted), and whether it exists."""
     position = bisect_left(nodes, name, key=lambda node: node.name)
     return position, position < len(nodes) and nodes[position].name == name
 
 
-def found_position(nodes: tuple[Any, ...], name: str) -> int:
+def found_position(nodes: tuple[typing.Any, ...], name: str) -> int:
     """Position of the node of this name.
 
     Raises:

@@ -14,19 +14,22 @@ import stat
 import sys
 
 from ringleader import kernels
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import BuildError, FormatError, SettingError, SettingTypeError
 from ringleader.placement.snapshot import Snapshot
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from ringleader.placement.locator import Locator
+    from ringleader.placement import locator
+else:
+    locator = LazyModule("ringleader.placement.locator")
 
 MAGIC = b"RLMR"
 #: The file stores the position in this tuple.
 _INT_KEYS = (None, "bytes", "text")
 
 
-def save_mapped(ring: Locator, path: str | os.PathLike[str]) -> None:
+def save_mapped(ring: locator.Locator, path: str | os.PathLike[str]) -> None:
     """Write the present state of a ring as a file that `open_mapped` and C programs can map.
 
     The file has the ring's points, its index and the names of its nodes. It has no weights, zones

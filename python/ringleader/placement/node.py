@@ -7,14 +7,16 @@ from itertools import pairwise
 from operator import attrgetter
 
 from ringleader import limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import DuplicateNode, LimitError, NodeError, NodeTypeError, WeightError
 from ringleader.placement.values import decimal_as_float, read_only
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
+    import typing
     from dataclasses import dataclass
-    from typing import Any, NoReturn
 else:
+    typing = LazyModule("typing")
 
     def dataclass(**options):  # `Node` spells out what this would generate
         return lambda cls: cls
@@ -32,7 +34,7 @@ _TEXTS = (
 _NO_TAGS: Mapping[str, str] = read_only({})
 
 
-def checked_weight(weight: Any, name: str) -> float:
+def checked_weight(weight: typing.Any, name: str) -> float:
     """Convert `weight` to a float. If it is invalid, the error names the node."""
     if type(weight) is float and 0.0 < weight < _INFINITY:
         return weight
@@ -86,10 +88,10 @@ class _DataclassAttribute:
     def __set_name__(self, owner: type, name: str) -> None:
         self._name = name
 
-    def __get__(self, instance: object, owner: type) -> Any:
+    def __get__(self, instance: object, owner: type) -> typing.Any:
         from dataclasses import field, make_dataclass
 
-        fields: list[Any] = [
+        fields: list[typing.Any] = [
             ("name", "str"),
             ("weight", "float", 1.0),
             *((name, "str", "") for name in ("dc", "zone", "address")),
@@ -146,7 +148,7 @@ class Node:
                 _refuse(f"cannot delete field {name!r}")
             super().__delattr__(name)
 
-        def __replace__(self, /, **changes: Any) -> Node:
+        def __replace__(self, /, **changes: typing.Any) -> Node:
             return replaced(self, **changes)
 
     def __init__(
@@ -205,7 +207,10 @@ class Node:
         fields = (f"{name}={getattr(self, name)!r}" for name in Node.__match_args__)
         return f"{type(self).__qualname__}({', '.join(fields)})"
 
-    def __reduce__(self) -> tuple[Any, ...]:  # the constructor makes the tags read-only again
+    def __reduce__(
+        self,
+    ) -> tuple[typing.Any, ...]:
+        # The constructor makes the tags read-only again.
         fields = (self.name, self.weight, self.dc, self.zone, self.address, dict(self.tags))
         return (type(self), fields)
 
@@ -220,13 +225,13 @@ _set_name, _set_weight, _set_dc, _set_zone, _set_address, _set_tags = (
 _values = attrgetter(*Node.__match_args__)
 
 
-def _refuse(message: str) -> NoReturn:
+def _refuse(message: str) -> typing.NoReturn:
     from dataclasses import FrozenInstanceError
 
     raise FrozenInstanceError(message)
 
 
-def replaced(node: Node, /, **changes: Any) -> Node:
+def replaced(node: Node, /, **changes: typing.Any) -> Node:
     """`dataclasses.replace`, which is imported only for a subclass with fields of its own."""
     if type(node) is Node:
         return Node(**dict(zip(Node.__match_args__, _values(node), strict=True)) | changes)

@@ -2,37 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Iterable, Sized
 
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import PolicyError
 from ringleader.placement.bases import CopyMixin
 from ringleader.placement.located import Located
+from ringleader.placement.node import Node
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from functools import partial
-    from typing import Any, TypeVar
+    import functools
+    import typing
 
     import numpy as np
-    from numpy.typing import NDArray
+    import numpy.typing as npt
 
-    from ringleader.keys import Kernel, Key, KeyColumn
-    from ringleader.placement import ranges, stats, topology
-    from ringleader.placement.node import Node
-    from ringleader.placement.ranges import Ranges, Space
-    from ringleader.placement.stats import RingStats
-    from ringleader.placement.topology import Replicas
-
-    Self = TypeVar("Self", bound="PointRing")
+    from ringleader import keys as columns
+    from ringleader.placement import ranges as spaces  # methods have these two names
+    from ringleader.placement import stats as statistics
+    from ringleader.placement import topology
 else:
-    from _functools import partial  # `functools` is slow to import
-
-    np = LazyModule("numpy")
-    ranges = LazyModule("ringleader.placement.ranges")
-    stats = LazyModule("ringleader.placement.stats")
+    functools, typing = LazyModule("functools"), LazyModule("typing")
+    np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
+    columns = LazyModule("ringleader.keys")
+    spaces = LazyModule("ringleader.placement.ranges")
+    statistics = LazyModule("ringleader.placement.stats")
     topology = LazyModule("ringleader.placement.topology")
 
 
@@ -51,20 +47,20 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         def table(self) -> kernels.ring.Table: ...
 
         @property
-        def space(self) -> Space:
+        def space(self) -> spaces.Space:
             """The hash space that the ring divides into ranges."""
 
         def get_nodes(
             self,
-            key: Key,
-            n: int | Replicas,
+            key: columns.Key,
+            n: int | topology.Replicas,
             *,
             exclude: Iterable[str | Node] | None = None,
             allow_fewer: bool = False,
         ) -> list[str]:
             """The names of the first distinct nodes clockwise from `key` (`RingBase`)."""
 
-        def copy(self: Self) -> Self:
+        def copy(self) -> typing.Self:
             """Copy the ring. Later changes of one do not affect the other."""
 
         def to_bytes(self) -> bytes:
@@ -76,16 +72,16 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         return self.table.point_count
 
     @property
-    def tokens(self) -> NDArray[np.uint64]:
+    def tokens(self) -> npt.NDArray[np.uint64]:
         """A copy of all tokens, in ascending order. A token is a point's place on the ring."""
         return self.table.tokens()
 
     @property
-    def token_owners(self) -> NDArray[np.uint32]:
+    def token_owners(self) -> npt.NDArray[np.uint32]:
         """A new array that holds, for each of `tokens`, the position of its node in `nodes`."""
         return self.table.owners()
 
-    def ranges(self, n: int | Replicas = 1) -> Ranges:
+    def ranges(self, n: int | topology.Replicas = 1) -> spaces.Ranges:
         """Return the ranges of the hash space, with their replicas, in O(points * replicas).
 
         Args:
@@ -97,7 +93,7 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         """
         return self._ranges(self.table, n)
 
-    def _ranges(self, table: kernels.ring.Table, n: int | Replicas) -> Ranges:
+    def _ranges(self, table: kernels.ring.Table, n: int | topology.Replicas) -> spaces.Ranges:
         if isinstance(n, topology.Replicas):
             table.check_wanted(1)
             owners = self._rows(table, n)
@@ -113,35 +109,37 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         if not first.all():
             tokens, owners = tokens[first], owners[first]
         nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
-        return ranges.Ranges(self.space, nodes, tokens, owners)
+        return spaces.Ranges(self.space, nodes, tokens, owners)
 
     def _drain(self, positions: frozenset[int]) -> kernels.ring.Table:
         return self.table.without(positions)
 
-    def _walks(self, table: Any, n: int, keys: KeyColumn) -> Kernel:
+    def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         # Walking the ring is fast, because neighbours mostly have different nodes. A table of
         # successors is a third faster, so it is built only if the column has more keys than rows.
         placing = table.policies.get(n)
         if placing is None:
             worth = 2 <= n <= limits.WALK_ROWS_MAX and isinstance(keys, Sized)
-            kernel: Kernel = table.lookup_replicas
+            kernel: columns.Kernel = table.lookup_replicas
             if not worth or len(keys) < table.point_count:  # type: ignore[arg-type]
                 return kernel
             # The ring's own slices give three nodes faster still, unless a node often repeats.
             if n <= 3 and table.counts().max() <= table.point_count // 16:
                 return kernel
             placing = self._keep(table, n, topology.Replicas(n))
-        return partial(placing.lookup, table)
+        return functools.partial(placing.lookup, table)
 
-    def _rows(self, table: kernels.ring.Table, policy: Replicas) -> NDArray[np.uint32]:
+    def _rows(self, table: kernels.ring.Table, policy: topology.Replicas) -> npt.NDArray[np.uint32]:
         return self._placing(table, policy).rows(table)
 
-    def _placing(self, table: Any, policy: Replicas) -> kernels.replicas.RingReplicas:
+    def _placing(
+        self, table: typing.Any, policy: topology.Replicas
+    ) -> kernels.replicas.RingReplicas:
         table.check_wanted(1)
         rule = policy.rule(table.nodes, (table.counts() > 0).tolist())
         return kernels.replicas.RingReplicas(table, rule, limits.SUCCESSORS_BYTES_MAX)
 
-    def stats(self, policy: Replicas | None = None) -> RingStats:
+    def stats(self, policy: topology.Replicas | None = None) -> statistics.RingStats:
         """Return the exact share of the hash space that each node owns, in O(points * replicas).
 
             >>> from ringleader import HashRing
@@ -160,5 +158,7 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
         weights = np.array([node.weight for node in nodes], dtype=np.float64)
         if policy is not None:
-            return stats.RingStats.of_replicas(self.ranges(policy), weights, table.counts(), policy)
-        return stats.RingStats.of(table.names, weights, table.counts(), table.arcs())
+            return statistics.RingStats.of_replicas(
+                self.ranges(policy), weights, table.counts(), policy
+            )
+        return statistics.RingStats.of(table.names, weights, table.counts(), table.arcs())

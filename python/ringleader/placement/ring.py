@@ -18,6 +18,7 @@ history.
 from __future__ import annotations
 
 import operator
+from collections.abc import Iterable, Mapping, Sequence
 
 from ringleader import forks, kernels, limits
 from ringleader._internal.hashes import resolve_hash
@@ -42,21 +43,13 @@ from ringleader.placement.values import checked_int
 
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-    from typing import Any, ClassVar, TypeVar
+    import typing
 
     import numpy as np
 
     from ringleader.placement import balanced, ranges, saved, topology
-    from ringleader.placement.ranges import Space
-    from ringleader.placement.topology import Replicas
-
-    Self = TypeVar("Self", bound="HashRing")
 else:
-    # Libraries that build objects from settings evaluate the annotations of the constructor.
-    from _collections_abc import Iterable, Mapping  # `collections` is slow to import
-
-    np = LazyModule("numpy")
+    typing, np = LazyModule("typing"), LazyModule("numpy")
     balanced = LazyModule("ringleader.placement.balanced")
     ranges = LazyModule("ringleader.placement.ranges")
     saved = LazyModule("ringleader.placement.saved")
@@ -173,7 +166,7 @@ class HashRing(PointRing):
     """
 
     if TYPE_CHECKING:
-        __hash__: ClassVar[None]  # type: ignore[assignment]
+        __hash__: typing.ClassVar[None]  # type: ignore[assignment]
 
     def __init__(
         self,
@@ -227,7 +220,7 @@ class HashRing(PointRing):
         return self._placement
 
     @property
-    def replicas(self) -> Replicas | None:
+    def replicas(self) -> topology.Replicas | None:
         """The policy whose replicas a balanced ring balances, or None."""
         return self._policy
 
@@ -260,7 +253,7 @@ class HashRing(PointRing):
         )
 
     @property
-    def space(self) -> Space:
+    def space(self) -> ranges.Space:
         """The hash space that the ring divides into ranges."""
         return ranges.Space("hash", self.hash, self.seed)
 
@@ -343,7 +336,7 @@ class HashRing(PointRing):
         names = checked_names(names)
         with self._changing:
             table = self.table
-            nodes: tuple[Any, ...] = table.nodes
+            nodes: tuple[typing.Any, ...] = table.nodes
             going = dict.fromkeys(nodes[found_position(nodes, name)].name for name in names)
             if not going:
                 return
@@ -433,14 +426,14 @@ class HashRing(PointRing):
         self._share(draft)
         self._kept = draft._kept
 
-    def _put(self, nodes: tuple[Any, ...], points: balanced.Points) -> None:
+    def _put(self, nodes: tuple[typing.Any, ...], points: balanced.Points) -> None:
         """Publish a table with these points."""
         _, hash_name, seed = self._settings
         self._build(*resolve_hash(hash_name, seed), nodes, points.counts, points.tokens)
 
     # --- copies and bytes -----------------------------------------------------------------------
 
-    def copy(self: Self) -> Self:
+    def copy(self) -> typing.Self:
         """Copy the ring in O(1). Later changes of either ring do not affect the other."""
         clone = type(self).__new__(type(self))
         clone._settings = self._settings
@@ -471,11 +464,11 @@ class HashRing(PointRing):
 
     @classmethod
     def from_bytes(
-        cls: type[Self],
+        cls,
         data: bytes | bytearray | memoryview,
         *,
         points_max: int = limits.POINTS_MAX,
-    ) -> Self:
+    ) -> typing.Self:
         """Load a ring that `to_bytes` saved. Bytes from an untrusted source are safe to load.
 
         Args:
@@ -498,7 +491,7 @@ class HashRing(PointRing):
         return cls(ring.nodes, vnodes=ring.vnodes, hash=ring.hash, seed=ring.seed)
 
     @classmethod
-    def _from_balanced(cls: type[Self], loaded: saved.SavedBalanced, points_max: int) -> Self:
+    def _from_balanced(cls, loaded: saved.SavedBalanced, points_max: int) -> typing.Self:
         ring = loaded.ring
         total = len(loaded.tokens)
         if total > points_max:

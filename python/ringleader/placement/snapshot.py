@@ -9,18 +9,22 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from ringleader import kernels, limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import NodeTypeError
 from ringleader.placement.bases import DIRECT
 
-TYPE_CHECKING = False  # importing `typing` would take longer than all the rest
+TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
-    from typing import Any, NoReturn
+    import typing
 
     import numpy as np
-    from numpy.typing import NDArray
+    import numpy.typing as npt
 
-    from ringleader.keys import Kernel, KeyColumn
-    from ringleader.placement.owners import Library, Nulls
+    from ringleader import keys as columns
+    from ringleader.placement import owners
+else:
+    typing, np, npt = LazyModule("typing"), LazyModule("numpy"), LazyModule("numpy.typing")
+    columns, owners = LazyModule("ringleader.keys"), LazyModule("ringleader.placement.owners")
 
 
 class Snapshot(kernels.snapshot.SnapshotBase):
@@ -45,10 +49,10 @@ class Snapshot(kernels.snapshot.SnapshotBase):
 
     def __init__(
         self,
-        table: Any = None,
+        table: typing.Any = None,
         names: Sequence[str] | None = None,
         int_keys: str | None = None,
-        watcher: Any = None,
+        watcher: typing.Any = None,
     ) -> None:
         # `names` is immutable, and may make its items on demand. `watcher` is the `IntKeys` of a
         # locator that warns of int keys.
@@ -87,10 +91,10 @@ class Snapshot(kernels.snapshot.SnapshotBase):
     def __copy__(self) -> Snapshot:
         return self.copy()
 
-    def __deepcopy__(self, memo: dict[int, Any]) -> Snapshot:
+    def __deepcopy__(self, memo: dict[int, typing.Any]) -> Snapshot:
         return self.copy()
 
-    def __reduce__(self) -> NoReturn:
+    def __reduce__(self) -> typing.NoReturn:
         raise TypeError(
             "a Snapshot cannot be pickled; send the locator or the path of its file, and take the "
             "snapshot in the other process"
@@ -100,64 +104,67 @@ class Snapshot(kernels.snapshot.SnapshotBase):
         """`names`, unless they are so many numbered buckets that a tuple would fill the memory."""
         return self.names if len(self) <= limits.CATEGORIES_MAX else self._names
 
-    def _watched(self, kernel: Kernel) -> Kernel:
+    def _watched(self, kernel: columns.Kernel) -> columns.Kernel:
         return kernel if self._watcher is None else self._watcher.around(kernel)
 
     @DIRECT.lookup
     def lookup(
         self,
-        keys: KeyColumn,
-        out: NDArray[np.uint32] | None = None,
+        keys: columns.KeyColumn,
+        out: npt.NDArray[np.uint32] | None = None,
         threads: int = 1,
-        nulls: Nulls = "refuse",
-    ) -> NDArray[np.uint32]:
+        nulls: owners.Nulls = "refuse",
+    ) -> npt.NDArray[np.uint32]:
         """The position in `names` of each key's owner. The arguments are those of a locator."""
-        from ringleader.keys import compute
-        from ringleader.placement.owners import with_nulls
-
         if nulls != "refuse":
-            return with_nulls(partial(self.lookup, threads=threads), keys, nulls, out)
-        return compute(keys, self._watched(self._lookup), "uint32", None, out, threads)
+            return owners.with_nulls(partial(self.lookup, threads=threads), keys, nulls, out)
+        return columns.compute(keys, self._watched(self._lookup), "uint32", None, out, threads)
 
     def lookup_replicas(
         self,
-        keys: KeyColumn,
+        keys: columns.KeyColumn,
         n: int,
-        out: NDArray[np.uint32] | None = None,
+        out: npt.NDArray[np.uint32] | None = None,
         threads: int = 1,
-        nulls: Nulls = "refuse",
-    ) -> NDArray[np.uint32]:
+        nulls: owners.Nulls = "refuse",
+    ) -> npt.NDArray[np.uint32]:
         """The positions of the first `n` distinct nodes of each key, owner first.
 
         The arguments are those of a locator, but `n` cannot be a policy.
         """
-        from ringleader.keys import compute
-        from ringleader.placement.owners import with_nulls
-
         n = self._check_wanted(n)
         if nulls != "refuse":
-            return with_nulls(partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out)
-        return compute(keys, self._watched(self._lookup_replicas), "uint32", n, out, threads)
+            return owners.with_nulls(
+                partial(self.lookup_replicas, n=n, threads=threads), keys, nulls, out
+            )
+        return columns.compute(
+            keys, self._watched(self._lookup_replicas), "uint32", n, out, threads
+        )
 
     @DIRECT.lookup_names
     def lookup_names(
         self,
-        keys: KeyColumn,
+        keys: columns.KeyColumn,
         *,
-        to: Library | None = None,
+        to: owners.Library | None = None,
         threads: int = 1,
-        nulls: Nulls = "refuse",
-    ) -> Any:
+        nulls: owners.Nulls = "refuse",
+    ) -> typing.Any:
         """The name of each key's owner. The arguments and the result are those of a locator."""
-        from ringleader.placement.owners import named
-
-        return named(partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls)
+        return owners.named(
+            partial(self.lookup, threads=threads), self._all_names(), keys, to, nulls
+        )
 
     @DIRECT.group_keys
     def group_keys(
-        self, keys: KeyColumn, *, rows: bool = False, threads: int = 1, nulls: Nulls = "refuse"
-    ) -> dict[str, Any]:
+        self,
+        keys: columns.KeyColumn,
+        *,
+        rows: bool = False,
+        threads: int = 1,
+        nulls: owners.Nulls = "refuse",
+    ) -> dict[str, typing.Any]:
         """The keys by the name of their owner. The arguments are those of a locator."""
-        from ringleader.placement.owners import grouped
-
-        return grouped(partial(self.lookup, threads=threads), self._all_names(), keys, rows, nulls)
+        return owners.grouped(
+            partial(self.lookup, threads=threads), self._all_names(), keys, rows, nulls
+        )

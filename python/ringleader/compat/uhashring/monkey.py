@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import importlib
-
+from ringleader._internal.lazy import import_module
 from ringleader.compat.uhashring.ring import HashRing
 
 TYPE_CHECKING = False  # `typing` is slow to import
@@ -23,7 +22,7 @@ def patch_memcache() -> None:
     Raises:
         ModuleNotFoundError: python-memcached is not installed.
     """
-    client_class = importlib.import_module("memcache").Client
+    client_class = import_module("memcache").Client
     construct, choose_by_modulo = client_class.__init__, client_class._get_server
 
     def construct_with_ring(client: Any, *arguments: Any, **options: Any) -> None:
