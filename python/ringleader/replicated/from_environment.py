@@ -17,8 +17,8 @@ from ringleader.replicated.member import Member
 from ringleader.replicated.settings import (
     SERVICE,
     Settings,
-    absolute_path,
     check_refetch_label,
+    client_ca_path,
     client_port_tls,
 )
 from ringleader.runtime.config.cluster import SETTINGS, ClusterConfig, Tls
@@ -64,7 +64,7 @@ def member_of(
         directory=directory,
         config=config,
         client_tls=client_port_tls(with_own_tls, env.name, env.secrets, client_ca),
-        client_ca="" if client_ca is None else str(absolute_path("client_ca", client_ca)),
+        client_ca=client_ca_path(client_ca),
         join=True,  # so the member never waits for initial members when it stops
         spec=NodeSpec.of_variables(node, label=refetch or ""),
     )

@@ -165,7 +165,7 @@ def resolve(
         config=replace(parsed, is_embedded=True),
         secrets=secrets,
         client_tls=client_port_tls(parsed, name, secrets, client_ca),
-        client_ca="" if client_ca is None else str(absolute_path("client_ca", client_ca)),
+        client_ca=client_ca_path(client_ca),
         given=frozenset(given),
         join=join,
         replaces=replaces or "",
@@ -338,6 +338,11 @@ def _with_own_ports(
     return replace(config, nodes=tuple(own if it.name == name else it for it in config.nodes))
 
 
+def client_ca_path(client_ca: FilePath | None) -> str:
+    """Return the absolute path of the clients' authority, or "" if none is given."""
+    return "" if client_ca is None else str(absolute_path("client_ca", client_ca))
+
+
 def client_port_tls(
     config: ClusterConfig, name: str, secrets: Sequence[str], client_ca: FilePath | None
 ) -> ssl.SSLContext | None:
@@ -346,7 +351,7 @@ def client_port_tls(
     if client_ca is not None:
         if not port or not config.tls.cert:
             raise SettingError("client_ca needs port= and tls=: with secret=, clients use a token")
-        return client_tls.port_of_files(config.tls, str(absolute_path("client_ca", client_ca)))
+        return client_tls.port_of_files(config.tls, client_ca_path(client_ca))
     if port and config.tls != Tls():
         raise SettingError(
             "client_ca is missing: with your own certificates, the client port needs the separate "

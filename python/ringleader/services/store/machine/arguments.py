@@ -84,3 +84,8 @@ def changing(change: Callable[[bytes, list[bytes]], int], args: list[bytes]) -> 
             yield None
         count += change(args[1], part)
     return count
+
+
+def shown(argument: bytes) -> str:
+    """Return as much of a client's argument as an error message quotes."""
+    return argument[:128].decode(errors="surrogateescape")

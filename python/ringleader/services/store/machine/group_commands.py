@@ -15,7 +15,7 @@ from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, OK, CommandEr
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import VALUES, Parts, ValueStream, listing
 from ringleader.services.store.machine import groups, streams
-from ringleader.services.store.machine.arguments import OPTIONS_MAX
+from ringleader.services.store.machine.arguments import OPTIONS_MAX, shown
 from ringleader.services.store.machine.generic import NO_SUCH_KEY
 from ringleader.services.store.machine.groups import ID_BYTES, ID_MAX, Group, LiveGroup, Pending
 from ringleader.services.store.machine.keys import Keys
@@ -38,25 +38,21 @@ _ATTEMPTS: Final = 10
 _Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
 
 
-def _shown(text: bytes) -> str:
-    return text[:128].decode(errors="surrogateescape")
-
-
 def _no_group(key: bytes, name: bytes, rest: str = "") -> CommandError:
     return CommandError(
-        f"NOGROUP No such key '{_shown(key)}' or consumer group '{_shown(name)}'{rest}"
+        f"NOGROUP No such key '{shown(key)}' or consumer group '{shown(name)}'{rest}"
     )
 
 
 def _no_group_in_key(args: list[bytes]) -> CommandError:
     return CommandError(
-        f"NOGROUP No such consumer group '{_shown(args[3])}' for key name '{_shown(args[2])}'"
+        f"NOGROUP No such consumer group '{shown(args[3])}' for key name '{shown(args[2])}'"
     )
 
 
 def _bad_options(args: list[bytes]) -> CommandError:
     return CommandError(
-        f"ERR unknown subcommand or wrong number of arguments for '{_shown(args[1])}'. "
+        f"ERR unknown subcommand or wrong number of arguments for '{shown(args[1])}'. "
         f"Try {args[0].upper().decode()} HELP."
     )
 
@@ -320,7 +316,7 @@ def xclaim(store: Keys, args: list[bytes]) -> Steps[Reply]:
             moment = number if option == b"TIME" else store.now - number
             claim.delivered_ms = moment if 0 <= moment <= store.now else store.now
         else:
-            raise CommandError(f"ERR Unrecognized XCLAIM option '{_shown(given)}'")
+            raise CommandError(f"ERR Unrecognized XCLAIM option '{shown(given)}'")
     if last_id > group.last_id:
         group.set_last_id(last_id)
     for number, entry_id in enumerate(ids, 1):
@@ -533,7 +529,7 @@ def subcommand(store: Keys, args: list[bytes]) -> Reply:
         lines = (f"{each.decode()} {usage}" for each, (_, _, usage) in table.items())
         return [f"{name.decode()} <subcommand> [<arg> ...]. Subcommands are:", *lines, "HELP"]
     if asked not in table and asked != b"HELP":
-        raise CommandError(f"ERR unknown subcommand '{_shown(args[1])}'. Try {name.decode()} HELP.")
+        raise CommandError(f"ERR unknown subcommand '{shown(args[1])}'. Try {name.decode()} HELP.")
     arity, run, _ = table.get(asked, (2, subcommand, ""))
     if len(args) != arity if arity > 0 else len(args) < -arity:
         raise wrong_arity([name + b"|" + asked])

@@ -12,6 +12,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
+from ringleader.services.store.machine.arguments import shown
 from ringleader.services.store.machine.commands import COMMANDS, DataCommand, keys_of
 from ringleader.services.store.machine.missing import missing_error
 from ringleader.services.store.redis.requests import Oversized
@@ -176,13 +177,13 @@ def unknown_command(args: list[bytes]) -> ReplyError:
         return ReplyError(args.error)
     if error := missing_error(args[0]):
         return ReplyError(error)
-    shown = ""
+    quoted = ""
     for arg in args[1:]:
-        if len(shown) >= 128:
+        if len(quoted) >= 128:
             break
-        shown += f"'{arg[: 128 - len(shown)].decode(errors='surrogateescape')}' "
-    name = args[0][:128].decode(errors="surrogateescape")
-    return ReplyError(f"ERR unknown command '{name}', with args beginning with: {shown}")
+        quoted += f"'{arg[: 128 - len(quoted)].decode(errors='surrogateescape')}' "
+    name = shown(args[0])
+    return ReplyError(f"ERR unknown command '{name}', with args beginning with: {quoted}")
 
 
 def check_while_subscribed(args: list[bytes]) -> None:
@@ -204,7 +205,7 @@ def unknown_subcommand(args: list[bytes]) -> CommandError:
     if error := missing_error(*args[:2]):
         return CommandError(error)
     name = args[0].decode(errors="surrogateescape").upper()
-    given = args[1][:128].decode(errors="surrogateescape")
+    given = shown(args[1])
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")
 
 

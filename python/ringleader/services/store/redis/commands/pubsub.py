@@ -22,7 +22,7 @@ from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import listing
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
-from ringleader.services.store.machine.arguments import check_channel
+from ringleader.services.store.machine.arguments import check_channel, shown
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
@@ -140,7 +140,7 @@ def change(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
 def _channels(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run PUBSUB CHANNELS: list the channels with subscribers on this node that match a pattern."""
     if len(args) > 3:
-        name = args[1][:128].decode(errors="surrogateescape")
+        name = shown(args[1])
         raise CommandError(
             f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
         )
