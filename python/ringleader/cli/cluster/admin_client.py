@@ -18,7 +18,7 @@ from ringleader.cli.progress import Bar, working
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.node import local
-from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, identity, level
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
@@ -112,6 +112,10 @@ class AdminClient:
     def print_line(self, message: str, style: str = "") -> None:
         """Print a line without wrapping it, so that it can be copied."""
         self.out.print(message, style=style, soft_wrap=True)
+
+    def tls(self) -> Tls:
+        """Return the TLS settings with which the cluster's nodes run."""
+        return admin.tls_of(_key_directory(self.directory))
 
     def _ask(self, envelope: AdminEnvelope, kind: type[_T]) -> _T:
         """Send one message to the cluster, and decode the reply as `kind`."""

@@ -140,7 +140,7 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
         port = max(each.port for each in status.nodes) + len(status.invited)
         options = ["--dir", str(config.directory(name).absolute()), "--port", str(port)]
         where = "in another terminal"
-    if (tls := admin.tls_of(client.directory)).peers or tls.clients:
+    if (tls := client.tls()).peers or tls.clients:
         options += ["--cert", tls.cert, "--key", tls.key, *(("--ca", tls.ca) if tls.peers else ())]
         client.print_line(f"the new node needs TLS files at the paths below, made for DNS:{name}")
     client.print_line(f"run this {where}, within {duration(INVITATION_MS / 1000)}:")
