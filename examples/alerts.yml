@@ -11,7 +11,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer."
 
       - alert: RingleaderFailed
-        expr: ringleader_failed == 1 or ringleader_shards_failed > 0
+        expr: ringleader_failed == 1 or ringleader_replica_faults{kind="failed"} > 0
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} has a failed disk or replica. Read its log, then restart it."
@@ -29,6 +29,15 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has shards without a leader."
 
+      - alert: RingleaderDatabaseNoLeader
+        expr: >-
+          ringleader_database_leaderless == 1 or ringleader_database_has_majority == 0
+          or ringleader_database_open == 0
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no leader of database {{ $labels.database }}."
+
       - alert: RingleaderLocksDown
         expr: ringleader_locks_ready == 0
         for: 1m
@@ -42,6 +51,30 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} lacks memory or disk space for writes."
+
+      - alert: RingleaderDatabaseFull
+        expr: ringleader_database_full == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "Database {{ $labels.database }} has reached its memory limit, and refuses writes."
+
+      # Queues never reach a memory limit, because pushes are refused at 90 % of it. While workers
+      # take jobs, the size goes back and forth across that mark.
+      - alert: RingleaderRefusingPushes
+        expr: max_over_time(ringleader_data_bytes[2m]) / (ringleader_data_limit_bytes > 0) >= 0.9
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is at 90 % of memory_bytes_max, so its queues refuse jobs."
+
+      - alert: RingleaderDatabaseRefusingPushes
+        expr: >-
+          max_over_time(ringleader_database_bytes[2m]) / (ringleader_database_limit_bytes > 0) >= 0.9
+        for: 3m
+        labels: {severity: page}
+        annotations:
+          summary: "Database {{ $labels.database }} is at 90 % of its memory limit, so its queues refuse jobs."
 
       - alert: RingleaderNotReady
         expr: ringleader_ready == 0
@@ -84,6 +117,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has data above 80 % of memory_bytes_max, at which it refuses writes."
+
+      - alert: RingleaderDatabaseMemoryLow
+        expr: ringleader_database_bytes / (ringleader_database_limit_bytes > 0) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Database {{ $labels.database }} is above 80 % of its memory limit."
 
       - alert: RingleaderProcessMemoryLow
         expr: ringleader_memory_bytes / (ringleader_memory_limit_bytes > 0) > 0.9

@@ -18,13 +18,20 @@ from support.certificates import Authority
 pytestmark = pytest.mark.soak
 
 RULES = ROOT / "examples" / "alerts.yml"
-#: An alert, and a metric with values that raise it: one a minute, in promtool's notation.
+#: The alerts that a metric raises with these values: one a minute, in promtool's notation.
 ALERTS = [
     ("NodeDown", "up", "0+0x30"),
     ("Failed", "ringleader_failed", "1+0x30"),
-    ("Failed", "ringleader_shards_failed", "1+0x30"),
+    ("Failed", 'ringleader_replica_faults{kind="failed"}', "1+0x30"),
     ("DiskHangs", "ringleader_disk_silent_seconds", "0+60x30"),
     ("NoLeader", "ringleader_shards_leaderless", "1+0x30"),
+    ("DatabaseNoLeader", "ringleader_database_leaderless", "1+0x30"),
+    ("DatabaseNoLeader", "ringleader_database_has_majority", "0+0x30"),
+    ("DatabaseNoLeader", "ringleader_database_open", "0+0x30"),
+    ("DatabaseFull", "ringleader_database_full", "1+0x30"),
+    ("DatabaseMemoryLow", "ringleader_database_bytes", "850000+0x30"),
+    ("DatabaseMemoryLow DatabaseRefusingPushes", "ringleader_database_bytes", "900100 899900 " * 9),
+    ("MemoryLow RefusingPushes", "ringleader_data_bytes", "900000100 899999900 " * 9),
     ("LocksDown", "ringleader_locks_ready", "0+0x30"),
     ("RefusingWrites", "ringleader_refusing_writes", "1+0x30"),
     ("NotReady", "ringleader_ready", "0+0x30"),
@@ -45,6 +52,7 @@ RESTART = {
     "ringleader_healthy": "1 1 0 1+0x27",
     "ringleader_peer_connected": "1 1 0 1+0x27",
     "ringleader_shards_leaderless": "0 0 1 0+0x27",
+    "ringleader_database_leaderless": "0 0 1 0+0x27",
     "ringleader_lag_entries": "3 5 9000 2000 4+0x26",
     "ringleader_shard_term": "1 1 2 3+0x27",
     "ringleader_slow_turns_seconds_total": "7 8 0+1x28",
@@ -94,25 +102,36 @@ def test_the_end_of_the_certificate_is_known(well: CellCluster) -> None:
 @pytest.mark.needs("promtool")
 def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path) -> None:
     rules = RULES.read_text("utf-8")
-    assert set(re.findall(r"alert: Ringleader(\w+)", rules)) == {each[0] for each in ALERTS}
+    assert set(re.findall(r"alert: Ringleader(\w+)", rules)) == {
+        alert for each in ALERTS for alert in each[0].split()
+    }
+    well.healthy("eu-1")
+    well.admin("eu-1", "set", "--db", "1", "memory", "1MB")
 
     def scrape() -> dict[str, str]:
         """Between elections, which a busy machine has at any time."""
         pages = {name: well.page(name, "/metrics") + "up 1\n" for name in well.nodes}
         signs = ("shards_leaderless 0.0", "locks_ready 1.0", "ringleader_healthy 1.0")
+        signs += ('database_leaderless{database="1"} 0.0', 'database_open{database="1"} 1.0')
+        signs += ('database_bytes{database="1"}',)
         return pages if all(sign in page for sign in signs for page in pages.values()) else {}
 
     recorded = [
-        (metric, f'{metric}{{job="ringleader",instance="{name}",{labels}}}', value)
+        (metric, labels, f'{metric}{{job="ringleader",instance="{name}",{labels}}}', value)
         for name, page in wait_until(scrape, "all have leaders").items()
         for metric, labels, value in re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", page, re.MULTILINE)
         if metric in rules
     ]
 
     def case(changes: dict[str, str], *alerts: str) -> dict[str, Any]:
+        changes = MACHINE | changes
         series = [
-            {"series": series, "values": (MACHINE | changes).get(metric, f"{float(value):f}+0x30")}
-            for metric, series, value in recorded
+            {
+                "series": series,
+                "values": changes.get(f"{metric}{{{labels}}}")
+                or changes.get(metric, f"{float(value):f}+0x30").strip(),
+            }
+            for metric, labels, series, value in recorded
         ]
         fired = {
             "expr": 'max by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))',
@@ -124,8 +143,10 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
         return {"interval": "1m", "input_series": series, "promql_expr_test": [fired]}
 
     unlimited = {"ringleader_data_bytes": "850000000+0x30", "ringleader_data_limit_bytes": "0+0x30"}
-    cases = [case({}), case(RESTART), case(unlimited)]
-    cases += [case({metric: values}, alert) for alert, metric, values in ALERTS]
+    unlimited |= {"ringleader_database_limit_bytes": "0+0x30", "ringleader_database_bytes": "9+0x30"}
+    spike = {"ringleader_database_bytes": "0 0 950000 0+0x27"}
+    cases = [case({}), case(RESTART), case(unlimited), case(spike)]
+    cases += [case({metric: values}, *alerts.split()) for alerts, metric, values in ALERTS]
     path = tmp_path / "cases.yml"
     path.write_text(json.dumps({"rule_files": [str(RULES)], "tests": cases}), encoding="utf-8")
     done = subprocess.run(

@@ -50,6 +50,7 @@ _DATABASE_GAUGES = {
     "full": "1 if this node's replica of the database has reached the memory limit.",
     "replica": "1 for each node that holds the database.",
     "leading": "1 if this node leads the database.",
+    "leaderless": "1 if this node holds the database, and does not know its leader.",
     "has_majority": "1 if this node is connected to a majority of the database's replicas.",
     "survives": "How many more nodes, zones or datacenters the database can lose.",
 }
@@ -316,7 +317,7 @@ class _Collector:
 
         peers = status.get("peers", {})
         absent = {name for name, peer in peers.items() if not peer.get("connected")}
-        states = node_state(status).databases
+        own = node_state(status)
         for it in status.get("databases", []):
             database, places = str(it["number"]), it["replicas"]
             add("open", it["is_open"], database=database)
@@ -324,11 +325,13 @@ class _Collector:
             add("bytes", it["bytes"], database=database)
             add("limit_bytes", it["memory_bytes"], database=database)
             if it["bytes"] is not None:
-                add("full", states[it["group"]].is_full, database=database)
+                add("full", own.databases[it["group"]].is_full, database=database)
             for node, (dc, _) in places.items():
                 add("replica", 1, database=database, node=node, dc=dc)
             if status.get("name") in places:
                 add("leading", it["leader"] == status.get("name"), database=database)
+                fault = own.replicas.faults.get(it["group"])
+                add("leaderless", bool(fault and fault.kind == state.LEADERLESS), database=database)
             working = [place for node, place in places.items() if node not in absent]
             add("has_majority", 2 * len(working) > len(places), database=database)
             survives = tolerance(working, len(places) - len(working))
