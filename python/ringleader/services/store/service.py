@@ -86,12 +86,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         return split_log.recovered if split_log else None
 
     def replica_started(self, replica: Replica) -> None:
-        """Let a replica run scripts, and vote without the usual delay if it was just split off."""
+        """Let a replica run scripts and count for INFO. If it was just split off, let it vote
+        without the usual delay."""
         store, refusal = (
             replica.machine,
             partial(self.runtime.router.no_space_error, replica.number),
         )
         assert isinstance(store, Store)
+        store.keys.counts = self.server.state.key_counts
         store.trial = Trial(store, self._sandbox.run, refusal, replica.clock.now_s)
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)

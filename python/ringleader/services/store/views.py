@@ -78,11 +78,7 @@ def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[st
             "python_version": sys.version.split()[0],
             "run_id": node_id(config.identity().cluster_id, router.name),
         },
-        "Memory": {
-            "used_memory": resident_bytes(),
-            "used_memory_dataset": sum(store.size for store in stores),
-            "maxmemory": config.limits.memory_bytes_max,
-        },
+        "Memory": _memory(sum(store.size for store in stores), config.limits.memory_bytes_max),
         "Persistence": {
             "loading": int(not runtime.ready),
             "wal_batches": wal.batch_count,
@@ -117,6 +113,23 @@ def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[st
         },
         "Keyspace": _keyspace(runtime),
     }
+
+
+def _memory(data_bytes: int, limit_bytes: int) -> dict[str, int | str]:
+    """Return INFO's fields on memory. As in Redis, `used_memory` is what `maxmemory` limits."""
+    sizes = {
+        "used_memory": data_bytes,
+        "used_memory_rss": resident_bytes(),
+        "maxmemory": limit_bytes,
+    }
+    human = {f"{name}_human": _human(size) for name, size in sizes.items()}
+    return {**sizes, **human, "used_memory_dataset": data_bytes}
+
+
+def _human(size: int) -> str:
+    """Format a number of bytes as Redis does, such as "512B" or "1.50M"."""
+    power = min(max(size.bit_length() - 1, 0) // 10, 5)
+    return f"{size / 1024**power:.2f}{'BKMGTP'[power]}" if power else f"{size}B"
 
 
 def _keyspace(runtime: ServiceContext) -> dict[str, str]:

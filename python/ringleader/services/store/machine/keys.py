@@ -93,6 +93,25 @@ class Expiries(Mapping[bytes, int]):
         return repr(dict(self))
 
 
+@final
+class KeyCounts:
+    """Counts what INFO shows about keys. The stores of a node share one, which is not replicated.
+
+    Attributes:
+        hits, misses: the keys that read-only commands have found, and not found.
+        expired: the keys that were removed because they had expired.
+    """
+
+    __slots__ = ("expired", "hits", "misses")
+
+    def __init__(self) -> None:
+        self.reset()
+
+    def reset(self) -> None:
+        """Set all counts to zero."""
+        self.hits = self.misses = self.expired = 0
+
+
 class Waiters(Protocol):
     """The blocked clients that wait for one key at a leader."""
 
@@ -121,11 +140,13 @@ class Keys:
             applies an entry or serves a read.
         awaited: the keys for which blocking commands wait at this replica, each with its waiters.
             This is not part of the replicated state.
+        counts: where hits, misses and expired keys are counted.
     """
 
     __slots__ = (
         "awaited",
         "clock",
+        "counts",
         "data",
         "expires",
         "hide_ms",
@@ -135,8 +156,9 @@ class Keys:
         "watched_until",
     )
 
-    def __init__(self, data: keyspace.Keyspace, now: int) -> None:
+    def __init__(self, data: keyspace.Keyspace, now: int, counts: KeyCounts | None = None) -> None:
         self.now = self.clock = now
+        self.counts = counts or KeyCounts()
         self.data = data
         self.expires = Expiries(data)
         self.watch_version = 0
@@ -350,6 +372,8 @@ class Keys:
     def remove_all(self, keys: list[bytes], due_ms: int | None = None) -> int:
         """Remove these keys, or only those that expire by `due_ms`, and return how many."""
         removed = self.data.remove_all(keys, due_ms)
+        if due_ms is not None:
+            self.counts.expired += len(removed)
         if self.watched:
             self._touched_all(removed)
         return len(removed)

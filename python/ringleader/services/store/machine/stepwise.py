@@ -27,7 +27,14 @@ from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply
 from ringleader.runtime.base.streams import PackedStream, held_bytes, packed_values, too_large
 from ringleader.services.store.machine.arguments import parts
 from ringleader.services.store.machine.batches import BAD_BATCH, decoding_commands
-from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, find, has_arity
+from ringleader.services.store.machine.commands import (
+    BUG_ERRORS,
+    KNOWN,
+    DataCommand,
+    find,
+    has_arity,
+    keys_of,
+)
 from ringleader.services.store.machine.commands import Run as Function
 from ringleader.services.store.machine.internal import (
     NOT_IN_TRANSACTION,
@@ -80,14 +87,35 @@ def _skip(store: Keys, args: list[bytes]) -> None:
     """Do nothing, in place of a read whose reply nobody needs."""
 
 
-def _direct(*, skips_reads: bool) -> Direct:
+def count_lookups(store: Keys, command: DataCommand, args: list[bytes]) -> None:
+    """Count each key of a read-only command as a hit or a miss."""
+    try:
+        keys = keys_of(command, args)
+    except CommandError:
+        return  # the command itself reports what is wrong
+    found, counts = store.data.count_of(keys, store.hide_ms), store.counts
+    counts.hits += found
+    counts.misses += len(keys) - found
+
+
+def _counting(command: DataCommand) -> Function:
+    """Return a function that runs a read, and counts its hits and misses."""
+
+    def run(store: Keys, args: list[bytes]) -> Reply:
+        count_lookups(store, command, args)
+        return command.run(store, args)
+
+    return run
+
+
+def _direct(reading: Callable[[DataCommand], Function]) -> Direct:
     """Build the table, by name and number of arguments, of the short commands that return no list.
-    These can be called without the store's checks."""
+    These can be called without the store's checks. `reading` gives the function of a read."""
     others = _LISTINGS | _SCANS | {b"MGET", b"HMGET", b"WATCH"}
     table: dict[tuple[bytes, int], tuple[Function, bool]] = {}
     for name, command in KNOWN.items():
-        is_skipped = skips_reads and not command.is_write
-        found = (_skip, True) if is_skipped else (command.run, command.name in _QUICK)
+        function = command.run if command.is_write else reading(command)
+        found = function, function is _skip or command.name in _QUICK
         is_direct = command.name not in others and not command.is_compound
         for count in range(1, STORE_FEW_ARGS + 1):
             if is_direct and has_arity(command, [name] * count):
@@ -96,9 +124,11 @@ def _direct(*, skips_reads: bool) -> Direct:
     return table
 
 
-#: The direct commands of a replica that returns replies, and of one that skips reads.
-DIRECT: Final = _direct(skips_reads=False)
-DIRECT_WRITES: Final = _direct(skips_reads=True)
+#: The direct commands of a replica that returns replies, of one that only records them, and of one
+#: that skips reads.
+DIRECT: Final = _direct(_counting)
+DIRECT_UNCOUNTED: Final = _direct(lambda command: command.run)
+DIRECT_WRITES: Final = _direct(lambda command: _skip)
 
 
 def run_quick(store: Executor, writes: list[list[bytes]]) -> list[list[bytes]]:

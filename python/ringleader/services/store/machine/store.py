@@ -413,6 +413,8 @@ class Store(ReplicaMachine):
                 if not command.is_write:
                     return self._read_hiding(args, self.keys.hide_ms)
                 self.keys.remove_all(keys_of(command, args), self.keys.now)
+            elif not command.is_write and self.answering:
+                stepwise.count_lookups(self.keys, command, args)
             if command in _MAY_BE_LONG and self.reply_bytes_max:
                 return self._long(command, args)
             return command.run(self if command.is_compound else self.keys, args)
@@ -478,7 +480,9 @@ class Store(ReplicaMachine):
             except BAD_BATCH:
                 raise CommandError("ERR the request is not a list of commands") from None
         is_short = len(args) <= STORE_FEW_ARGS and sum(map(len, args)) <= STORE_STEP_BYTES
-        direct = stepwise.DIRECT if is_short and self.keys.hide_ms == HIDE_NONE else {}
+        direct = stepwise.DIRECT if self.answering else stepwise.DIRECT_UNCOUNTED
+        if not is_short or self.keys.hide_ms != HIDE_NONE:
+            direct = {}
         runner = stepwise.EntryRunner(self, direct, self.has_time, self.reply_bytes_max)
         self._is_recording = True
         try:
@@ -505,8 +509,11 @@ class Store(ReplicaMachine):
             return self._read_hiding(args, max(keys.now, hide_due_ms or 0))
         name = args[0]
         if len(args) == 2 and (name == b"GET" or name == b"get"):
-            value = keys.data.get(args[1])
-            return value if value.__class__ is bytes or value is None else _WRONG_TYPE_REPLY
+            if (value := keys.data.get(args[1])) is None:
+                keys.counts.misses += 1
+                return None
+            keys.counts.hits += 1
+            return value if value.__class__ is bytes else _WRONG_TYPE_REPLY
         keys.clock = keys.now if hide_due_ms is None else max(keys.now, hide_due_ms)
         return self._read(args)
 
@@ -535,6 +542,8 @@ class Store(ReplicaMachine):
         if len(args) != arity and (arity > 0 or len(args) < -arity):
             return wrong_arity(args).reply
         try:
+            if self.answering or not self._is_recording:  # another replica answers the client
+                stepwise.count_lookups(self.keys, command, args)
             if command in _MAY_BE_LONG and self.reply_bytes_max:
                 return self._long(command, args)
             return command.run(self if command.is_compound else self.keys, args)
@@ -688,7 +697,7 @@ class Store(ReplicaMachine):
         takes over its `watch_version`. It has only the attributes that commands on keys need.
         """
         view, own = Store.__new__(Store), self.keys
-        keys = view.keys = Keys(data, now)
+        keys = view.keys = Keys(data, now, own.counts if data is own.data else None)
         if data is own.data:
             keys.watched, keys.watched_until = own.watched, own.watched_until
             keys.awaited = own.awaited
@@ -719,7 +728,9 @@ class Store(ReplicaMachine):
         if not (count := data.due_count(keys.now)):
             return False
         _, due = data.listed(0, min(count, most), INT64_MAX)
+        before = len(data)
         keys.remove_all(self.transactions.spare_locked(data, due) if self.locked else due)
+        keys.counts.expired += before - len(data)
         return count > len(due)
 
     def _end_watches(self) -> None:

@@ -242,6 +242,8 @@ class Trial:
     ) -> _Tried:
         """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
         calls = ScriptCalls(copy, self._refusal_of)
+        own, shown = copy.keys.counts, self._store.keys.counts
+        own.reset()
         try:
             reply = yield from calls.running(self._runner, args, text, self._clock_s)
             done = yield from scripts.packing(calls.writes, reply)
@@ -250,6 +252,8 @@ class Trial:
         except CommandError as error:
             yield from before.rolling_back()
             return _failed(error.reply)
+        shown.hits += own.hits  # a script's reads never reach the store itself
+        shown.misses += own.misses
         self._refusal = self._refusal or calls.refusal
         return done
 

@@ -789,7 +789,7 @@ class RedisSession:
         began_s = stats.clock_s()
         router = self.state.router
         only = self._only_shard()
-        count = 0
+        count = misses = 0
         for args in commands:
             if len(args) != 2 or (args[0] != b"GET" and args[0] != b"get"):
                 break
@@ -804,12 +804,17 @@ class RedisSession:
                 break
             reader.replica.reads += 1
             count += 1
+            misses += value is None
             if not self._encode_short(value):
                 self._encode(value, self.protocol)
                 leases[number] = None  # the replica limits the time for more long values
                 break
         if count:
             self.taken_count += count
+            key_counts = self.state.key_counts
+            key_counts.hits += count - misses
+            if misses:
+                key_counts.misses += misses
             stats.count_by_name(b"GET", count, stats.clock_s() - began_s)
         return commands[count:]
 

@@ -18,6 +18,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import CommandRouter
+from ringleader.services.store.machine.keys import KeyCounts
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
@@ -135,6 +136,7 @@ class ServerState(Generic[S]):
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s)
+        self.key_counts = KeyCounts()
         self.reset_counts()
         self._last_id = 0
 
@@ -189,6 +191,7 @@ class ServerState(Generic[S]):
     def reset_counts(self) -> None:
         """Reset the counters that INFO shows, as CONFIG RESETSTAT asks."""
         self.stats.reset()
+        self.key_counts.reset()
         self.closed_commands_count = -sum(each.taken_count for each in self.sessions.values())
         self.errors_count = 0
         self.connections_count = 0

@@ -172,6 +172,8 @@ _COMMAND: Final = Subcommands(
 # --- INFO --------------------------------------------------------------------------------------
 
 _EVERYTHING: Final = {"all", "everything", "default"}
+#: A full store refuses writes. It never drops keys to make room.
+_EVICTION_POLICY: Final = "noeviction"
 
 
 def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
@@ -202,6 +204,7 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
         "memory": {
             "mem_clients_normal": state.held_bytes,
             "maxmemory_clients": state.clients_bytes_max,
+            "maxmemory_policy": _EVICTION_POLICY,
         },
         "persistence": {"loading": 0, "aof_enabled": 1},
         "stats": {
@@ -210,6 +213,10 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
             "rejected_connections": state.rejected_connections,
             "total_net_input_bytes": state.bytes_in,
             "total_net_output_bytes": state.bytes_out,
+            "keyspace_hits": state.key_counts.hits,
+            "keyspace_misses": state.key_counts.misses,
+            "expired_keys": state.key_counts.expired,
+            "evicted_keys": 0,
             "total_error_replies": state.errors_count,
             "protocol_errors": state.protocol_errors,
             "failed_authentications": state.failed_authentications,
@@ -272,7 +279,7 @@ def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
         "maxclients": state.clients_max,
         "maxmemory": state.cluster.info().get("Memory", {}).get("maxmemory", 0),
         "maxmemory-clients": state.clients_bytes_max,
-        "maxmemory-policy": "noeviction",
+        "maxmemory-policy": _EVICTION_POLICY,
         "port": state.port,
         "proto-max-bulk-len": state.limits.bulk_bytes_max,
         "save": "",
