@@ -64,13 +64,14 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # Two pods on one machine could be the majority of a shard, so each needs its own machine.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: ringleader}
       topologySpreadConstraints:
-        - topologyKey: kubernetes.io/hostname
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
-          labelSelector:
-            matchLabels: {app.kubernetes.io/name: ringleader}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           # DoNotSchedule makes this a guarantee, but rules out machines that have no zone.

@@ -66,6 +66,14 @@ def test_the_manifests_refer_to_each_other() -> None:
     assert deploy.image().user == f"{user['runAsUser']}:{user['runAsGroup']}" != "0:0"
 
 
+def test_no_two_pods_share_a_machine() -> None:
+    template = deploy.manifests()[SET]["spec"]["template"]
+    rules = template["spec"]["affinity"]["podAntiAffinity"]
+    (rule,) = rules["requiredDuringSchedulingIgnoredDuringExecution"]
+    assert rule["topologyKey"] == "kubernetes.io/hostname"
+    assert rule["labelSelector"] == {"matchLabels": template["metadata"]["labels"]}
+
+
 def test_a_pod_is_not_ready_before_its_lag_would_show() -> None:
     probe = pod(deploy.manifests()[SET])["containers"][0]["readinessProbe"]
     assert (probe["successThreshold"] - 1) * probe["periodSeconds"] > LAGGING_S
