@@ -102,6 +102,12 @@ def test_limits(tmp_path: Path, name: str) -> None:
     assert read_limits(write(tmp_path, *tree)) == expected
 
 
+def test_a_limit_above_the_machine_is_cut_to_its_memory(tmp_path: Path) -> None:
+    machine = cgroup.machine_memory_bytes()
+    root = write(tmp_path, "0::/\n", V2.format("/"), {"memory.max": str(4 * machine)})
+    assert read_limits(root).memory_bytes == machine
+
+
 def test_a_system_without_cgroups_has_no_limits(tmp_path: Path) -> None:
     assert read_limits(str(tmp_path)) == CgroupLimits()
 

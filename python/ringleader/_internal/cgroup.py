@@ -22,7 +22,8 @@ class CgroupLimits(NamedTuple):
     """The limits of a process. Each is None if no cgroup sets it.
 
     Attributes:
-        memory_bytes: the memory above which the kernel kills or stalls the process.
+        memory_bytes: the memory above which the kernel kills or stalls the process. It is at most
+            the machine's memory, although a cgroup may promise more.
         cpus: the CPU quota, in seconds of CPU time per second.
     """
 
@@ -50,9 +51,8 @@ def read_limits(root: str = "") -> CgroupLimits:
         found = _numbers(" ".join(_text(f"{folder}/{name}") for name in names))
         if len(found) == 2:  # a quota and its period; without a quota, only the period is a number
             cpus.append(found[0] / found[1])
-    return CgroupLimits(
-        min((it for it in memory if it < _UNLIMITED_BYTES), default=None), min(cpus, default=None)
-    )
+    memory = [min(it, machine_memory_bytes()) for it in memory if it < _UNLIMITED_BYTES]
+    return CgroupLimits(min(memory, default=None), min(cpus, default=None))
 
 
 def machine_memory_bytes() -> int:
