@@ -33,6 +33,7 @@ from ringleader.placement import Replicas
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import load_config, parse_config
 from ringleader.runtime.config.tables import toml, toml_key
+from ringleader.runtime.datadir import identity
 from ringleader.storage import durable
 
 FILE_NAME = "cluster.toml"
@@ -355,7 +356,8 @@ class LocalCluster:
         if member is None:
             raise LocalClusterError(f"{name} cannot join: no node of {config.path} runs")
         durable.make_directory(config.directory(name))
-        joined = set(os.listdir(config.data_dir)) - {node.name for node in config.nodes}
+        folders = identity.contents(Path(config.data_dir))
+        joined = set(folders) - {node.name for node in config.nodes}
         port = max(node.port for node in config.nodes) + len(joined)
         arguments = ["join", f"{member.host}:{member.peer_port}", "--port", str(port)]
         self._run(

@@ -48,7 +48,7 @@ def unfetchable_group(config: ClusterConfig, name: str, directory: Path) -> Shar
     single = [it for it in config.groups_of(name) if it.is_open and len(it.replicas) < 2]
     if found := next((it for it in single if not it.database), None):
         return found
-    has_log = bool(single) and any((directory / "log").glob("*.log"))
+    has_log = bool(single) and any((directory / "log").glob("[!.]*.log"))
     saved = map_file.read(directory) if has_log else None
     return next((it for it in single if saved and it.number in saved.held), None)
 

@@ -243,8 +243,12 @@ def write_joined(directory: Path, fields: dict[str, Any]) -> None:
 
 
 def contents(directory: Path) -> list[str]:
-    """Return the names of the files that keep a directory from counting as empty."""
-    return sorted(each.name for each in directory.iterdir() if each.name not in _IGNORED_NAMES)
+    """Return the names of the files that keep a directory from counting as empty.
+
+    Hidden files do not count. Shells, file managers and storage systems leave them anywhere.
+    """
+    names = (each.name for each in directory.iterdir())
+    return sorted(it for it in names if it not in _IGNORED_NAMES and not it.startswith("."))
 
 
 def restored(directory: Path) -> bytes | None:

@@ -74,7 +74,7 @@ class RefetchWaiter:
         ]
         #: The map group assigns new replica ids, so it needs a quorum too.
         self._map_group = [layout_of(map.groups[MAP_GROUP])] if map else []
-        self.has_log = any((directory / "log").glob("*.log"))
+        self.has_log = any((directory / "log").glob("[!.]*.log"))
         self._has_begun = bool(Refetch(directory, starts_over=True).shards)
         #: The shards that each connected peer leads.
         self._led: dict[str, list[int]] = {}
