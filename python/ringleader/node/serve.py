@@ -18,6 +18,7 @@ from ringleader._internal.cgroup import read_limits
 from ringleader.node import sizing
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore
+from ringleader.node.backup.settings import differences
 from ringleader.node.node import Node, replicated_services
 from ringleader.node.reload import Reloader
 from ringleader.runtime.base.loop import new_loop
@@ -62,8 +63,9 @@ def open_backup(path: Path) -> OpenedBackup:
     """Open the store's backup in a file, for a cluster that begins with it."""
     backup = Backup(path)
 
-    def fill(config: ClusterConfig, name: str, directory: Path, token: int) -> None:
+    def fill(config: ClusterConfig, name: str, directory: Path, token: int) -> list[str]:
         restore(backup, config, name, directory, token, lambda *step: None)
+        return [*differences(backup.manifest.policies, config)]
 
     return OpenedBackup(backup.id, backup.manifest.shards, fill)
 

@@ -277,6 +277,9 @@ def restore(
     from the old ones. Shards that were split become equal again, so other keys may share a shard
     than before.
 
+    Replicas, leaders, and the nodes' datacenters, zones and weights come from the cluster file. The
+    command warns of each that differs from the old cluster.
+
     All nodes need the same --token: the time of the restore, as `date +%s` prints it. On the first
     node you can leave it out, and the command prints one. Never use a token for a second restore.
 
@@ -289,6 +292,7 @@ def restore(
     """
     from ringleader.node.backup import restore as restoring
     from ringleader.node.backup.file import Backup
+    from ringleader.node.backup.settings import differences
     from ringleader.runtime.config.parse import load_config
     from ringleader.storage import durable
 
@@ -305,11 +309,19 @@ def restore(
         restoring.restore(
             saved, config, name, directory, token, report, databases=databases, reset=keys
         )
+    warnings = [*differences(saved.manifest.policies, config)]
     if as_json:
-        own = {"node": name, "directory": str(directory), "token": token}
+        own = {"node": name, "directory": str(directory), "token": token, "warnings": warnings}
         print_json(_summary(saved) | own)
         return
     click.echo(f"{_describe(saved)}\nRestored {name} in {directory}.")
+    for warning in warnings:
+        click.echo(f"warning: {warning}.")
+    if warnings:
+        click.echo(
+            f"These settings come from {file}. To change one, edit that file and begin the restore "
+            "again with empty directories, or use `ringleader cluster` once the nodes run."
+        )
     if len(config.nodes) > 1:
         options = "".join(f" --db {each}" for each in databases)
         options += "".join(f" --reset-placement {each}" for each in reset)
@@ -422,7 +434,7 @@ def _summary(saved: BackupFile) -> dict[str, Any]:
         }
         for number, policy in sorted(manifest.policies.databases.items())
     ]
-    locks = manifest.policies.locks
+    locks, policy = manifest.policies.locks, manifest.policies.cluster
     return {
         "file": str(saved.path),
         "id": saved.id.hex(),
@@ -434,6 +446,8 @@ def _summary(saved: BackupFile) -> dict[str, Any]:
         "znodes": cell.count if cell else None,
         "databases": databases,
         "lock_placement": msgspec.structs.asdict(locks) if locks else None,
+        "policy": msgspec.structs.asdict(policy) if policy else None,
+        "nodes": {name: msgspec.structs.asdict(it) for name, it in manifest.policies.nodes.items()},
         "omitted": list(manifest.omitted),
         "doubtful": manifest.doubtful,
         "parts": [{key: getattr(it, key) for key in it.__struct_fields__} for it in manifest.parts],
@@ -470,10 +484,10 @@ def _describe(saved: BackupFile) -> str:
 
 def _settings(policy: dict[str, Any]) -> Iterator[str]:
     """Yield the settings of a saved policy, in the words of `ringleader cluster set`."""
-    if isinstance(replicas := policy.get("replicas"), dict):
-        replicas = ",".join(f"{dc}={count}" for dc, count in replicas.items())
-    if replicas:
-        yield f"replicas {replicas}"
+    from ringleader.node.backup.settings import replicas_text
+
+    if replicas := policy.get("replicas"):
+        yield f"replicas {replicas_text(replicas)}"
     if leaders := policy.get("leaders"):
         yield f"leaders {','.join(leaders)}"
     if memory := policy.get("memory_bytes"):

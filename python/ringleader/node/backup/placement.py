@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -21,6 +22,9 @@ from ringleader.runtime.membership.map.cluster_map import (
 from ringleader.runtime.membership.map.restored import RestoredGroups
 from ringleader.runtime.membership.planner import databases, goal, validate
 
+#: The fields of the cluster's policy that a cluster file cannot express, so the backup's are kept.
+_KEPT: Final = ("rate", "moves", "repair_after_s", "moved")
+
 
 def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
     """Choose the nodes of each database, and of a lock service with a policy, in a new cluster.
@@ -35,10 +39,11 @@ def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
     if locks == LockPolicy(follows=True) and isinstance(config.replicas, int):
         locks = None  # there are no datacenters to follow, so the cluster file places it
     _check(replace(policies, locks=locks), map, config.path)
-    groups, policy = list[GroupDescriptor](), None
+    groups, of_file = list[GroupDescriptor](), map.policy
+    policy = replace(of_file, **{key: getattr(policies.cluster or of_file, key) for key in _KEPT})
     if locks and config.locks:
         policy = replace(
-            map.policy,
+            policy,
             cell_replicas=locks.replicas or config.locks.replicas,
             cell_leaders=locks.leaders,
             cell_follows=locks.follows,
@@ -51,7 +56,7 @@ def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
         names = databases.placement(map.with_groups(group), group.number, observed)
         replicas = tuple(ReplicaDescriptor(name, at) for at, name in enumerate(names, 1))
         groups.append(replace(group, replicas=replicas, next_replica_id=len(replicas) + 1))
-    return RestoredGroups(tuple(groups), policy)
+    return RestoredGroups(tuple(groups), policy if locks or policy != of_file else None)
 
 
 def _check(policies: Policies, map: ClusterMap, path: str) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import OutputExists, SettingError
@@ -89,7 +90,7 @@ def restore(
         return max(1, part.index if part else 0), source
 
     mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode())
-    if placed.groups or not has_shards:
+    if placed.groups or placed.policy or not has_shards:
         mark.update(msgspec.json.encode([placed, has_shards], order="sorted"))
     write_directory(config, name, directory, mark.digest()[:16], source_of, report, placed)
 
@@ -110,7 +111,7 @@ def _policies(backup: Backup, databases: Collection[int], reset: Collection[int 
         for number, policy in saved.databases.items()
         if not databases or number in databases
     }
-    return Policies(policies, None if "locks" in reset else saved.locks)
+    return replace(saved, databases=policies, locks=None if "locks" in reset else saved.locks)
 
 
 def _check_shards(backup: Backup, config: ClusterConfig) -> None:

@@ -71,7 +71,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
         doubtful: the groups that may lack acknowledged writes.
         parts: the snapshots, in the order of the file.
         slots: the start and stop of each shard's slots, if any shard was split.
-        policies: those of the saved databases, and of the lock service.
+        policies: those of the cluster, the saved databases and the lock service.
         original: the id of the backup of which this file is a copy for one datacenter.
         omitted: the groups of the original whose snapshots this copy lacks.
     """
@@ -299,9 +299,10 @@ class BackupWriter:
         is_split = any(it.generation for it in self._shards)
         slots = tuple((it.slots.start, it.slots.stop) for it in self._shards if is_split)
         groups, known = {part.group for part in self._parts}, self.policies
-        policies = Policies(
-            {n: it for n, it in known.databases.items() if DATABASE_GROUPS + n in groups},
-            known.locks if CELL_GROUP in groups else None,
+        policies = replace(
+            known,
+            databases={n: it for n, it in known.databases.items() if DATABASE_GROUPS + n in groups},
+            locks=known.locks if CELL_GROUP in groups else None,
         )
         self._finish(
             Manifest(cluster, shards, self._began, self.doubtful, self._parts, slots, policies),

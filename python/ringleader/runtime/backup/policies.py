@@ -1,4 +1,4 @@
-"""The policies of the databases and the lock service, as a backup's manifest has them."""
+"""The settings of a cluster, its databases and its lock service, as a backup has them."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from ringleader.limits import DATABASES, VOTERS_MAX
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     DatabasePolicy,
+    Policy,
     total_replicas,
 )
 
@@ -23,11 +24,28 @@ class LockPolicy(msgspec.Struct, frozen=True, omit_defaults=True):
     follows: bool = False
 
 
+class NodePlace(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The settings of a node that decide which replicas it gets."""
+
+    dc: str = ""
+    zone: str = ""
+    weight: float = 1.0
+
+
 class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The policy of each database from 1 on, by its number, and any of the lock service."""
+    """The settings that an operator can change with `ringleader cluster set`.
+
+    Attributes:
+        databases: the policy of each database from 1 on, by its number.
+        locks: the placement of the lock service, if it has its own.
+        cluster: the cluster's policy, or None if the cluster had no map or ran an earlier release.
+        nodes: the place of each node, by its name. It is empty if `cluster` is None.
+    """
 
     databases: dict[int, DatabasePolicy] = {}
     locks: LockPolicy | None = None
+    cluster: Policy | None = None
+    nodes: dict[str, NodePlace] = {}
 
     def check(self) -> None:
         """Raise ValueError if a number is out of range, so that no cluster can have written it."""
@@ -47,4 +65,9 @@ class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
         follows = policy.cell_follows and not policy.cell_replicas
         locks = LockPolicy(by_dc, policy.cell_leaders, follows)
         own = {n: it.database.policy for n, it in map.databases.items() if it.database}
-        return cls(own, None if locks == LockPolicy() else locks)
+        nodes = {
+            name: NodePlace(it.dc, it.zone, it.weight)
+            for name, it in sorted(map.nodes.items())
+            if not it.leaving
+        }
+        return cls(own, None if locks == LockPolicy() else locks, policy if nodes else None, nodes)

@@ -132,7 +132,9 @@ class ClusterWait:
         if self._record and self._record.backup and not self._refetch:
             self._why = "it is restoring a backup"
             restore = partial(self._node.restore, self._record)
-            await asyncio.wrap_future(start_thread(restore, "restore"))  # it delays no exit
+            # Such a thread delays no exit.
+            for warning in await asyncio.wrap_future(start_thread(restore, "restore")):
+                self._logger.warning("advice on the restore", advice=warning)
             self._logger.warning("restored a backup", file=self._env.backup)
 
     async def _round(self) -> str:

@@ -51,11 +51,12 @@ class OpenedBackup(NamedTuple):
     """A service's backup: its id, its number of shards or 0, and how to restore it.
 
     `restore` gets the settings, the node's name, its empty directory and the token of the restore.
+    It may return warnings.
     """
 
     id: bytes
     shards: int
-    restore: Callable[[ClusterConfig, str, Path, int], None]
+    restore: Callable[[ClusterConfig, str, Path, int], list[str] | None]
 
 
 class EnvironmentNode:
@@ -137,8 +138,8 @@ class EnvironmentNode:
         record = discovery.read_bootstrap(directory)
         return record is not None and bool(record.backup)
 
-    def restore(self, record: BootstrapRecord) -> None:
-        """Restore the backup on which the initial nodes have agreed, from its beginning."""
+    def restore(self, record: BootstrapRecord) -> list[str]:
+        """Restore the backup on which the initial nodes have agreed, and return any warnings."""
         if self.backup_id != record.backup:
             raise ClusterFileError(
                 "RINGLEADER_RESTORE: must name the backup with which this cluster is being created"
@@ -148,7 +149,8 @@ class EnvironmentNode:
                 shutil.rmtree(log)
         config = bootstrapped(self.env, record)
         with _naming_the_backup():
-            self._backup.restore(config, self.env.name, self.env.directory, record.token)
+            warnings = self._backup.restore(config, self.env.name, self.env.directory, record.token)
+        return warnings or []
 
     def loader(self, refetch: bool) -> Callable[[], ClusterConfig] | None:
         """Return the function that builds the node's settings, or None if it is in no cluster."""
