@@ -138,6 +138,28 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a certificate or authority that expires within 14 days."
 
+      # The three rules on backups are silent unless the nodes have [backup] settings.
+      - alert: RingleaderBackupOld
+        expr: ringleader_backup_age_seconds > ringleader_backup_interval_seconds + 3600
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is an hour late with its backup."
+
+      - alert: RingleaderBackupMissing
+        expr: max by (job) (ringleader_backup_interval_seconds) unless on (job) ringleader_backup_age_seconds
+        for: 20m
+        labels: {severity: page}
+        annotations:
+          summary: "Backups are scheduled, but no running node has one. Check backup.nodes."
+
+      - alert: RingleaderBackupFails
+        expr: ringleader_backup_failed == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot take its backup. See ringleader status."
+
       - alert: RingleaderLeadersChange
         expr: max without (shard) (changes(ringleader_shard_term[10m])) > 5
         for: 15m

@@ -62,7 +62,7 @@ def variables(found: Iterable[Setting]) -> str:
 
 CLUSTER_FILE: dict[str, Callable[[], str]] = {
     "keys": partial(keys, "", "tls", "log"),
-    **{table: partial(keys, table) for table in ("nodes", "timing", "limits", "locks")},
+    **{table: partial(keys, table) for table in ("nodes", "timing", "limits", "locks", "backup")},
 }
 ENVIRONMENT: dict[str, Callable[[], str]] = {
     "node": lambda: variables(

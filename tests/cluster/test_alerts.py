@@ -99,3 +99,13 @@ def test_full_and_leaderless_databases_raise_alerts(tmp_path: Path) -> None:
             cluster.pause("eu-3")
             prometheus.expect("Database", "DatabaseNoLeader 1")
             prometheus.expect("NodeDown", "NodeDown")
+
+
+def test_missing_backups_raise_alerts_until_one_is_made(tmp_path: Path) -> None:
+    schedule = {"nodes": ["eu-1"], "dir": str(tmp_path / "backups"), "interval_s": 3}
+    with Cluster(tmp_path / "c", {"eu": 1}, {"shards": 1, "backup": schedule}) as cluster:
+        cluster.start()
+        with scraping(cluster, tmp_path) as prometheus:
+            prometheus.expect("Backup", "BackupFails", "BackupMissing")
+            (tmp_path / "backups").mkdir()
+            prometheus.expect("Backup")

@@ -42,6 +42,9 @@ ALERTS = [
     ("MemoryLow", "ringleader_data_bytes", "850000000+0x30"),
     ("ProcessMemoryLow", "ringleader_memory_limit_bytes", "1000000+0x30"),
     ("CertificateExpires", "ringleader_certificate_left_seconds", "86400-60x30"),
+    ("BackupOld", "ringleader_backup_age_seconds", "89700+60x30"),
+    ("BackupMissing", "ringleader_backup_age_seconds", "_x30"),
+    ("BackupFails", "ringleader_backup_failed", "1+0x30"),
     ("LeadersChange", "ringleader_shard_term", "1+1x30"),
     ("Timing", "ringleader_timing_unsuitable", "1+0x30"),
     ("Stalls", "ringleader_slow_turns_seconds_total", "0+20x30"),
@@ -54,6 +57,8 @@ RESTART = {
     "ringleader_shards_leaderless": "0 0 1 0+0x27",
     "ringleader_database_leaderless": "0 0 1 0+0x27",
     "ringleader_lag_entries": "3 5 9000 2000 4+0x26",
+    "ringleader_backup_age_seconds": "86300 86360 stale 86480 30+60x26",
+    "ringleader_backup_failed": "0 0 0 1+0x5 0+0x21",
     "ringleader_shard_term": "1 1 2 3+0x27",
     "ringleader_slow_turns_seconds_total": "7 8 0+1x28",
 }
@@ -72,6 +77,7 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:
     tls = {"cert": str(cert), "key": str(cert.with_suffix(".key")), "ca": str(ca.pem)}
     settings = {"shards": 3, "locks": {}, "tls": {**tls, "peers": True}, "log": {"level": "debug"}}
     settings["limits"] = {"memory_bytes_max": 10**9}
+    settings["backup"] = {"nodes": ["eu-1"], "dir": str(folder)}
     with CellCluster(folder / "c", settings=settings) as cluster:
         yield cluster
 
@@ -114,6 +120,8 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
         signs = ("shards_leaderless 0.0", "locks_ready 1.0", "ringleader_healthy 1.0")
         signs += ('database_leaderless{database="1"} 0.0', 'database_open{database="1"} 1.0')
         signs += ('database_bytes{database="1"}',)
+        if "\nringleader_backup_age_seconds " not in pages["eu-1"]:
+            return {}
         return pages if all(sign in page for sign in signs for page in pages.values()) else {}
 
     recorded = [
@@ -143,7 +151,10 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
         return {"interval": "1m", "input_series": series, "promql_expr_test": [fired]}
 
     unlimited = {"ringleader_data_bytes": "850000000+0x30", "ringleader_data_limit_bytes": "0+0x30"}
-    unlimited |= {"ringleader_database_limit_bytes": "0+0x30", "ringleader_database_bytes": "9+0x30"}
+    unlimited |= {
+        "ringleader_database_limit_bytes": "0+0x30",
+        "ringleader_database_bytes": "9+0x30",
+    }
     spike = {"ringleader_database_bytes": "0 0 950000 0+0x27"}
     cases = [case({}), case(RESTART), case(unlimited), case(spike)]
     cases += [case({metric: values}, *alerts.split()) for alerts, metric, values in ALERTS]

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from ringleader.node.backup.schedule import ScheduledBackups
 from ringleader.node.node import replicated_services
 from ringleader.runtime.config.cluster import Limits, Locks
 from ringleader.runtime.config.parse import load_config, parse_config
@@ -85,6 +86,7 @@ def test_metrics_of_the_table_exist(page: str) -> None:
         | {"refused": {"x": 1}},
         "locks": {"leader": "b"},
         "name": "a",
+        "backups": {"interval_s": 1, "age_s": 1, "bytes": 1, "failed": None},
         "transactions": dict.fromkeys(TransactionsStatus.__annotations__, 0),
         "databases": [
             dict.fromkeys(("group", "number", "is_open", "memory_bytes", "keys", "bytes"), 1)
@@ -94,7 +96,7 @@ def test_metrics_of_the_table_exist(page: str) -> None:
         **dict.fromkeys(("refuses_writes", "certificate_left_s"), 1),
         "wal": {"batches": 1, "bytes": 1, "syncs": 1, "segments": 1},
     }
-    services = ServiceSet(replicated_services())
+    services = ServiceSet([*replicated_services(), ScheduledBackups()])
     told = Metrics(lambda: status, services.metrics).page().decode()  # type: ignore[arg-type,return-value]
     rows = re.findall(r"^\| (`ringleader_[^|]+) \|", page, re.MULTILINE)
     assert len(rows) > 15

@@ -126,6 +126,9 @@ BACKUP_PAUSE_ID_BYTES: Final = 16
 LOCK_STUCK_MS: Final = 3000
 BACKUP_PIECE_BYTES: Final = 2**20
 BACKUP_MANIFEST_BYTES_MAX: Final = 2**24
+#: The pause before a scheduled backup that has failed is tried again, and the length of its error.
+BACKUP_RETRY_S: Final = 300.0
+BACKUP_ERROR_CHARS_MAX: Final = 500
 #: How far the token of a restore may be behind the clock, and ahead of it.
 RESTORE_AGE_S_MAX: Final = 86_400
 RESTORE_SKEW_S_MAX: Final = 60

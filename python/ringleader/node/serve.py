@@ -18,6 +18,7 @@ from ringleader._internal.cgroup import read_limits
 from ringleader.node import sizing
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore
+from ringleader.node.backup.schedule import ScheduledBackups
 from ringleader.node.backup.settings import differences
 from ringleader.node.node import Node, replicated_services
 from ringleader.node.reload import Reloader
@@ -87,7 +88,7 @@ def _build(*arguments: Any, **options: Any) -> Node:
         gc.unfreeze()
         gc.collect()
     with _exiting_at_sigterm():
-        node = Node(*arguments, **options)
+        node = Node(*arguments, **options, more_services=[ScheduledBackups()])
     gc.collect()
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD, 20, 20)

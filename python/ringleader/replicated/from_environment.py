@@ -33,6 +33,7 @@ T = TypeVar("T")
 #: The settings that only the store has, and the reason that a member gives for ignoring each.
 _OF_THE_STORE: Final = {row.name: row.store_only for row in SETTINGS.values() if row.store_only}
 _OF_THE_STORE["locks"] = "a member has no lock service"
+_OF_THE_STORE["backup"] = "only the store takes backups on a schedule"
 
 
 def member_of(

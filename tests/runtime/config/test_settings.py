@@ -16,6 +16,7 @@ import ringleader
 from ringleader.runtime.config.cluster import (
     PORTS,
     SETTINGS,
+    BackupSchedule,
     ClusterConfig,
     Limits,
     Locks,
@@ -33,6 +34,7 @@ PLAIN: dict[str, Any] = {
     "replicas": 3,
     "nodes": [{"name": f"eu-{n}", "dc": "eu", "host": f"h{n}"} for n in range(4)],
     "locks": {},
+    "backup": {"nodes": ["eu-1"], "dir": "backups"},
 }
 PEM = {"cert": "pem", "key": "pem", "ca": "pem", "clients": True, "peers": True}
 #: Each key with a value that is not its default, and what else it needs.
@@ -79,6 +81,10 @@ VALUES: dict[str, Any] = {
     "locks.replicas": 1,
     "locks.words": "all",
     "locks.super_file": "secret",
+    "backup.nodes": ["eu-2"],
+    "backup.dir": "elsewhere",
+    **dict.fromkeys(("backup.interval_s", "backup.offset_s", "backup.keep"), 60),
+    **dict.fromkeys(("backup.with_locks", "backup.freeze"), False),
 }
 #: Tables that are read elsewhere than at the top: their keys count, not they.
 TABLES = {"nodes", "round_trips", "wan"}
@@ -136,7 +142,7 @@ def test_somebody_reads_each_setting() -> None:
             inner = read_in(node, ast.Attribute)
             used |= inner
             waiting += (inner | read_in(node, ast.Name)) & functions.keys()
-    kinds = (ClusterConfig, Limits, Tls, NodeConfig)
+    kinds = (ClusterConfig, Limits, Tls, NodeConfig, BackupSchedule)
     settings = {each.name for kind in kinds for each in fields(kind)}
     assert len(settings) > 40
     assert not settings - used

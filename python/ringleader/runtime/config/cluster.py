@@ -137,6 +137,24 @@ class Locks:
 
 
 @dataclass(frozen=True, slots=True)
+class BackupSchedule:
+    """The `[backup]` settings. `dir` is absolute once it is validated."""
+
+    nodes: tuple[str, ...] = setting(MISSING, (), "The nodes that take backups. Each saves the "
+        "whole cluster on its own machine.", needed='name who takes them, such as ["eu-1"]')
+    dir: str = setting(MISSING, (), "An existing directory. Each node keeps its backups in "
+        "`dir/NAME`.", needed="name the directory for the backups", is_file=True)
+    interval_s: int = setting(86_400, (1, 366 * 86_400),
+        "The seconds between two backups of one node.")
+    offset_s: int = setting(0, (0, 366 * 86_400), "Shifts the times of the backups, which are "
+        "counted from midnight UTC. With a daily backup, 7200 means 02:00 UTC.")
+    keep: int = setting(7, (1, 10**5), "The number of backups that each node keeps.")
+    with_locks: bool = setting(True, (), "Whether the backups include the lock service.")
+    freeze: bool = setting(True, (), "Whether writes [wait briefly](../howto/backup.md#what-a-"
+        "backup-costs), so that a backup is one moment of all shards.")
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """One `[[nodes]]` table. With another service than the store, a port of 0 is not opened."""
 
@@ -233,6 +251,7 @@ class ClusterConfig:
         password: the password of clients; "": none.
         second_password: is accepted too, so that a rotation refuses nobody; "": none.
         locks: None without a lock service.
+        backup: None without scheduled backups.
         data_dir: an absolute path.
         auto: the names of the timing settings that were given as "auto".
         named_limits: the keys of the `[limits]` table, even those that have their default.
@@ -301,6 +320,7 @@ class ClusterConfig:
     limits: Limits = field(default_factory=Limits)
     tls: Tls = field(default_factory=Tls)
     locks: Locks | None = None
+    backup: BackupSchedule | None = None
     password: str = field(default="", repr=False)
     second_password: str = field(default="", repr=False)
     super_password: str = field(default="", repr=False)
@@ -534,6 +554,8 @@ class ClusterConfig:
         idle = [node.name for node in self.nodes if not self.layout.of(node.name)]
         if idle and not self.epoch:  # with a map, their shards may be on the way
             found.append(f"nodes: without any shard, only forwarding commands: {listed(idle)}")
+        if self.backup and (absent := set(self.backup.nodes) - {it.name for it in self.nodes}):
+            found.append(f"backup.nodes: not in the cluster: {listed(sorted(absent))}")
         expected = self.round_trips or self.wan
         if expected and (warning := self._timing_warning(self._expected_ms(), "there are")):
             found.append(warning)
@@ -615,7 +637,7 @@ class ClusterConfig:
 #: The rows of the cluster file, by their dotted keys. The keys of a node begin with "nodes.".
 SETTINGS = {row.key: row for row in (
     *rows_of(ClusterConfig), *rows_of(NodeConfig, "nodes."), *rows_of(Tls, "tls."),
-    *rows_of(Limits, "limits."), *rows_of(Locks, "locks."),
+    *rows_of(Limits, "limits."), *rows_of(Locks, "locks."), *rows_of(BackupSchedule, "backup."),
 )}
 #: The settings of a node that the cluster map does not hold, so that `node.toml` has them.
 BINDING = tuple(row.name for row in SETTINGS.values() if row.is_own)

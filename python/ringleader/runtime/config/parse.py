@@ -21,6 +21,7 @@ from ringleader.errors import ClusterFileError, RingleaderError, nearest
 from ringleader.runtime.config.cluster import (
     CLIENT_PORT,
     PORTS,
+    BackupSchedule,
     ClusterConfig,
     Limits,
     Locks,
@@ -29,7 +30,7 @@ from ringleader.runtime.config.cluster import (
     rows,
 )
 from ringleader.runtime.config.layout import Layout
-from ringleader.runtime.config.names import is_host, is_reachable_host
+from ringleader.runtime.config.names import NAME, is_host, is_reachable_host
 from ringleader.runtime.config.password import plain_text
 from ringleader.runtime.config.tables import (
     AUTO,
@@ -143,6 +144,8 @@ def parse_config(
     tls = _tls(tables["tls"], found["tls"], folder, secrets)
     bounds = _limits(tables["limits"], Limits(**found["limits"]))
     locks = _locks(tables["locks"], Locks(**found["locks"]), nodes) if "locks" in given else None
+    if (schedule := top.take("backup")) is not None:
+        values["backup"] = _backup(TomlTable(schedule, "backup", errors), folder, service)
     if secrets:
         both = _passwords(top, folder, values["password_file"], values["password_env"])
         values["password"], values["second_password"] = both
@@ -194,6 +197,7 @@ def settings_lines(config: ClusterConfig) -> list[str]:
     tables["limits"] = config.explicit_limits
     tables["tls"] = _changed(config.tls, rows("tls"))
     tables["locks"] = _changed(config.locks or Locks(), rows("locks"))
+    tables["backup"] = _changed(config.backup, rows("backup")) if config.backup else {}
     tables["log"] = {it.name: getattr(config, it.attribute) for it in rows("log")}
     own = [it for it in rows("") if not it.not_local and it.name not in _PAIRS]
     lines = _lines(_changed(config, own))
@@ -406,6 +410,24 @@ def _locks(table: TomlTable, made: Locks, nodes: tuple[NodeConfig, ...]) -> Lock
     if made.timeout_ms_min > made.timeout_ms_max:
         table.error("timeout_ms_min", f"is above timeout_ms_max, {made.timeout_ms_max}")
     return made
+
+
+def _backup(table: TomlTable, folder: Path, service: str) -> BackupSchedule:
+    """Read the `[backup]` table. It may name nodes that joined later, and are not in the file."""
+    if service:
+        table.error("", "remove it: only the store takes backups on a schedule")
+    values = table.read_all(rows("backup"))
+    table.done()
+    names = values["nodes"]
+    is_list = isinstance(names, list | tuple) and len(names) > 0
+    if not (is_list and all(isinstance(it, str) and NAME.fullmatch(it) for it in names)):
+        if names is not None:
+            table.error("nodes", 'must be a list of the names of nodes, such as ["eu-1"]')
+        names = ()
+    if not values["dir"] and not table.errors:
+        table.error("dir", "is empty: name the directory for the backups")
+    values.update(nodes=tuple(dict.fromkeys(names)), dir=str(folder / values["dir"]))
+    return BackupSchedule(**values)
 
 
 def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, str]:

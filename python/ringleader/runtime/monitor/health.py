@@ -179,6 +179,21 @@ class TransactionsStatus(TypedDict):
     awaited_shards: list[int]
 
 
+class BackupsStatus(TypedDict):
+    """The status of the scheduled backups on this node.
+
+    Attributes:
+        interval_s: the setting `backup.interval_s`.
+        age_s, bytes: the age and size of the node's newest backup, or None if it has none.
+        failed: why its last attempt has failed, or None.
+    """
+
+    interval_s: int
+    age_s: float | None
+    bytes: int | None
+    failed: str | None
+
+
 class LocalNodeStatus(TypedDict, total=False):
     """The status that one node reports about itself at /status. Counters begin at 0 when the node
     starts, and never decrease.
@@ -213,6 +228,7 @@ class LocalNodeStatus(TypedDict, total=False):
         locks: its replica of the lock service, or None.
         objects: its replicated objects, if it hosts any.
         transactions: its transactions across shards, if it hosts the store.
+        backups: its scheduled backups, if its settings have a schedule.
         service_problems, service_warnings: as in `state.NodeState`.
         peers: by name: "connected", "rtt_ms" (or None), and counters such as "messages_dropped",
             "connects", "failures", "bytes_in", "bytes_out".
@@ -267,6 +283,7 @@ class LocalNodeStatus(TypedDict, total=False):
     locks: LocksStatus | None
     objects: ObjectsStatus
     transactions: TransactionsStatus
+    backups: BackupsStatus
     service_problems: list[str]
     service_warnings: list[str]
     peers: dict[str, dict[str, Any]]

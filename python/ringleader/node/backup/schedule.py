@@ -1,0 +1,175 @@
+"""Takes the backups that the `[backup]` settings ask of a node.
+
+Time is cut into periods of `backup.interval_s`, and a node takes a backup whenever it has none from
+the current period. So a restart neither skips a backup nor repeats one, and the files are the only
+record. Old backups are deleted only after a new one has been verified.
+
+A backup is made by `ringleader backup` in a process of its own. Verifying loads every shard, which
+would stall the node's event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, cast
+
+from ringleader.errors import StorageError
+from ringleader.limits import BACKUP_ERROR_CHARS_MAX, BACKUP_RETRY_S, MEMORY_BASE_BYTES
+from ringleader.node import child
+from ringleader.node.backup.folder import BackupFolder, KeptBackup
+from ringleader.runtime.config.cluster import BackupSchedule
+from ringleader.runtime.monitor import health
+from ringleader.runtime.monitor.health import BackupsStatus, LocalNodeStatus
+from ringleader.runtime.monitor.metrics import Metric, gauges
+from ringleader.runtime.monitor.state import describe_error
+from ringleader.runtime.monitor.verdict import Severity
+from ringleader.runtime.service import Service
+
+if TYPE_CHECKING:
+    from ringleader.runtime.runtime import Runtime
+
+_POLL_S: Final = 1.0
+
+
+def is_due(schedule: BackupSchedule, node: str, newest_s: float | None, now_s: float) -> bool:
+    """Return whether a node lacks a backup from the current period.
+
+    The periods of the nodes are shifted against each other, so that the nodes take turns.
+    """
+    if newest_s is None or newest_s > now_s:
+        return True
+    interval_s, nodes = schedule.interval_s, schedule.nodes
+    start_s = schedule.offset_s + interval_s * nodes.index(node) // len(nodes)
+    return (newest_s - start_s) // interval_s < (now_s - start_s) // interval_s
+
+
+class ScheduledBackups(Service):
+    """Takes a node's scheduled backups, and reports on them. Without a schedule it does nothing."""
+
+    def __init__(self) -> None:
+        self._task: asyncio.Task[None] | None = None
+        self._newest: KeptBackup | None = None
+        #: Why the last attempt has failed, or None.
+        self._failed: str | None = None
+
+    async def start(self) -> None:
+        """Begin to follow the schedule, if it names this node."""
+        config, name = self.runtime.config, self.runtime.name
+        if config.backup and name in config.backup.nodes:
+            folder = BackupFolder(Path(config.backup.dir), name, config.name)
+            self._task = asyncio.create_task(self._follow(config.backup, folder), name="backups")
+
+    async def drain(self) -> None:
+        """Abandon a backup in progress."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait([self._task])
+
+    async def _follow(self, schedule: BackupSchedule, folder: BackupFolder) -> None:
+        runtime, host = self.runtime, self.runtime.host
+        with contextlib.suppress(OSError):  # the first attempt meets that error too
+            await self._find_newest(folder)
+        while True:
+            await asyncio.sleep(_POLL_S)
+            newest_s = self._newest.began_s if self._newest else None
+            if not (is_due(schedule, runtime.name, newest_s, host.wall_s()) and self._is_ready()):
+                continue
+            try:
+                await self._take(schedule, folder)
+                self._failed = None
+            except Exception as error:  # whatever goes wrong, the schedule goes on
+                self._failed = describe_error(error)[:BACKUP_ERROR_CHARS_MAX]
+                runtime.logger.error("backup failed", why=self._failed)
+                await asyncio.sleep(min(schedule.interval_s, BACKUP_RETRY_S))
+
+    async def _find_newest(self, folder: BackupFolder) -> None:
+        host = self.runtime.host
+        self._newest = next(iter(await host.in_thread(folder.backups, host.wall_s())), None)
+
+    def _is_ready(self) -> bool:
+        """Return whether the node serves, and a command can find its cluster."""
+        node = cast("Runtime", self.runtime)
+        has_file = not (node.config.is_local or node.config.is_from_environment)
+        is_known = has_file or node.config.epoch > 0
+        return is_known and not health.probe(node.own_status(), Severity.UNREADY)
+
+    async def _take(self, schedule: BackupSchedule, folder: BackupFolder) -> None:
+        """Make and verify one backup, and then delete the oldest. Raise `OSError` on failure."""
+        runtime, host = self.runtime, self.runtime.host
+        self._check_memory()
+        began_s = host.monotonic_s()
+        path = await host.in_thread(folder.prepare, host.wall_s())
+        config = runtime.config
+        options = [f"--dir={runtime.directory}" if config.epoch else f"--config={config.path}"]
+        options += ["--no-locks"] * (not schedule.with_locks)
+        options += ["--no-freeze"] * (not schedule.freeze)
+        await self._run(["backup", str(path), *options])
+        await self._find_newest(folder)
+        seconds = round(host.monotonic_s() - began_s, 1)
+        runtime.logger.info("backup verified", file=str(path), seconds=seconds)
+        await host.in_thread(folder.prune, schedule.keep, host.wall_s())
+
+    def _check_memory(self) -> None:
+        """Refuse a backup whose process would not fit into the node's cgroup.
+
+        In a container, the kernel would kill the node along with that process.
+        """
+        host = self.runtime.host
+        limit_bytes, resident_bytes = host.cgroup_limits()[0], host.usage()[0]
+        sizes = [it.machine.size for it in self.runtime.shards if not it.restoring]
+        needed_bytes = MEMORY_BASE_BYTES + max(sizes, default=0)
+        if limit_bytes and resident_bytes + needed_bytes > limit_bytes:
+            raise StorageError(
+                f"verifying needs {needed_bytes // 2**20} MiB, which this node's cgroup does not "
+                "have left: give the node more memory"
+            )
+
+    async def _run(self, arguments: list[str]) -> None:
+        """Run a command of ringleader, and raise `StorageError` with its error if it fails."""
+        # The event loop would start the process with fork(), which takes long in a large node.
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", "ringleader", *arguments],
+            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
+            env=child.environment(), encoding="utf-8", errors="replace",
+        )  # fmt: skip
+        with contextlib.suppress(OSError):  # if memory runs out, Linux is to spare the node
+            Path(f"/proc/{process.pid}/oom_score_adj").write_bytes(b"1000")
+        try:
+            _, errors = await self.runtime.host.in_thread(process.communicate)
+        finally:
+            process.terminate()  # if it still runs, it removes its unfinished file and ends
+        if process.returncode < 0:
+            raise StorageError(f"its process was killed by signal {-process.returncode}")
+        if process.returncode:
+            raise StorageError(" ".join(errors.rpartition("Error: ")[2].split()))
+
+    def status(self) -> LocalNodeStatus:
+        """Return the age of the newest backup, and a warning if the last attempt has failed."""
+        if (schedule := self.runtime.config.backup) is None:
+            return LocalNodeStatus()
+        newest, failed = self._newest, self._failed
+        return LocalNodeStatus(
+            backups=BackupsStatus(
+                interval_s=schedule.interval_s,
+                age_s=self.runtime.host.wall_s() - newest.began_s if newest else None,
+                bytes=newest.bytes if newest else None,
+                failed=failed,
+            ),
+            service_warnings=[f"its scheduled backup has failed: {failed}"] if failed else [],
+        )
+
+    def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
+        """Yield the metrics of the schedule, also on a node that takes no backups itself."""
+        if own := status.get("backups"):
+            for name, words, value in (
+                ("interval_seconds", "The time between scheduled backups.", own["interval_s"]),
+                ("age_seconds", "The age of the node's newest verified backup.", own["age_s"]),
+                ("bytes", "The size of the node's newest backup.", own["bytes"]),
+                ("failed", "1 if the node's last scheduled backup failed.", bool(own["failed"])),
+            ):
+                yield gauges(f"backup_{name}", words, [], [(value,)])

@@ -1,0 +1,104 @@
+"""The settings, times and files of scheduled backups, without running nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from ringleader.errors import ClusterFileError, StorageError
+from ringleader.node.backup.folder import BackupFolder
+from ringleader.node.backup.schedule import ScheduledBackups, is_due
+from ringleader.runtime.config import environment
+from ringleader.runtime.config.cluster import BackupSchedule, ClusterConfig
+from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.lifecycle.environment import provisional
+
+#: 2026-12-28, at midnight UTC.
+MIDNIGHT = 1_798_416_000
+HOUR = 3600
+
+
+def parsed(backup: object, service: str = "") -> ClusterConfig:
+    nodes = [{"name": "a", "host": "localhost", "peer_port": 1}]
+    given = {"name": "c", "shards": 1, "replicas": 1, "nodes": nodes, "backup": backup}
+    return parse_config(given, path="/etc/c/cluster.toml", service=service)
+
+
+@pytest.mark.parametrize(
+    ("backup", "error"),
+    [
+        ({"dir": "d"}, "backup.nodes: is missing"),
+        ({"nodes": ["a"]}, "backup.dir: is missing"),
+        ({"nodes": ["a"], "dir": ""}, "backup.dir: is empty"),
+        *(({"nodes": it, "dir": "d"}, "must be a list") for it in ("a", [], [1], [[]], ["../a"])),
+        ({"nodes": ["a"], "dir": "d", "keep": 0}, "backup.keep: 0 is not between"),
+        ({"nodes": ["a"], "dir": "d", "interval": 5}, "unknown key.*interval_s"),
+        (True, "backup: must be a table"),
+    ],
+)
+def test_invalid_settings_are_refused(backup: object, error: str) -> None:
+    with pytest.raises(ClusterFileError, match=error):
+        parsed(backup)
+
+
+def test_a_misspelt_node_gets_a_warning_and_a_member_refuses_the_table() -> None:
+    config = parsed({"nodes": ["a", "b"], "dir": "saved"})
+    assert config.backup == BackupSchedule(("a", "b"), "/etc/c/saved")
+    assert "backup.nodes: not in the cluster: b" in config.warnings()
+    with pytest.raises(ClusterFileError, match="only the store"):
+        parsed({"nodes": ["a"], "dir": "saved"}, "objects")
+
+
+def test_the_environment_gives_a_schedule() -> None:
+    given = {"PEERS": "a=127.0.0.1", "NODE": "a", "DIR": "/d", "BIND": "127.0.0.1"}
+    given |= {"BACKUP_NODES": "a, b", "BACKUP_DIR": "/b", "BACKUP_KEEP": "3"}
+    env = environment.read({f"RINGLEADER_{key}": value for key, value in given.items()})
+    assert provisional(env, may_bootstrap=True).backup == BackupSchedule(("a", "b"), "/b", keep=3)
+
+
+@pytest.mark.parametrize(("node", "hours"), [("a", [0, 2, 26, 50]), ("b", [0, 14, 38, 62])])
+def test_nodes_take_turns_at_fixed_times(node: str, hours: list[int]) -> None:
+    schedule, taken = BackupSchedule(("a", "b"), "", offset_s=2 * HOUR), list[int]()
+    for now_s in range(MIDNIGHT, MIDNIGHT + 72 * HOUR, 600):
+        if is_due(schedule, node, taken[-1] if taken else None, now_s):
+            taken.append(now_s)
+    assert taken == [MIDNIGHT + it * HOUR for it in hours]
+    assert is_due(schedule, node, MIDNIGHT + 1, MIDNIGHT), "the clock has gone back"
+
+
+def test_only_the_oldest_of_the_own_backups_are_deleted(tmp_path: Path) -> None:
+    folder = BackupFolder(tmp_path, "a", "orders")
+    paths = [folder.prepare(MIDNIGHT + hour * HOUR) for hour in (0, 1, 2, 3, 999)]
+    assert paths[1] == tmp_path / "a" / "orders-20261228T010000Z.backup"
+    names = ("kept.backup", "orders-2-20201228T010000Z.backup", "orders-20209999T010000Z.backup")
+    others = [tmp_path / "a" / name for name in (*names, f"{paths[0].name}.gz")]
+    unfinished = tmp_path / "a" / f".{paths[0].name}.0badcafe.partial"
+    for path in (*paths, *others, unfinished):
+        path.write_bytes(b"data")
+    folder.prepare(now_s := MIDNIGHT + 4 * HOUR)
+    folder.prune(2, now_s)
+    assert {*(tmp_path / "a").iterdir()} == {*paths[2:], *others}
+    assert folder.backups(now_s)[0] == (MIDNIGHT + 3 * HOUR, paths[3], 4)
+
+
+def test_a_missing_directory_is_not_created(tmp_path: Path) -> None:
+    with pytest.raises(StorageError, match="is no directory"):
+        BackupFolder(tmp_path / "unmounted", "a", "orders").prepare(MIDNIGHT)
+    assert not [*tmp_path.iterdir()]
+
+
+def test_a_backup_that_would_not_fit_into_the_cgroup_is_refused() -> None:
+    def check(limit_mib: int) -> None:
+        host = SimpleNamespace(cgroup_limits=lambda: (limit_mib << 20, 0), usage=lambda: (2**29,))
+        shards = [SimpleNamespace(restoring=False, machine=SimpleNamespace(size=2**28))] * 2
+        runtime: Any = SimpleNamespace(host=host, shards=shards)
+        (service := ScheduledBackups()).attach(runtime)
+        service._check_memory()
+
+    check(0)
+    check(900)
+    with pytest.raises(StorageError, match="needs 352 MiB"):
+        check(800)
