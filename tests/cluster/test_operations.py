@@ -32,7 +32,8 @@ STAND_INS = {
         user=$(values User)
         as_user="setpriv --reuid $user --regid $user --init-groups --no-new-privs"
         cd /
-        case "$*" in
+        words=$*
+        case "${{words/ --no-block/}}" in
         "start $unit" | "enable --now $unit") $as_user $(values ExecStart) & echo $! >/run/$unit ;;
         "stop $unit") kill $(</run/$unit); tail -s 0.05 --pid $(</run/$unit) -f /dev/null ;;
         "restart $unit") systemctl stop $unit; systemctl start $unit ;;

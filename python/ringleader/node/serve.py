@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from ringleader._internal.cgroup import read_limits
-from ringleader.node import sizing
+from ringleader.node import sizing, systemd
 from ringleader.node.backup.file import Backup
 from ringleader.node.backup.restore import restore
 from ringleader.node.backup.schedule import ScheduledBackups
@@ -27,7 +27,8 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.lifecycle.environment import OpenedBackup
 from ringleader.runtime.lifecycle.runner import Runner
 from ringleader.runtime.lifecycle.spec import NodeSpec
-from ringleader.runtime.monitor import logs
+from ringleader.runtime.monitor import health, logs
+from ringleader.runtime.monitor.verdict import Severity
 from ringleader.runtime.runtime import Runtime
 
 #: The number of new objects after which Python collects the youngest generation. A node makes many
@@ -45,13 +46,17 @@ def run(spec: NodeSpec, fit: Callable[[ClusterConfig], ClusterConfig] = lambda i
     async def main() -> int:
         stop, reload = _signals()
         logger = logs.configure(spec.config.log_level, spec.config.log_format, node=spec.name)
+        systemd.notify("STATUS=starting: the log says what the node does or waits for")
 
-        async def follow_reloads(node: Runtime) -> None:
+        async def beside(node: Runtime) -> None:
             assert isinstance(node, Node)
-            await Reloader(node, runner.config, runner.load).follow(reload)
+            await asyncio.gather(
+                Reloader(node, runner.config, runner.load).follow(reload),
+                systemd.report_readiness(lambda: health.probe(node.own_status(), Severity.UNREADY)),
+            )
 
         runner = Runner(
-            spec, logger, replicated_services, build=_build, while_serving=follow_reloads,
+            spec, logger, replicated_services, build=_build, while_serving=beside,
             fit=lambda config: _fitted(fit(config), spec.directory, logger),
         )  # fmt: skip
         return 0 if await runner.run(stop) else 1
