@@ -52,6 +52,10 @@ from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 cnp.import_array()
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 
+# Without a GIL, threads that each fetched this class would contend for its reference count.
+cdef PyObject *size_error = <PyObject *>ColumnError
+Py_INCREF(ColumnError)
+
 
 def key_bytes(object key, Py_ssize_t position=-1):
     cdef rl_span span
@@ -154,7 +158,7 @@ cdef class Column:
             )
 
     def __dealloc__(self):
-        Py_XDECREF(rl_objects_pending(&self._objects, NULL))
+        Py_XDECREF(self._objects.pending)  # no other thread has the column, so this needs no lock
         rl_arrow_free(&self._arrow)
 
     def __len__(self):
@@ -323,9 +327,7 @@ cdef class Column:
         return Column(texts, first)
 
     cdef void _walk(self, PyObject *list_, const void *cells, size_t count, ptrdiff_t stride):
-        rl_objects_init(
-            &self._objects, list_, cells, count, stride, self._first, <PyObject *>ColumnError
-        )
+        rl_objects_init(&self._objects, list_, cells, count, stride, self._first, size_error)
         self._keys = &self._objects.keys
 
     # Read the storage directly, ignoring the methods of a list or tuple subclass.

@@ -139,7 +139,7 @@ cdef class Placer:
     ):
         """out[lo:hi] = the positions of the first out.shape[1] distinct nodes of each key."""
         self._check(column, out.shape[0], lo, hi)
-        _check_count(out.shape[1], self.live_count, self.nodes)
+        _check_count(out.shape[1], self)
         if lo < hi:
             self._run(column, <size_t>out.shape[1], &out[0, 0], <size_t>lo, <size_t>hi, True)
 
@@ -162,7 +162,7 @@ cdef class Placer:
         self._check_live()
         if isinstance(wanted, bool) or not PyIndex_Check(wanted):
             raise SettingTypeError(f"n must be an int or Replicas, not {type(wanted).__name__}")
-        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self.live_count, self.nodes)
+        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self)
 
     cdef uint64_t _hash(self, object key) except? 0:
         cdef rl_span span
@@ -351,14 +351,16 @@ cdef object _raise_empty(object nodes):
     raise EmptyRingError("there are no nodes to place keys on; add one")
 
 
-cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live, object nodes) except -1:
+cdef Py_ssize_t _check_count(Py_ssize_t wanted, Placer table) except -1:
+    # Only the error touches `nodes`: without a GIL, threads would contend for its reference count.
+    cdef Py_ssize_t live = table.live_count
     if 1 <= wanted <= live:
         return wanted
     if wanted < 1:
         raise TooFewNodes(f"n={wanted} nodes were asked for; ask for at least 1")
     raise TooFewNodes(
         f"n={wanted} distinct nodes were asked for, but only {live} nodes "
-        f"{_only_these(live, nodes)}; ask for fewer, or add nodes"
+        f"{_only_these(live, table.nodes)}; ask for fewer, or add nodes"
     )
 
 

@@ -591,7 +591,7 @@ cdef class Table:
     ):
         """out[lo:hi] = the positions of the first out.shape[1] distinct owners of each key."""
         self._check(column, out.shape[0], lo, hi)
-        _check_count(out.shape[1], self.live_count, self.nodes)
+        _check_count(out.shape[1], self)
         if lo < hi:
             self._run(column, <size_t>out.shape[1], &out[0, 0], <size_t>lo, <size_t>hi, True)
 
@@ -614,7 +614,7 @@ cdef class Table:
         self._check_points()
         if isinstance(wanted, bool) or not PyIndex_Check(wanted):
             raise SettingTypeError(f"n must be an int or Replicas, not {type(wanted).__name__}")
-        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self.live_count, self.nodes)
+        return _check_count(PyNumber_AsSsize_t(wanted, NULL), self)
 
     cdef int _run(
         self, column, size_t width, uint32_t *out, size_t lo, size_t hi, bint replicas
@@ -772,14 +772,16 @@ cdef object _raise_empty(tuple nodes):
     raise EmptyRingError("the ring has no nodes; add one with add_node()")
 
 
-cdef Py_ssize_t _check_count(Py_ssize_t wanted, Py_ssize_t live, object nodes) except -1:
+cdef Py_ssize_t _check_count(Py_ssize_t wanted, Table table) except -1:
+    # Only the error touches `nodes`: without a GIL, threads would contend for its reference count.
+    cdef Py_ssize_t live = table.live_count
     if 1 <= wanted <= live:
         return wanted
     if wanted < 1:
         raise TooFewNodes(f"n={wanted} nodes were asked for; ask for at least 1")
     raise TooFewNodes(
         f"n={wanted} distinct nodes were asked for, but only {live} of the ring's nodes "
-        f"{_only_these(live, nodes)}; ask for fewer, or add nodes"
+        f"{_only_these(live, table.nodes)}; ask for fewer, or add nodes"
     )
 
 
@@ -861,7 +863,8 @@ cdef class RingBase:
         return 0
 
     cdef inline Table _table(self):
-        return <Table>rl_cell_take(self._cell)
+        cdef PyObject *cell = <PyObject *>self._cell  # so that Cython counts no reference to it
+        return <Table>rl_cell_take(<list>cell)
 
     @property
     def table(self):

@@ -8,6 +8,7 @@ cdef extern from "pycolumn.h":
     ctypedef struct rl_objects:
         rl_keys keys
         int keeps_nulls
+        PyObject *pending
     int rl_objects_mark_nulls(const rl_objects *column, uint32_t *out, size_t width) noexcept
     void rl_objects_init(
         rl_objects *column, PyObject *list, const void *cells, size_t count, ptrdiff_t stride,
