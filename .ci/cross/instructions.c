@@ -1,4 +1,4 @@
-/* Runs one kernel that has NEON code, for instructions.py.
+/* Runs one kernel that has NEON code, for arm.py.
  * Usage: instructions CASE LEVEL KEYS ROUNDS.  Prints a checksum of the last round's results. */
 #include <stdio.h>
 #include <stdlib.h>

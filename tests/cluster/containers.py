@@ -25,8 +25,8 @@ from pathlib import Path
 from typing import Any
 
 from cluster.machines import CODE, FOLDERS, MACHINES_SH, RINGLEADER, install
-from cluster.processes import inside, libc, wait_until
-from cluster.wan import Wan
+from cluster.processes import inside, wait_until
+from cluster.wan import Wan, libc
 from support import deploy
 
 #: Each start of a container takes one of these networks.

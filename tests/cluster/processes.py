@@ -41,8 +41,6 @@ LOG_LINES_SHOWN = 30
 LOG_LINE_SHOWN = 600
 _CLONE_NEWNET = 0x40000000
 
-libc = ctypes.CDLL(None, use_errno=True)
-
 
 class Network(Protocol):
     """Where nodes live when it is not this machine's own loopback."""
@@ -499,6 +497,7 @@ def socket_in(namespace: int) -> socket.socket:
     Raises:
         OSError: this process may not enter it.
     """
+    libc = ctypes.CDLL(None, use_errno=True)  # not at import, which must work on Windows
     with open("/proc/thread-self/ns/net", "rb") as home:
         if libc.setns(namespace, _CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), "setns")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sysconfig
 from collections.abc import Callable, Iterable
 from itertools import pairwise
 from typing import Any
@@ -1298,4 +1299,5 @@ def test_bytes_of_an_idle_group() -> None:
         bytes_each = (tracemalloc.get_traced_memory()[0] - before) / count
     finally:
         tracemalloc.stop()
-    assert bytes_each <= 2_600
+    # Without the GIL, the header of an object has 32 bytes instead of 16.
+    assert bytes_each <= (2_750 if sysconfig.get_config_var("Py_GIL_DISABLED") else 2_600)

@@ -129,12 +129,15 @@ def test_taking_one_copies_nothing_and_dropping_it_frees_all() -> None:
     ring.snapshot()["warm"]
     tracemalloc.start()
     try:
+        gc.collect()  # without the GIL, the collector keeps memory of its own
+        before = tracemalloc.get_traced_memory()[0]
+        tracemalloc.reset_peak()
         snapshot = ring.snapshot()
-        assert tracemalloc.get_traced_memory()[1] < 4_000  # less than a byte for each node
+        assert tracemalloc.get_traced_memory()[1] - before < 4_000  # less than a byte for each node
         assert len({snapshot[key] for key in range(2_000)}) > 1_000
         del snapshot
         gc.collect()
-        assert tracemalloc.get_traced_memory()[0] < 4_000
+        assert tracemalloc.get_traced_memory()[0] - before < 4_000
     finally:
         tracemalloc.stop()
 

@@ -46,6 +46,8 @@ def hide_proc(event: str, arguments: tuple[object, ...]) -> None:
 
 remove(os, "O_DIRECT O_TMPFILE O_PATH O_NOATIME eventfd fdatasync memfd_create pidfd_open pipe2")
 remove(os, "posix_fadvise posix_fallocate sched_getaffinity splice copy_file_range getrandom")
+if hasattr(os, "process_cpu_count"):  # as Python defines it without sched_getaffinity
+    os.process_cpu_count = os.cpu_count
 remove(socket, "TCP_KEEPIDLE TCP_USER_TIMEOUT TCP_CORK TCP_QUICKACK SO_PEERCRED MSG_MORE")
 remove(time, "CLOCK_BOOTTIME")
 remove(fcntl, "F_SETSIG F_SETLEASE")
