@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from cluster.processes import libc
+from cluster.wan import libc
 
 #: Processes count as idle when together they use less than this share of a core for one step.
 IDLE_SHARE_MAX = 0.4
