@@ -395,3 +395,22 @@ def test_a_benchmark_inside_the_nodes_network_stays_there(
     words = ["bench", "--cluster", "--clients", "2", "--requests", "20", "--json"]
     done = CliRunner().invoke(app, words, env=published.environment("a"), catch_exceptions=False)
     assert json.loads(done.stdout)["kinds"]["all"]["count"] > 0
+
+
+def test_a_scheduled_backup_restores_with_advice_on_what_differs(pods: Pods) -> None:
+    (root := pods.folder / "backups").mkdir()
+    pods.peers = "a"
+    pods.extra["a"] = {"BACKUP_NODES": "a", "BACKUP_DIR": str(root), "BACKUP_INTERVAL_S": "2"}
+    pods.start("a")
+    pods.settle("a")
+    with pods.client("a") as client:
+        client.set("key", "value")
+    before = pods.log("a").count("backup verified")  # the next one may have begun already
+    until(lambda: pods.log("a").count("backup verified") >= before + 2)
+    pods.stop("a", wipe=True)
+    pods.extra["a"] = {"RESTORE": str(max(root.glob("a/*.backup"))), "ZONE": "other"}
+    pods.start("a")
+    pods.settle("a")
+    with pods.client("a") as client:
+        assert client.get("key") == b"value"
+    assert "the old cluster had dc=eu zone=zone-a weight=1, the new one has" in pods.log("a")
