@@ -54,7 +54,7 @@ def steps(page: str) -> Iterator[tuple[str, str]]:
         for name, host in MACHINES.items():
             if kind:
                 assert kind == "toml"
-                assert CLUSTER_FILE in before or "Append to the cluster file" in before
+                assert CLUSTER_FILE in before or re.search("Append .*to the cluster file", before)
                 yield name, f"cat >>{CLUSTER_FILE} <<'END'\n{text}END"
             elif name == "eu-1" or "each machine" in before:
                 own = commands.replace("eu-1", name).replace(MACHINES["eu-1"], host)
