@@ -217,7 +217,7 @@ def test_a_key_needs_the_password_and_stays_text(page: Browser, orders: CellClus
     page.open(orders.nodes["us-1"].http_port)
     page.go("Where is my key?")
     page.enter("password", "wrong")
-    page.sees("That is not the cluster's password")
+    page.sees("The user or the password is wrong")
     picture(page, MORE / "password.png")
     assert not page.text("#view-key")
     page.enter("password", PASSWORD)

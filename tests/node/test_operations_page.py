@@ -93,7 +93,7 @@ def test_metrics_of_the_table_exist(page: str) -> None:
             | {"replicas": {"a": ("eu", "")}, "leader": "a"}
         ],
         **dict.fromkeys(("disk_low", "disk_free_bytes", "disk_size_bytes"), 1),
-        **dict.fromkeys(("refuses_writes", "certificate_left_s"), 1),
+        **dict.fromkeys(("refuses_writes", "certificate_left_s", "access_denied"), 1),
         "wal": {"batches": 1, "bytes": 1, "syncs": 1, "segments": 1},
     }
     services = ServiceSet([*replicated_services(), ScheduledBackups()])

@@ -72,7 +72,7 @@ MSGPACK: dict[str, Any] = {
     "lock session": cell_machine.CellSession,
     "lock znode": cell_tree.Znode,
     "object snapshot header": object_snapshots.Header,
-    "lock listing": console_locks.LockListRequest | console_locks.LockListReply,
+    "lock listing": console_locks.Message,
 }
 #: The outermost types that are encoded as JSON.
 JSON: dict[str, Any] = {

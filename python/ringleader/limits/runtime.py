@@ -235,6 +235,17 @@ CLUSTER_FILE_BYTES_MAX: Final = 2**20
 #: Errors of one file that are reported at a time.
 CLUSTER_FILE_ERRORS_MAX: Final = 20
 PASSWORD_BYTES_MAX: Final = 1024
+#: The users of a cluster; and the passwords, patterns and other rules of one, and their bytes.
+USERS_MAX: Final = 1000
+USER_RULES_MAX: Final = 256
+USER_BYTES_MAX: Final = 4096
+#: How long a change of users is repeated, and how long its reply waits for all nodes to have it.
+USER_CHANGE_S_MAX: Final = 7.0
+USER_SPREAD_S_MAX: Final = 5.0
+#: The refusals that ACL LOG keeps; and the lines that they may add to the log in one period.
+DENIALS_KEPT_MAX: Final = 128
+DENIAL_LINES_MAX: Final = 100
+DENIALS_PERIOD_S: Final = 60.0
 
 # --- watching a node ------------------------------------------------------------------------
 #: Connections to the port of metrics and health. Further ones are closed immediately.

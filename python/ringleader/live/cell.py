@@ -39,6 +39,7 @@ def from_cell(
     path: str,
     *,
     timeout: float = 10.0,
+    user: str = "default",
     password: str | None = None,
     tls: ssl.SSLContext | bool | None = None,
     vnodes: int = 160,
@@ -50,12 +51,12 @@ def from_cell(
     The ring is stale while it has no connection, or its session is in doubt.
 
     Args:
-        hosts, timeout, password, tls: as for `locks.connect`. If the first connection fails, this
-            function raises the same errors. The ring has a session of its own, and opens a new one
-            if that session expires.
+        hosts, timeout, user, password, tls: as for `locks.connect`. If the first connection fails,
+            this function raises the same errors. The ring has a session of its own, and opens a new
+            one if that session expires.
         vnodes, hash, seed: as for `HashRing`. Give all followers the same values.
     """
-    roster = _Roster(hosts, path, timeout=timeout, password=password, tls=tls)
+    roster = _Roster(hosts, path, timeout=timeout, user=user, password=password, tls=tls)
     return LiveRing(roster, vnodes=vnodes, hash=hash, seed=seed)
 
 
@@ -65,14 +66,15 @@ def announce(
     node: str | Node,
     *,
     timeout: float = 10.0,
+    user: str = "default",
     password: str | None = None,
     tls: ssl.SSLContext | bool | None = None,
 ) -> Member:
     """Announce a member below a path, and return once the lock service has stored its entry.
 
     Args:
-        hosts, password, tls: as for `locks.connect`. If the first connection fails, this function
-            raises the same errors.
+        hosts, user, password, tls: as for `locks.connect`. If the first connection fails, this
+            function raises the same errors.
         node: a name, or a `Node`. If an older member of the same name is still announced, the
             followers use the newer one.
         timeout: the seconds after which the member leaves if this process dies or is cut off.
@@ -80,7 +82,9 @@ def announce(
     Raises:
         LimitError: the node is too long for an entry.
     """
-    return Member(_Presence(hosts, path, node, timeout=timeout, password=password, tls=tls))
+    return Member(
+        _Presence(hosts, path, node, timeout=timeout, user=user, password=password, tls=tls)
+    )
 
 
 class Member:

@@ -33,6 +33,7 @@ def connect(
     *,
     timeout: float = 10.0,
     grace: float = 45.0,
+    user: str = "default",
     password: str | None = None,
     tls: ssl.SSLContext | bool | None = None,
     connect_timeout: float | None = None,
@@ -48,7 +49,7 @@ def connect(
             timeout, which `Cell.timeout` shows.
         grace: the seconds that a call waits while no server answers anything.  If the client is
             connected to a server, the call waits at least 1 s.
-        password: the password of the cluster, if it has one.
+        user, password: a user of the cluster, and its password if the cluster asks for one.
         tls: an `ssl.SSLContext`, or True to use TLS and trust the system's certificate authorities.
         connect_timeout: for how many seconds to try to connect.  The default is `timeout`.
 
@@ -56,7 +57,7 @@ def connect(
         CellUnavailable: no server answered in time.
         AccessDenied: the password is wrong or missing.
     """
-    checked = options.checked(hosts, timeout, grace, password, tls)
+    checked = options.checked(hosts, timeout, grace, password, tls, user)
     wait_s = timeout if connect_timeout is None else connect_timeout
     return Cell(opened(checked, seconds("connect_timeout", wait_s, 0, math.inf)))
 

@@ -36,10 +36,11 @@ class BaseElection:
         like: Like = "kazoo",
         timeout: float = 10.0,
         grace: float = 45.0,
+        user: str = "default",
         password: str | None = None,
         tls: ssl.SSLContext | bool | None = None,
     ) -> None:
-        checked = options.checked(hosts, timeout, grace, password, tls)
+        checked = options.checked(hosts, timeout, grace, password, tls, user)
         wanted = request(encoded(path, checked.root), data, False, delay, like)
         self._mutex, self._pid = RLock(), os.getpid()
         self._candidate = Candidate(checked, wanted, self._start)
@@ -58,7 +59,7 @@ class Election(BaseElection):
     waits for it again.  The loop ends when the election is closed.
 
     Args:
-        hosts, timeout, grace, password, tls: as for `connect`.
+        hosts, timeout, grace, user, password, tls: as for `connect`.
         path, data, delay, like: as for `Cell.lock`.
     """
 

@@ -29,6 +29,7 @@ class Options(NamedTuple):
     grace_s: float
     password: str | None
     tls: ssl.SSLContext | None
+    user: str = "default"
 
 
 def checked(
@@ -37,16 +38,21 @@ def checked(
     grace: float,
     password: str | None,
     tls: ssl.SSLContext | bool | None,
+    user: str = "default",
 ) -> Options:
     found, root = parse_hosts(hosts)
     seconds("timeout", timeout, 0.1, 86_400)
     seconds("grace", grace, 0, math.inf)
     if not isinstance(password, str | None):
         raise SettingTypeError(f"password must be str, not {type(password).__name__}")
+    if not isinstance(user, str):
+        raise SettingTypeError(f"user must be str, not {type(user).__name__}")
+    if user != "default" and not (password and user and ":" not in user):
+        raise SettingError("a user needs a password, and a name without a colon")
     if not isinstance(tls, ssl.SSLContext | bool | None):
         raise SettingTypeError(f"tls must be an SSLContext, not {type(tls).__name__}")
     context = ssl.create_default_context() if tls is True else tls or None
-    return Options(found, root, timeout, grace, password, context)
+    return Options(found, root, timeout, grace, password, context, user)
 
 
 def parse_hosts(hosts: str | Iterable[str]) -> tuple[list[Host], bytes]:

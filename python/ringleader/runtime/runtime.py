@@ -53,6 +53,7 @@ from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.throttle import ThrottledSender
+from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
 from ringleader.runtime.monitor.http_server import HealthServer
@@ -72,6 +73,8 @@ from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import Service, Worker, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
+from ringleader.runtime.user_editor import UserEditor
+from ringleader.runtime.users import Users
 from ringleader.storage.wal import Wal
 
 
@@ -95,6 +98,8 @@ class Runtime:
 
     Attributes:
         loaded: the settings as they were last read, whose certificates and passwords are in use.
+        settings_problem, settings_warning: how the running settings differ from those in the
+            node's files, as in `NodeState`.
         timing_warning, disk_warning: the current warning for the status, or None.
 
     `ServiceContext` describes the attributes that services use.
@@ -133,6 +138,9 @@ class Runtime:
             host=host,
         )
         self.loaded = config
+        self.settings_problem = self.settings_warning = ""
+        self.users = Users(warn=logger.warning, clock_s=host.wall_s)
+        self.users.use_files(config)
         self.config = config = admission.config
         self.own = config.node(name)
         self.name = name
@@ -186,6 +194,7 @@ class Runtime:
             verify_names=config.tls.peers,
             host=host,
         )
+        self.users.listeners.append(lambda revoked: self._use_passwords())
         self.router = Router(
             name,
             [shard.replicas for shard in config.layout.shards],
@@ -297,6 +306,11 @@ class Runtime:
                 raise
             raise StorageError(text) from error
 
+    def _use_passwords(self) -> None:
+        """Let peers prove only those passwords of this node's file that nobody has revoked."""
+        passwords = self.users.not_revoked(self.loaded.password, self.loaded.second_password)
+        self.peers.auth.credentials.set_passwords(*passwords, is_required=self.users.needs_login)
+
     def _use_map(self, map: ClusterMap, config: ClusterConfig) -> None:
         """Pass a newer cluster map, and the settings that follow from it, to all components."""
         self.config = self.registry.config = config
@@ -307,6 +321,7 @@ class Runtime:
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
         )
         self.peers.auth.credentials.set_key(map.head.key)
+        self.users.use_map(map.users)
         shards, table = config.layout.shards, config.layout.shard_of_slot
         opened = {it.database: it.number for it in shards if it.database and it.is_open}
         nodes, generations = [it.replicas for it in shards], [it.generation for it in shards]
@@ -537,6 +552,7 @@ class Runtime:
         host = self.agent_host
         if not self._timer.is_idle or host.agent.must_report:
             host.tick()
+            self.users.set_current(host.agent.liveness.is_newest(host.agent.gossip.epoch))
             if not host.is_settled:
                 self._timer.note_work()
 
@@ -728,6 +744,12 @@ class Runtime:
         self.agent_host.enter()
         self.agent_host.agent.admin(request, respond)
 
+    def change_users(
+        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+    ) -> None:
+        """Change users on all nodes, and pass the outcome to `done` later."""
+        UserEditor(self.agent_host, self.level, self.loop).submit(request, done)
+
     def own_status(self) -> LocalNodeStatus:
         """Return the node's status without the list of its shards."""
         return self._status_with(self._replica_states()) | LocalNodeStatus(lagging=self._lagging())
@@ -779,6 +801,10 @@ class Runtime:
             refused=refused,
             clock_ahead_s=self.clock.behind_ms / 1000,
             timing_warning=self.clock.warning or self.timing_warning,
+            settings_problem=self.settings_problem,
+            settings_warnings=[*filter(None, [self.settings_warning]), *self.users.warnings()],
+            password_marks=self.users.password_marks(map.head.admin_key) if map else {},
+            access_denied=self.users.denials.count,
             disk_warning=self.disk_warning,
             disk_silent_s=self.disk_silent_s,
         )

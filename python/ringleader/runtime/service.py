@@ -55,6 +55,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.host import Host
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
+from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 from ringleader.runtime.membership.splitter import Reports, Splitter
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.logs import Logger
@@ -62,6 +63,7 @@ from ringleader.runtime.monitor.metrics import Metric
 from ringleader.runtime.net.tls import TlsContexts
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.router import Router
+from ringleader.runtime.users import Users
 from ringleader.storage.wal import Wal
 
 
@@ -81,6 +83,7 @@ class ServiceContext(Protocol):
         config: the settings in effect. Each new cluster map replaces this object.
         level: the cluster's feature level, which decides the formats that may be stored and sent.
         contexts: the TLS contexts of this node's ports.
+        users: who may log in, and with which rights.
         router: executes a command on the leader of its shard, here or on another node.
         shards: this node's running replicas of shards, ordered by number. The list stays current.
         pacer: limits the time that state machines take in one iteration of the event loop.
@@ -99,6 +102,7 @@ class ServiceContext(Protocol):
     level: Level
     contexts: TlsContexts
     peers: Peers
+    users: Users
     router: Router
     shards: list[Replica]
     wal: Wal
@@ -128,6 +132,11 @@ class ServiceContext(Protocol):
 
         Its answer is passed to `respond`.
         """
+
+    def change_users(
+        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+    ) -> None:
+        """Change users on all nodes, and pass the outcome to `done` later."""
 
 
 class ReservedGroup(Protocol):

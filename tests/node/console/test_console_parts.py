@@ -20,6 +20,7 @@ from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.http_request import HttpRequest
+from ringleader.runtime.users import Users
 from ringleader.services.locks.listing import LockListing
 
 NODES = [{"name": name, "host": f"{name}.example"} for name in "abc"]
@@ -68,9 +69,8 @@ def test_the_files_are_small_and_all_load_at_once() -> None:
     ],
 )
 def test_who_sees_secrets(settings: str, peer: str, headers: dict[str, str], state: str) -> None:
-    server_state = SimpleNamespace(
-        has_password="password" in settings, is_password=b"a b".__eq__, failed_authentications=0
-    )
+    users = Users("a b" if "password" in settings else "")
+    server_state = SimpleNamespace(users=users, failed_authentications=0)
     server = SimpleNamespace(state=server_state)
     config = SimpleNamespace(node=CONFIG.node, tls=Tls(clients="tls" in settings))
     host: Any = SimpleNamespace(name="a", server=server, config=config)

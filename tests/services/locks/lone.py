@@ -13,6 +13,7 @@ from services.locks import frames
 from ringleader.consensus.ready import BytesSource
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Stat, Xid
+from ringleader.runtime.users import Users
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.group import CellSettings
@@ -54,9 +55,24 @@ class Lone:
         self.machine = CellStateMachine()
         self._proposed: list[c.Command] = []
         self._lost: tuple[type, ...] = ()
-        own = CellSettings(name="a", replicas=("a",), random=Random(seed).randbytes, **settings)
+        self.users = Users()
+        files = (settings.pop(key, b"").decode() for key in ("password", "super_password"))
+        self.set_passwords(*files)
+        own = CellSettings(
+            name="a", replicas=("a",), users=self.users, random=Random(seed).randbytes, **settings
+        )
         self.cell = Cell(own, self.machine, self)
+        self.users.use_map({})
+        self.users.listeners.append(lambda revoked: self.cell.follow_users(revoked))
+        self.users.set_current(True)
         self.settle()
+
+    def set_passwords(self, password: str, of_super: str = "") -> None:
+        """The node has read these passwords from its files."""
+        config: Any = SimpleNamespace(
+            password=password, second_password="", super_password=of_super, second_super_password=""
+        )
+        self.users.use_files(config)
 
     def leadership(self) -> tuple[str | None, int]:
         return "a", self.term

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 from services.locks import frames as f
 from services.locks.lone import Client, Lone
@@ -22,7 +20,7 @@ def logged_in(lone: Lone, credential: str = "default:sesame") -> Client:
 
 
 def set_password(lone: Lone, password: bytes) -> None:
-    lone.cell.shared.settings = replace(lone.cell.shared.settings, password=password)
+    lone.set_passwords(password.decode())
 
 
 @pytest.mark.parametrize("who", ["auth:", DIGEST])

@@ -17,7 +17,7 @@ import click
 import msgspec
 from rich.text import Text
 
-from ringleader.cli.cluster import screens, set_database, settings
+from ringleader.cli.cluster import screens, set_database, settings, user
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError, local_cluster
 from ringleader.cli.cluster.finding import key_directory
 from ringleader.cli.cluster.options import cluster_directory, refusals
@@ -362,4 +362,5 @@ _COMMANDS: dict[str, Callable[..., str]] = {
     "status": _status, "add": _add, "set": _set, "drain": _drain, "remove": _remove,
     "replace": _replace, "rebalance": _rebalance, "plan": _plan, "pause": _pause,
     "resume": _resume, "cancel": _cancel, "split": _split, "rotate-key": _rotate_key,
+    "user": user.run,
 }  # fmt: skip

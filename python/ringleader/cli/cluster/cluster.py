@@ -255,6 +255,27 @@ def cancel() -> None:
 
 
 @_admin_command
+@click.argument("name")
+@click.argument("rules", metavar="[-- RULE...]", nargs=-1)
+@click.option(
+    "--password-file",
+    metavar="FILE",
+    help="Replace the user's passwords by the one or two lines of this file.",
+)
+@click.option("--delete", is_flag=True, help="Delete the user, and close its connections.")
+@_dry_run
+def user() -> None:
+    """Create, change or delete a user on all nodes.
+
+    The rules are those of `ACL SETUSER`, such as: on '~app:*' +@all -@dangerous. Put -- before
+    them, because some begin with a minus.
+
+    This command needs the admin key and no password, so it also works when no user is left who may
+    change users. To list the users, send `ACL LIST` with a Redis client.
+    """
+
+
+@_admin_command
 @_dry_run
 def rotate_key() -> None:
     """Replace the admin key, so that all copies of admin.key stop working.

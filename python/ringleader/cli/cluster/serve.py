@@ -56,6 +56,11 @@ class TransientStartError(click.ClickException):
 )
 @click.option("--check", is_flag=True, help="Check the cluster file and the data, then exit.")
 @click.option(
+    "--check-reload",
+    is_flag=True,
+    help="Like --check, but also fail if the running node would refuse to reload these settings.",
+)
+@click.option(
     "--refetch",
     is_flag=True,
     help="Replace a lost or damaged log: move it aside, and fetch all shards from their other "
@@ -75,6 +80,7 @@ def serve(
     name: str | None,
     directory: str | None,
     check: bool,
+    check_reload: bool,
     refetch: bool,
     is_new: bool,
     until_eof: bool,
@@ -95,7 +101,7 @@ def serve(
     and --config, RINGLEADER_PEERS and the other variables configure a member too.
 
     Without --class, SIGHUP reloads the certificates, the passwords and the log level. If any of
-    them has an error, none is changed.
+    them has an error, none is changed, and `ringleader status` says so.
 
     SIGTERM and SIGINT stop the node cleanly: it transfers its leaderships, answers pending commands
     and closes its data.
@@ -108,6 +114,7 @@ def serve(
          full.
       2  Correct the cluster file or the data first. The node refused to start.
     """
+    check |= check_reload
     if options["target"] is not None:
         if refetch or is_new:
             raise click.UsageError(
@@ -136,7 +143,7 @@ def serve(
     else:
         spec = NodeSpec(*_node(file, name, directory), refetch=refetch, is_new=is_new)
     if check:
-        warnings, summary = _check(spec)
+        warnings, summary = _check(spec, is_reload=check_reload)
         click.echo("".join(f"warning: {warning}\n" for warning in warnings) + summary)
         return
     with _serving(until_eof=until_eof):
@@ -144,26 +151,36 @@ def serve(
     _exit(code, until_eof=until_eof)
 
 
-def _check(spec: NodeSpec) -> tuple[list[str], str]:
+def _check(spec: NodeSpec, *, is_reload: bool) -> tuple[list[str], str]:
     """Check a node's settings and data. Return the warnings, and what the node would do."""
     from ringleader._internal.cgroup import read_limits
-    from ringleader.node import sizing
-    from ringleader.runtime.datadir import identity
+    from ringleader.errors import ClusterFileError
+    from ringleader.node import check, reload, sizing
     from ringleader.runtime.membership.map import effective
     from ringleader.runtime.monitor import certificates
+    from ringleader.runtime.net.tls import TlsContexts
+    from ringleader.runtime.users import Users
     from ringleader.services.locks.hosting.membership import LockMembership
 
     written, name, data, memory = spec.config, spec.name, spec.directory, read_limits().memory_bytes
     if spec.variables:
         warnings, summary = spec.variables.describe()
         return [*warnings, *sizing.fit(spec.variables.current or written, memory).warnings], summary
-    config = effective.config_at_start(written, name, data)
+    config = effective.config_at_start(written, name, data, refetch=spec.refetch)
     node, found = config.node(name), certificates.require_certificate(config, name)
-    if (data / identity.FILE_NAME).exists():
-        config.check_identity(data, name)
+    TlsContexts.of(config.tls)
+    ignored = []
+    if check.check_directory(config, name, data, is_refetch=spec.refetch):
         LockMembership.of(written, data)
-    last = effective.stored_map(data)
-    ignored = effective.ignored_settings(written, last) if last else ()
+        if why := reload.foreseen_refusal(config, data):
+            if is_reload:
+                raise ClusterFileError(f"{name} would not reload: {why}")
+            ignored.append(f"a reload would change nothing: {why}")
+    if last := effective.stored_map(data, refetch=spec.refetch):
+        users = Users()
+        users.use_files(config)
+        users.use_map(last.users)
+        ignored += [*effective.ignored_settings(written, last), *users.warnings()]
     fitted = sizing.fit(config, memory, data)
     return [*found.advice, *config.warnings(), *ignored, *fitted.warnings], (
         f"{config.name}: {len(config.nodes)} nodes, {config.shards} "

@@ -28,6 +28,7 @@ class Connector(NamedTuple):
     timeout: float
     password: str | None
     tls: ssl.SSLContext | None
+    user: str = "default"
 
     def __call__(self, *, chroot: bool = True, wait: float | None = None) -> locks.Cell:
         """Open a session. A short `wait` ends the attempts to connect early, but not before each
@@ -37,6 +38,7 @@ class Connector(NamedTuple):
         return locks.connect(
             self.hosts if chroot else self.hosts.partition("/")[0],
             timeout=self.timeout,
+            user=self.user,
             password=self.password,
             tls=self.tls,
             connect_timeout=wait,
@@ -63,6 +65,9 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         help="Servers of a cell or a ZooKeeper, and maybe a /CHROOT.",
     )
     @click.option(
+        "--user", metavar="NAME", default="default", help="The user whose password is given."
+    )
+    @click.option(
         "--password-env", metavar="NAME", help="Environment variable that contains the password."
     )
     @click.option(
@@ -84,6 +89,7 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         directory: str | None,
         file: str | None,
         hosts: str | None,
+        user: str,
         password_env: str | None,
         ca: str | None,
         timeout: float,
@@ -96,7 +102,7 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         if hosts is None:
             hosts, password, ca = _from_cluster_file(directory, file, password, ca)
         tls = None if ca is None else _tls(ca)
-        command(Connector(hosts, timeout, password, tls), **others)
+        command(Connector(hosts, timeout, password, tls, user), **others)
 
     return found
 

@@ -244,6 +244,7 @@ def connect(
     *,
     timeout: float = 10.0,
     grace: float = 45.0,
+    user: str = "default",
     password: str | None = None,
     tls: ssl.SSLContext | bool | None = None,
     connect_timeout: float | None = None,
@@ -259,7 +260,7 @@ def connect(
             raise
         return cell
 
-    checked = options.checked(hosts, timeout, grace, password, tls)
+    checked = options.checked(hosts, timeout, grace, password, tls, user)
     wait_s = timeout if connect_timeout is None else connect_timeout
     seconds("connect_timeout", wait_s, 0, math.inf)
     return Opening(begin())

@@ -450,7 +450,7 @@ class Session:
         self.is_attached = True
         self._on_pong()
         if password := self.options.password:
-            credential = b"default:" + password.encode(errors="surrogateescape")
+            credential = f"{self.options.user}:{password}".encode(errors="surrogateescape")
             fields = jute.INT.pack(0) + jute.buffer(b"digest") + jute.buffer(credential)
             self.transport.write(_HEAD.pack(8 + len(fields), Xid.AUTH, Op.AUTH) + fields)
         waiting, self._calls = self._calls, deque()

@@ -67,6 +67,7 @@ def restore(
         _check_shards(backup, config)
     _check(backup, directory, token)
     placed = place(_policies(backup, databases, reset), config)
+    placed = msgspec.structs.replace(placed, users=backup.manifest.policies.users)
     for group in map(_group_of, groups_on(name, config, placed)):
         if group in backup.manifest.omitted:
             raise SettingError(
@@ -90,7 +91,7 @@ def restore(
         return max(1, part.index if part else 0), source
 
     mark = hashlib.sha256(backup.id + " ".join([str(token), *sorted(cell)]).encode())
-    if placed.groups or placed.policy or not has_shards:
+    if placed.groups or placed.policy or placed.users or not has_shards:
         mark.update(msgspec.json.encode([placed, has_shards], order="sorted"))
     write_directory(config, name, directory, mark.digest()[:16], source_of, report, placed)
 

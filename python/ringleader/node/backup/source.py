@@ -18,8 +18,6 @@ replicas, from memory, so a backup writes to no disk but the client's.
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -30,6 +28,7 @@ from ringleader.node.backup.held import FREEZE, THAW, BackupFreezes, BackupPause
 from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply
+from ringleader.runtime.base.users import SUPER
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.level import FREEZES, TRANSACTIONS
@@ -158,18 +157,16 @@ class BackupService(Worker, ClusterListener):
         """
         if replica.number != CELL_GROUP:
             return True
-        if (cell := self._locks.cell) is None or cell.shared.settings.super_password:
+        if (cell := self._locks.cell) is None or self.runtime.users.has_lock_login(SUPER):
             return False
         nodes = cell.machine.tree.nodes
         return not any(node.acl and path != CONFIG for path, node in nodes.items())
 
     def _is_super(self, password: bytes) -> bool:
         """Return whether this is a password of the lock service's user "super"."""
-        if (cell := self._locks.cell) is None or not cell.shared.settings.super_password:
-            return False
-        settings, given = cell.shared.settings, hashlib.sha256(password).digest()
-        known = filter(None, (settings.super_password, settings.second_super_password))
-        return sum(hmac.compare_digest(given, hashlib.sha256(it).digest()) for it in known) > 0
+        users = self.runtime.users
+        may_log_in = self._locks.cell is not None and users.has_lock_login(SUPER)
+        return may_log_in and users.log_in_to_locks(SUPER, password, "")
 
     def _may_share_transactions(self, replica: Replica) -> bool:
         """Return whether a replica may hold its part of a transaction across shards."""

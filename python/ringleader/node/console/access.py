@@ -1,5 +1,6 @@
 """Decides who may see keys, values and locks in the console. If the cluster has a password, a
-request must give it. Otherwise the request must come from the node's own machine."""
+request must give that of a user with the rule `console`. Otherwise the request must come from the
+node's own machine."""
 
 from __future__ import annotations
 
@@ -8,9 +9,10 @@ import re
 import time
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple
-from urllib.parse import unquote_to_bytes
+from urllib.parse import unquote, unquote_to_bytes
 
 from ringleader.node.console.interfaces import ConsoleHost
+from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.monitor.http_request import HttpRequest
 from ringleader.runtime.net.listener import host_of, is_local_connection
 
@@ -21,6 +23,8 @@ GUESS_S: Final = 5.0
 ADDRESSES_MAX: Final = 256
 #: The header with the password. `Authorization` is left to a proxy's own authentication.
 PASSWORD: Final = "ringleader-password"
+#: The header with the name of the user, if that is not "default".
+USER: Final = "ringleader-user"
 #: Matches the names of the headers that proxies, load balancers and service meshes add.
 _PROXY_HEADER: Final = re.compile(
     r"forwarded|(real|client|connecting|remote|originating)-?(ip|addr)|^(via|cdn-loop|x-scheme)$"
@@ -77,6 +81,11 @@ def password_of(request: HttpRequest) -> bytes | None:
     return unquote_to_bytes(given) if scheme.lower() == "bearer" else None
 
 
+def user_of(request: HttpRequest) -> str:
+    """Return the name of the user that an HTTP request claims to be, which is percent-encoded."""
+    return unquote(request.headers.get(USER, "")) or DEFAULT
+
+
 def is_proxied(request: HttpRequest) -> bool:
     """Return whether a request shows any sign of having passed a proxy.
 
@@ -124,14 +133,15 @@ class Access:
         if config.tls.clients and not is_local:
             why = "Clients use TLS, and this port has none: it takes no password over the network."
             return AccessDecision("closed", f"{why} Use a tunnel: {tunnel}")
-        if not server.state.has_password:
+        users, name = server.state.users, user_of(request)
+        if not users.needs_login and name == DEFAULT:
             if not is_local:  # whatever `protected_mode` says: a firewall may not guard this port
                 why = "Without a password, only the node's own machine sees this, and no proxy."
                 return AccessDecision("closed", f"{why} Set a password, or use a tunnel: {tunnel}")
             if not is_own_name(request.headers.get("host", ""), own.host):
                 why = f"Set a password, or open this page at the node's own address, {own.host}."
                 return AccessDecision("closed", why)
-            return AccessDecision("open")
+            return self._by_rights(name, request)
         if (given := password_of(request)) is None:
             return AccessDecision("password")
         address = host_of(request.peer)
@@ -139,8 +149,16 @@ class Access:
             return AccessDecision(
                 "password", f"Too many wrong passwords. Wait {int(wait_s) + 1} s."
             )
-        if server.state.is_password(given):
-            return AccessDecision("open")
+        if users.log_in(name, given, "console", address):
+            return self._by_rights(name, request)
         self._guesses.note_wrong(address)
         server.state.failed_authentications += 1
-        return AccessDecision("password", "That is not the cluster's password.")
+        return AccessDecision("password", "The user or the password is wrong.")
+
+    def _by_rights(self, name: str, request: HttpRequest) -> AccessDecision:
+        """Decide on a request that is known to come from this user."""
+        users = self._host.server.state.users
+        if users.all[name].has_console:
+            return AccessDecision("open")
+        users.denials.add(name, "command", "console", b"console", host_of(request.peer))
+        return AccessDecision("password", f"The user {name} lacks the rule `console`.")

@@ -12,15 +12,18 @@ from http import HTTPStatus
 
 from ringleader.limits import PROBE_CLIENT_NAME
 from ringleader.node.console import keys, locks
-from ringleader.node.console.access import Access
+from ringleader.node.console.access import Access, user_of
 from ringleader.node.console.history import Recorder
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.service import ConsoleService
 from ringleader.node.console.site import Console, argument, json_response
 from ringleader.node.console.tasks import TaskRunner, Unavailable
+from ringleader.runtime.base.users import User
 from ringleader.runtime.monitor.http_request import HttpRequest
 from ringleader.runtime.monitor.http_server import HttpResponse
+from ringleader.runtime.net.listener import host_of
 from ringleader.runtime.runtime import Runtime
+from ringleader.services.store.machine.rights import rights_of
 
 
 class DataConsole(Console):
@@ -63,7 +66,17 @@ class DataConsole(Console):
         database = argument(request, "db") or b"0"
         if not database.isdigit() or len(database) > 2:
             raise Unavailable("That is not the number of a database.")
-        return await keys.find(self._store, argument(request, "key"), int(database))
+        key, name = argument(request, "key"), user_of(request)
+        rights = rights_of(name, self._user(request))
+        if rights and not (rights.may_use(int(database)) and rights.may_read(key)):
+            denials = self._store.server.state.users.denials
+            denials.add(name, "key", "console", key, host_of(request.peer))
+            raise Unavailable(f"The user {name} may not read this key.")
+        return await keys.find(self._store, key, int(database))
+
+    def _user(self, request: HttpRequest) -> User:
+        """Return the user of a request that has access. One that was just deleted has no rights."""
+        return self._store.server.state.users.all.get(user_of(request), User())
 
     async def _locks(self, request: HttpRequest) -> object:
         """Return the locks that match the request, as the lock service's leader sees them."""
@@ -71,7 +84,8 @@ class DataConsole(Console):
             raise Unavailable("This cluster has no lock service.")
         if cell["leader"] is None:
             raise Unavailable("The lock service has no leader, so nobody knows who holds a lock.")
-        return await self.locks.ask(cell["leader"], argument(request, "part"))
+        subtrees = tuple(path.encode() for path in self._user(request).subtrees)
+        return await self.locks.ask(cell["leader"], argument(request, "part"), subtrees)
 
 
 class DataConsoleService(ConsoleService):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
@@ -24,6 +24,7 @@ ANSWER_S: Final = 3.5
 KEEP_S: Final = 0.25
 #: The most requests of other nodes that may wait here. Further ones are dropped.
 WAITING_MAX: Final = 16
+_WHOLE_TREE: Final = (b"/",)
 
 
 class LockListRequest(msgspec.Struct, frozen=True, tag=0, array_like=True):
@@ -34,6 +35,12 @@ class LockListRequest(msgspec.Struct, frozen=True, tag=0, array_like=True):
     part: Annotated[bytes, msgspec.Meta(max_length=PART_BYTES_MAX)]
 
 
+class SubtreeListRequest(LockListRequest, frozen=True, tag=2):
+    """The same request for a user who may see only some subtrees."""
+
+    subtrees: tuple[bytes, ...]
+
+
 class LockListReply(msgspec.Struct, frozen=True, tag=1, array_like=True):
     """A peer's reply to the `LockListRequest` with this `id`: the list of locks, or a text that
     says why there is none."""
@@ -42,9 +49,8 @@ class LockListReply(msgspec.Struct, frozen=True, tag=1, array_like=True):
     listing: LockListing | str
 
 
-_MESSAGE: msgspec.msgpack.Decoder[LockListRequest | LockListReply] = msgspec.msgpack.Decoder(
-    LockListRequest | LockListReply
-)
+Message: TypeAlias = LockListRequest | SubtreeListRequest | LockListReply
+_MESSAGE: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 
 
 class LockLister:
@@ -57,9 +63,11 @@ class LockLister:
         self._asked: dict[tuple[str, int], asyncio.Future[LockListing | str]] = {}
         self._answering: set[asyncio.Task[None]] = set()
 
-    async def ask(self, node: str, part: bytes) -> LockListing:
-        """Return the locks whose paths contain `part`, as the lock service's member `node` sees
-        them.
+    async def ask(
+        self, node: str, part: bytes, subtrees: tuple[bytes, ...] = _WHOLE_TREE
+    ) -> LockListing:
+        """Return the locks in `subtrees` whose paths contain `part`, as the lock service's member
+        `node` sees them.
 
         Raises:
             Unavailable: the node has no replica of the lock service, or does not answer in time.
@@ -69,9 +77,12 @@ class LockLister:
         try:
             async with asyncio.timeout(ANSWER_S):
                 if node == self._host.name:
-                    found = await self._own.get(part)
+                    found = await self._own.get(part, subtrees)
                 else:
-                    self._send(node, LockListRequest(id, part))
+                    request = LockListRequest(id, part)
+                    if subtrees != _WHOLE_TREE:
+                        request = SubtreeListRequest(id, part, subtrees)
+                    self._send(node, request)
                     found = await answer
         except TimeoutError:
             found = f"{node} does not list the locks: it is busy, or runs an older release."
@@ -100,17 +111,19 @@ class LockLister:
         """Send this node's list of locks to a peer, unless it takes longer than `ANSWER_S`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(ANSWER_S):
-                self._send(peer, LockListReply(ask.id, await self._own.get(ask.part)))
+                subtrees = ask.subtrees if isinstance(ask, SubtreeListRequest) else _WHOLE_TREE
+                found = await self._own.get(ask.part, subtrees)
+                self._send(peer, LockListReply(ask.id, found))
 
-    def _send(self, peer: str, message: LockListRequest | LockListReply) -> None:
+    def _send(self, peer: str, message: Message) -> None:
         """Send a message to `peer`, or drop it if that peer is not connected."""
         if self._host.peers.connected(peer):
             self._host.peers.send_data(peer, PREFIX + msgspec.msgpack.encode(message))
             self._host.wake()
 
-    async def _list_local(self, part: bytes) -> LockListing | str:
+    async def _list_local(self, part: bytes, subtrees: tuple[bytes, ...]) -> LockListing | str:
         """List the locks whose paths contain `part` from this node's replica of the lock service.
         If the node has none, return a text that says so."""
         if (cell := self._host.locks.cell) is None:
             return f"{self._host.name} has no replica of the lock service now."
-        return await self._runner.run(list_locks(cell.machine, cell.tracker, part))
+        return await self._runner.run(list_locks(cell.machine, cell.tracker, part, subtrees))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from ringleader.limits import DATABASES, VOTERS_MAX
+from ringleader.runtime.base.users import FROM_FILES, User, check_all
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     DatabasePolicy,
@@ -40,15 +41,18 @@ class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
         locks: the placement of the lock service, if it has its own.
         cluster: the cluster's policy, or None if the cluster had no map or ran an earlier release.
         nodes: the place of each node, by its name. It is empty if `cluster` is None.
+        users: the users but "default" and "super", which a restored cluster takes from its files.
     """
 
     databases: dict[int, DatabasePolicy] = {}
     locks: LockPolicy | None = None
     cluster: Policy | None = None
     nodes: dict[str, NodePlace] = {}
+    users: dict[str, User] = {}
 
     def check(self) -> None:
         """Raise ValueError if a number is out of range, so that no cluster can have written it."""
+        check_all(self.users)
         if not all(0 < number < DATABASES for number in self.databases):
             raise ValueError(f"a database with a policy has a number from 1 to {DATABASES - 1}")
         for each in (*self.databases.values(), self.locks):
@@ -70,4 +74,6 @@ class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
             for name, it in sorted(map.nodes.items())
             if not it.leaving
         }
-        return cls(own, None if locks == LockPolicy() else locks, policy if nodes else None, nodes)
+        users = {name: user for name, user in map.users.items() if name not in FROM_FILES}
+        lock_policy = None if locks == LockPolicy() else locks
+        return cls(own, lock_policy, policy if nodes else None, nodes, users)

@@ -446,6 +446,14 @@ def _passwords(top: TomlTable, folder: Path, file: str, env: str) -> tuple[str, 
     return "", ""
 
 
+def read_passwords(path: Path) -> tuple[str, str]:
+    """Return the first and the second password in a file, or raise ClusterFileError."""
+    errors = ConfigErrors(str(path))
+    found = _passwords_in(TomlTable({}, "", errors), "--password-file", path)
+    errors.raise_if_any()
+    return found
+
+
 def _passwords_in(table: TomlTable, key: str, path: Path) -> tuple[str, str]:
     """Return the first and second password in a file, or report why it is unusable.
 

@@ -149,11 +149,7 @@ class Identity:
         try:
             stored = read(folder)
         except FileNotFoundError:
-            if names := contents(folder):
-                raise IdentityError(
-                    f"{folder}: not a node's directory: it has no {FILE_NAME}, but contains "
-                    f"{', '.join(names[:4])}; choose an empty directory"
-                ) from None
+            check_empty(folder)
             checksummed.write(folder / FILE_NAME, {**mine, **_new_disk(random_bytes)})
             return
         check_service(folder, stored, service_of(self.cluster))
@@ -249,6 +245,15 @@ def contents(directory: Path) -> list[str]:
     """
     names = (each.name for each in directory.iterdir())
     return sorted(it for it in names if it not in _IGNORED_NAMES and not it.startswith("."))
+
+
+def check_empty(directory: Path) -> None:
+    """Raise IdentityError if a directory without a node has files, so that no node may take it."""
+    if names := contents(directory):
+        raise IdentityError(
+            f"{directory}: not a node's directory: it has no {FILE_NAME}, but contains "
+            f"{', '.join(names[:4])}; choose an empty directory"
+        ) from None
 
 
 def restored(directory: Path) -> bytes | None:

@@ -44,6 +44,8 @@ TRANSACTIONS: Final = 5
 FREEZES: Final = 6
 #: From this level on, all shards run a transaction or a script at the same time of their logs.
 ONE_TIME: Final = 6
+#: From this level on, the map may have users.
+USERS: Final = 6
 
 
 class Level:

@@ -230,6 +230,8 @@ class LocalNodeStatus(TypedDict, total=False):
         transactions: its transactions across shards, if it hosts the store.
         backups: its scheduled backups, if its settings have a schedule.
         service_problems, service_warnings: as in `state.NodeState`.
+        settings_problem, settings_warnings, password_marks: likewise.
+        access_denied: the number of logins and requests that were refused to users.
         peers: by name: "connected", "rtt_ms" (or None), and counters such as "messages_dropped",
             "connects", "failures", "bytes_in", "bytes_out".
         clients: "connected", "held_bytes", and counters: "accepted", "commands", and "refused" by
@@ -286,6 +288,10 @@ class LocalNodeStatus(TypedDict, total=False):
     backups: BackupsStatus
     service_problems: list[str]
     service_warnings: list[str]
+    settings_problem: str
+    settings_warnings: list[str]
+    password_marks: dict[str, list[str]]
+    access_denied: int
     peers: dict[str, dict[str, Any]]
     clients: dict[str, Any]
     wal: dict[str, Any]
@@ -334,6 +340,9 @@ def node_state(status: LocalNodeStatus) -> NodeState:
         replicas=_replica_states(status),
         service_problems=status.get("service_problems", []),
         service_warnings=status.get("service_warnings", []),
+        settings_problem=status.get("settings_problem", ""),
+        settings_warnings=status.get("settings_warnings", []),
+        password_marks=status.get("password_marks", {}),
         databases={
             it["group"]: DatabaseState(
                 it["number"], it["is_open"], it["memory_bytes"], it["keys"], it["bytes"]

@@ -13,7 +13,7 @@ All functions here are pure. `assess` judges a cluster, and `node_problems` judg
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Container, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
@@ -215,6 +215,8 @@ def node_problems(
         found.append(Problem(Severity.CLUSTER, text, kind=LOCKED, groups=(*state.awaited_shards,)))
     found += [Problem(Severity.UNHEALTHY, text) for text in state.service_problems]
     found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
+    found += [Problem(Severity.CLUSTER, text) for text in [state.settings_problem] if text]
+    found += [Problem(Severity.WARNING, text) for text in state.settings_warnings]
     return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)
 
 
@@ -347,7 +349,32 @@ def assess(
             if other in up
         ]
         yield
+    for name, problem in _password_problems(up):
+        health.nodes[name].append(problem)
     return health
+
+
+def _password_problems(up: Mapping[str, NodeState]) -> Iterable[tuple[str, Problem]]:
+    """Yield the nodes whose password files differ from those of most nodes, with the problem.
+
+    That is only a warning while some password works on both, as it does during a rotation.
+    """
+    for user in sorted({user for state in up.values() for user in state.password_marks}):
+        marks = {
+            name: frozenset(state.password_marks[user])
+            for name, state in up.items()
+            if user in state.password_marks
+        }
+        ((usual, _),) = Counter(marks.values()).most_common(1)
+        other = next(name for name, own in marks.items() if own == usual)
+        for name, own in marks.items():
+            if own != usual:
+                text = (
+                    f"the passwords of the user {user} differ from those on {other}: set them on "
+                    f"all nodes with `ringleader cluster user {user} --password-file FILE`"
+                )
+                is_split = own and usual and own.isdisjoint(usual)
+                yield name, Problem(Severity.CLUSTER if is_split else Severity.WARNING, text)
 
 
 def _assess_group(

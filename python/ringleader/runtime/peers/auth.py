@@ -58,6 +58,9 @@ class Credentials:
         is_unused: whether certificates authenticate the peers, so all secrets are ignored.
         is_new: whether a release that authenticates peers has created the node's directory.
         refetches: whether the node was started with --refetch.
+
+    Attributes:
+        is_required: whether a peer must prove one of the secrets.
     """
 
     def __init__(
@@ -70,6 +73,7 @@ class Credentials:
     ) -> None:
         self.is_new = is_new
         self.refetches = refetches
+        self.is_required = False
         self._is_unused = is_unused
         self._channel = cluster.encode()
         self._key = b""
@@ -87,10 +91,15 @@ class Credentials:
         made.set_passwords(config.password, config.second_password)
         return made
 
-    def set_passwords(self, *passwords: str) -> None:
-        """Authenticate new peer connections with these passwords. Empty ones are skipped."""
+    def set_passwords(self, *passwords: str, is_required: bool = False) -> None:
+        """Authenticate new peer connections with these passwords. Empty ones are skipped.
+
+        Args:
+            is_required: whether peers must prove the admin key if there is no password.
+        """
         encoded = [each.encode(errors="surrogateescape") for each in passwords]
         self._of_passwords = self._generators(b"password ", encoded)
+        self.is_required = bool(self._of_passwords) or (is_required and not self._is_unused)
 
     def set_key(self, key: bytes) -> None:
         """Authenticate new peer connections with this admin key, the cluster's shared secret."""

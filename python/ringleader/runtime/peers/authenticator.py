@@ -61,7 +61,7 @@ class Authenticator:
         enough that older releases answer at the addresses of most of its peers.
         """
         credentials, level = self.credentials, self._level
-        if not credentials.passwords_count:
+        if not credentials.is_required:
             return False
         if level.active >= auth.LEVEL:
             return True

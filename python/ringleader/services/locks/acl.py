@@ -28,10 +28,10 @@ ADMIN: Final = 16
 OPEN: Final = b""
 #: The identity that no ACL restricts.
 SUPER: Final = b"super:"
-#: The identity of every client that has given the cluster's password. No credential has this
-#: digest.
-DEFAULT: Final = b"digest:default:*"
-_DEFAULT_ID = DEFAULT.removeprefix(b"digest:")
+#: The identity of every client that has logged in as one of the cluster's users is
+#: b"digest:NAME:*". No credential has such a digest.
+_ANY_PASSWORD = b":*"
+DEFAULT: Final = b"digest:default" + _ANY_PASSWORD
 
 #: One entry of an ACL: the permission bits, the scheme and the id.
 Entry: TypeAlias = tuple[int, bytes, bytes]
@@ -45,15 +45,28 @@ def digest(credential: bytes) -> bytes:
     return b"digest:%b:%b" % (credential.partition(b":")[0], base64.b64encode(hashed))
 
 
+def of_user(name: bytes) -> bytes:
+    """Return the identity of a user of the cluster, which outlives the user's passwords."""
+    return b"digest:" + name + _ANY_PASSWORD
+
+
+def user_names(identities: Identities) -> list[bytes]:
+    """Return the names of the cluster's users that a connection has logged in as."""
+    names = (each.partition(b":")[2].partition(b":")[0] for each in identities)
+    return [name for name in dict.fromkeys(names) if of_user(name) in identities]
+
+
+def _without_password(id: bytes) -> bytes:
+    """Return the ACL id of the user whose password has this digest."""
+    return id.partition(b":")[0] + _ANY_PASSWORD
+
+
 @lru_cache(maxsize=1024)
 def split_identities(identities: Identities) -> tuple[tuple[bytes, ...], Identities]:
-    """Split identities into the digests of the cluster's password, in the form of ACL ids, and all
-    other identities."""
-    if DEFAULT not in identities:
-        return (), identities
-    secret = [
-        each for each in identities if each.startswith(b"digest:default:") and each != DEFAULT
-    ]
+    """Split identities into the digests of users' passwords, in the form of ACL ids, and all other
+    identities."""
+    users = tuple(b"digest:%b:" % name for name in user_names(identities))
+    secret = [it for it in identities if it.startswith(users) and not it.endswith(_ANY_PASSWORD)]
     ids = tuple(each.removeprefix(b"digest:") for each in secret)
     return ids, tuple(each for each in identities if each not in secret)
 
@@ -86,8 +99,8 @@ def read_from(reader: Reader) -> bytes:
 def normalize(given: bytes, identities: Identities) -> bytes | None:
     """Convert an ACL from a request into the form that a znode stores.
 
-    The scheme "auth" is expanded to the caller's identities, and the digest of the cluster's
-    password is replaced by `DEFAULT`. Return None if the ACL is invalid, or becomes too long.
+    The scheme "auth" is expanded to the caller's identities, and the digest of a user's password
+    is replaced by `of_user`. Return None if the ACL is invalid, or becomes too long.
     """
     digests, public = split_identities(identities)
     own = [each.partition(b":") for each in public if each.startswith((b"digest:", b"x509:"))]
@@ -98,7 +111,7 @@ def normalize(given: bytes, identities: Identities) -> bytes | None:
         if scheme == b"auth" and own and len(entries) < _ENTRIES_MAX:  # "auth" means the caller
             entries += [(may, each[0], each[2]) for each in own]
         elif scheme == b"digest" and id in digests:
-            entries.append((may, scheme, _DEFAULT_ID))
+            entries.append((may, scheme, _without_password(id)))
         elif _is_valid(scheme, id):
             entries.append((may, scheme, id))
         else:
@@ -167,8 +180,8 @@ def for_reply(acl: bytes, identities: Identities) -> bytes:
     """Return an ACL as `getACL` shows it to a client. Only clients with the ADMIN permission see
     the hashes of passwords."""
     if allows(acl, identities, ADMIN):
-        if (digests := split_identities(identities)[0]) and _DEFAULT_ID in acl:
-            ids = {(b"digest", _DEFAULT_ID): digests[-1]}  # as the client knows it
+        if (digests := split_identities(identities)[0]) and _ANY_PASSWORD in acl:
+            ids = {(b"digest", _without_password(it)): it for it in digests}  # as the client has it
             return encode([(may, by, ids.get((by, id), id)) for may, by, id in _entries(acl)])
         return acl or jute.OPEN_ACL
     return encode(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from dataclasses import replace
 from itertools import islice
 
@@ -116,6 +117,11 @@ class Cell(CellObserver):
             shared.reads.config = Znode(config, acl, mzxid=epoch, version=epoch % 2**31)
             self.watches.fire([(Event.CHANGED, CONFIG, acl)])
             self.group.wake()
+
+    def follow_users(self, revoked: Collection[str]) -> None:
+        """Apply a change of the cluster's users, and close the connections of the revoked ones."""
+        for connection in list(self.shared.connections):
+            connection.follow_users(revoked)
 
     def close_all(self, reason: str) -> None:
         """Close all client connections, and count them under `reason`. Their sessions live on."""

@@ -15,7 +15,7 @@ invalidations.
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from functools import lru_cache
 
@@ -34,6 +34,7 @@ from ringleader.services.locks.forwarder import Forwarder
 from ringleader.services.locks.group import CellSettings, ConsensusGroup
 from ringleader.services.locks.machine import SESSION_BASE, CellSession, CellStateMachine
 from ringleader.services.locks.pings import Pings
+from ringleader.services.locks.scope import Scope
 from ringleader.services.locks.stats import ServerStats
 from ringleader.services.locks.stream import ClientTransport, FrameStream
 from ringleader.services.locks.tree import Change
@@ -140,6 +141,7 @@ class ClientConnection:
 
     Attributes:
         login_s: the time after which a new session that has not authenticated may be closed.
+        scope: the subtrees to which the client's users confine it, or None for the whole tree.
     """
 
     def __init__(
@@ -154,7 +156,10 @@ class ClientConnection:
         self.received = self.sent = self._expedited = 0
         self.pings = Pings(shared.group.now_s() + limits.CELL_HANDSHAKE_S)
         self.login_s = float("inf")
-        self._is_authenticated = not shared.settings.password
+        self._is_authenticated = not shared.settings.users.needs_login
+        #: The users whose rights the client has.
+        self._users = ["default"] * self._is_authenticated
+        self.scope: Scope | None = logins.scope_of(shared.settings.users, self._users, address)
         #: The command for the client's connect request.
         self._connect_command: c.Open | c.Attach | None = None
         self._requested_s = 0.0
@@ -386,7 +391,7 @@ class ClientConnection:
         closes, and moving would let it escape that.
         """
         is_unused = session.id == SESSION_BASE + session.attachment and not session.written
-        return not (is_unused and self.shared.settings.password)
+        return not (is_unused and self.shared.settings.users.needs_login)
 
     def _record_login(self) -> bool:
         """Record in the log, by an empty write, that a new session has given the password, so that
@@ -396,7 +401,7 @@ class ClientConnection:
             and isinstance(self._connect_command, c.Open)
             and not self._written
         )
-        if not (is_new and self._is_authenticated and self.shared.settings.password):
+        if not (is_new and self._is_authenticated and self.shared.settings.users.needs_login):
             return False
         self._written = 1
         self.shared.forwarder.forward(self, c.Write(self.attachment, 1, (), c.Fail(Code.OK)))
@@ -405,15 +410,28 @@ class ClientConnection:
     def _authenticate(self, reader: Reader) -> bool:
         """Handle an `auth` request, and return whether it succeeded."""
         _, scheme, credential = reader.int32(), reader.string(), reader.string()
-        if (
-            identities := logins.log_in(self.shared.settings, self.identities, scheme, credential)
-        ) is None:
+        users = self.shared.settings.users
+        identities = logins.log_in(users, self.identities, scheme, credential, self.address)
+        if identities is None:
             return False
         self.identities = identities
-        if logins.has_password(identities):
+        if names := logins.user_names(identities):
+            self._users = [*dict.fromkeys(self._users + names)]
+            self.scope = logins.scope_of(users, self._users, self.address)
             self._is_authenticated = True
             self.shared.unauthenticated.pop(self, None)
         return True
+
+    def follow_users(self, revoked: Collection[str]) -> None:
+        """Apply a change of the cluster's users. If the client loses anything, close the connection
+        to end its watches. It may then resume its session with the rights that are left."""
+        users, before = self.shared.settings.users, self.scope
+        self.scope = now = logins.scope_of(users, self._users, self.address)
+        had = before.subtrees if before else [b"/"]
+        is_deleted = not all(users.subtrees(it) for it in self._users if it != "default")
+        is_revoked = any(it in revoked for it in self._users)
+        if is_deleted or is_revoked or (now is not None and not all(map(now.contains, had))):
+            self.close("rights revoked")
 
     # --- pings ----------------------------------------------------------------------------------
 
@@ -530,6 +548,8 @@ class ClientConnection:
             return Code.NOT_READ_ONLY
         try:
             operation = requests.operation(op, Reader(frame, jute.REQUEST.size), self.identities)
+            if self.scope is not None:
+                operation = self.scope.confined(operation)
             if type(operation) is c.Cache and operation.begins:
                 self.shared.caches.check_memory(self.session, operation.path)
         except KeeperError as refusal:
@@ -610,7 +630,9 @@ class ClientConnection:
         """
         stale = {
             path
-            if self._is_authenticated and acl.allows(node_acl, self.identities, acl.READ)
+            if self._is_authenticated
+            and acl.allows(node_acl, self.identities, acl.READ)
+            and (self.scope is None or self.scope.contains(path))
             else b"": None
             for _, path, node_acl in changes
         }

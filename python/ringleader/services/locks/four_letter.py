@@ -24,7 +24,7 @@ def answer(shared: SharedState, word: bytes) -> bytes:
     if word == b"isro":
         return b"ro" if shared.forwarder.is_cut_off else b"rw"
     allowed = {b"srvr": _srvr, b"envi": _envi}
-    if not shared.settings.password:
+    if not shared.settings.users.needs_login:
         allowed |= {b"stat": _stat, b"mntr": _mntr, b"conf": _conf}
         if shared.settings.all_words:
             allowed |= {b"cons": _cons, b"dump": _dump, b"wchs": _wchs}

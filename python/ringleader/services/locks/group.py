@@ -11,6 +11,31 @@ from ringleader.limits import CELL_CHECKPOINT_LEVEL, CLIENTS_BYTES_MAX
 from ringleader.services.locks.commands import Bounds, Command, Message
 
 
+class LockUsers(Protocol):
+    """The cluster's users, as the lock service asks for them. They may change at any time."""
+
+    @property
+    def needs_login(self) -> bool:
+        """Whether a client must log in. Otherwise it is the user "default"."""
+        ...
+
+    def has_lock_login(self, name: str) -> bool:
+        """Return whether a name is a user's, and not just part of one of ZooKeeper's digests."""
+        ...
+
+    def log_in_to_locks(self, name: str, password: bytes, client: str) -> bool:
+        """Return whether a user may log in with this password. If not, record the refusal."""
+        ...
+
+    def subtrees(self, name: str) -> tuple[str, ...]:
+        """Return the paths at and below which a user may work."""
+        ...
+
+    def deny_path(self, name: str, path: bytes, client: str) -> None:
+        """Record that a user was refused a path."""
+        ...
+
+
 @dataclass(frozen=True, kw_only=True)
 class CellSettings:
     """The settings of one replica of the lock service.
@@ -23,10 +48,7 @@ class CellSettings:
         request_timeout_s: a connection is closed if none of its pending commands is applied for
             this long.
         clients_bytes_max: the memory for all connections. Watches may take a part of it.
-        password: the password of the user "default", which clients must give; b"" for none.
-        super_password: the password of the user "super", whom no ACL restricts; b"" disables that
-            user.
-        second_password, second_super_password: further passwords that are accepted; b"" for none.
+        users: who may log in, and where each may work.
         all_words: whether to answer the four-letter words that show sessions and paths.
         level: returns the cluster's active feature level.
         measure: returns further values for `mntr`, which only the node knows.
@@ -35,6 +57,7 @@ class CellSettings:
 
     name: str
     replicas: tuple[str, ...]
+    users: LockUsers
     bounds: Bounds = field(default_factory=Bounds)
     election_s: float = 0.15
     request_timeout_s: float = 5.0
@@ -42,10 +65,6 @@ class CellSettings:
     timeout_ms_max: int = 60_000
     watches_max: int = 100_000
     clients_bytes_max: int = CLIENTS_BYTES_MAX
-    password: bytes = field(default=b"", repr=False)
-    super_password: bytes = field(default=b"", repr=False)
-    second_password: bytes = field(default=b"", repr=False)
-    second_super_password: bytes = field(default=b"", repr=False)
     all_words: bool = False
     level: Callable[[], int] = lambda: CELL_CHECKPOINT_LEVEL
     measure: Callable[[], dict[str, int]] = dict

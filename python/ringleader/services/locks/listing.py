@@ -75,7 +75,7 @@ class LockListing(Struct, frozen=True):
     Attributes:
         count, doubt_count: the numbers of matching locks and of sessions that are about to expire,
             including those that the lists leave out.
-        hidden: the number of locks that ACLs hide, whatever was searched for.
+        hidden: the number of locks that the reader may not see, whatever was searched for.
         knows_doubts: whether the leader made the listing. Only the leader knows sessions'
             deadlines.
         at_ms: the lock service's time when the listing began.
@@ -96,10 +96,16 @@ def preview(data: bytes, bytes_max: int) -> str:
 
 
 def list_locks(
-    machine: CellStateMachine, tracker: SessionTracker, part: bytes
+    machine: CellStateMachine,
+    tracker: SessionTracker,
+    part: bytes,
+    subtrees: tuple[bytes, ...] = (b"/",),
 ) -> Steps[LockListing]:
     """List the locks whose paths contain `part`, and the sessions that are about to expire. The
-    generator yields between short steps, and the tree may change meanwhile."""
+    generator yields between short steps, and the tree may change meanwhile.
+
+    A reader sees only the locks in its `subtrees`, and sessions only if it has the whole tree.
+    """
     tree, at_ms = machine.tree, tracker.group.time_ms()
     counts: dict[bytes, int] = {}
     for path in _owned(tree):
@@ -111,7 +117,7 @@ def list_locks(
     count = hidden = 0
     while counts:
         lock, length = counts.popitem()  # or all would be freed in one step
-        if not (yield from _is_visible(tree, lock)):
+        if not (paths.covering(lock, subtrees) and (yield from _is_visible(tree, lock))):
             hidden += 1
         elif part in lock:
             count += 1
@@ -122,7 +128,9 @@ def list_locks(
     for _, lock in sorted(longest)[:LOCKS_SHOWN]:
         if (found := (yield from _lock(machine, tracker, lock))).claims:
             locks.append(found)
-    doubts, doubt_count = yield from _sessions_in_doubt(machine, tracker)
+    doubts, doubt_count = list[SessionInDoubt](), 0
+    if b"/" in subtrees:
+        doubts, doubt_count = yield from _sessions_in_doubt(machine, tracker)
     knows_doubts = tracker.group.leadership()[0] == tracker.settings.name
     return LockListing(locks, count, hidden, doubts, doubt_count, knows_doubts, at_ms)
 

@@ -16,6 +16,7 @@ from ringleader.locks.jute import CONFIG, INT, Code, Event, Op, Reader
 from ringleader.services.locks import acl, holders, quotas, requests, watches
 from ringleader.services.locks.commands import KeeperError
 from ringleader.services.locks.machine import CellStateMachine
+from ringleader.services.locks.scope import Scope
 from ringleader.services.locks.tree import Znode
 from ringleader.services.locks.watches import Watcher, WatchManager
 
@@ -117,6 +118,8 @@ class Reads:
     def _readable(self, path: bytes, client: Watcher, wanted: int = acl.READ) -> Znode:
         """Return the znode at a path, if its ACL grants the client one of the wanted
         permissions."""
+        if client.scope is not None:
+            client.scope.require(Scope.may_read, path)
         node = self._find(path)
         acl.require(node.acl, client.identities, wanted)
         return node
@@ -134,6 +137,8 @@ class Reads:
     def _exists(self, op: int, reader: Reader, client: Watcher) -> bytes:
         """Answer `exists`. The watch is set even if the znode is missing."""
         path = reader.string()
+        if client.scope is not None:
+            client.scope.require(Scope.may_find, path)
         if reader.flag():
             self._watch(client, path, watches.DATA)
         return self.machine.tree.stat(path, self._find(path))
@@ -216,6 +221,8 @@ class Reads:
         path, kind = reader.string(), _MODES.get(reader.int32())
         if kind is None:
             raise KeeperError(Code.BAD_ARGUMENTS)
+        if client.scope is not None:
+            client.scope.require(Scope.may_read, path)
         self._watch(client, path, kind)
         return INT.pack(Code.OK)
 
@@ -249,7 +256,7 @@ class Reads:
             self.watches.release(client)
 
     def _set_watches(self, op: int, reader: Reader, client: Watcher) -> Iterator[bool]:
-        seen, unread = reader.int64(), self._slices(op, reader)
+        seen, unread = reader.int64(), self._slices(op, reader, client.scope)
         slices: deque[tuple[int, list[bytes]]] = deque()
         wanted: set[bytes] = set()
         for place, listed in unread:
@@ -270,9 +277,11 @@ class Reads:
             self.watches.release(client, listed)
             self.watches.add(client, unchanged, _LISTS[place])
 
-    def _slices(self, op: int, reader: Reader) -> Iterator[tuple[int, list[bytes]]]:
+    def _slices(
+        self, op: int, reader: Reader, scope: Scope | None
+    ) -> Iterator[tuple[int, list[bytes]]]:
         """Yield the paths of a `setWatches` request in short lists, each with the index in `_LISTS`
-        of its kind of watch."""
+        of its kind of watch. Paths outside the client's scope are left out."""
         for place in range(3 if op == Op.SET_WATCHES else len(_LISTS)):
             if (count := reader.int32()) > self.watches.watches_max:
                 raise KeeperError(Code.BAD_ARGUMENTS, "locks.watches_max")
@@ -281,6 +290,9 @@ class Reads:
                 listed = [reader.string() for _ in range(min(left, _SLICE))]
                 if max(map(len, listed)) > CELL_PATH_BYTES_MAX:
                     raise KeeperError(Code.BAD_ARGUMENTS, "length of a path")
+                if scope is not None:
+                    allows = scope.may_find if _LISTS[place] == watches.DATA else scope.may_read
+                    listed = [*filter(allows, listed)]
                 yield place, listed
 
     def _fire_missed(

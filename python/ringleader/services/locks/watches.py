@@ -13,6 +13,7 @@ from ringleader.locks import jute
 from ringleader.locks.jute import Code, Event
 from ringleader.services.locks import acl, paths
 from ringleader.services.locks.commands import Identities, KeeperError
+from ringleader.services.locks.scope import Scope
 from ringleader.services.locks.tree import NAME_OVERHEAD, Change
 
 #: Kinds of watches, as bits. The first two fire once.
@@ -44,6 +45,7 @@ class Watcher(Protocol):
     """A client connection that can set watches and receive their events."""
 
     identities: Identities
+    scope: Scope | None
     session: int
 
     def send(self, frame: bytes) -> None:

@@ -15,6 +15,7 @@ from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
+from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, counter, gauge
@@ -95,6 +96,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         assert isinstance(store, Store)
         store.keys.counts = self.server.state.key_counts
         store.trial = Trial(store, self._sandbox.run, refusal, replica.clock.now_s)
+        store.trial.on_denied = self.runtime.users.denials.add
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
 
@@ -137,8 +139,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         settings = ClientSettings(
             host=runtime.own.listen,
             port=runtime.own.listen_port("port"),
-            password=config.password,
-            second_password=config.second_password,
+            users=runtime.users,
             is_protected=self._is_protected,
             tls=runtime.contexts.clients,
             readonly_lag_s=config.readonly_bound_ms / 1000,
@@ -297,7 +298,10 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         )
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of transactions across shards."""
+        """Yield the metrics of users and of transactions across shards."""
+        if "access_denied" in status:
+            words = "Logins and requests that were refused to users."
+            yield counter("access_denied", words, status["access_denied"])
         counts: dict[str, Any] = dict(status.get("transactions") or {})
         if not counts:
             return
@@ -325,3 +329,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""
         return self.runtime.raise_level(to)
+
+    def change_users(
+        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+    ) -> None:
+        """Change users on all nodes, and pass the outcome to `done` later."""
+        self.runtime.change_users(request, done)

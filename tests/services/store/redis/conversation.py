@@ -8,6 +8,7 @@ import hiredis
 from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support.resp import encoded
 
+from ringleader.runtime.users import Users
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
@@ -28,6 +29,12 @@ def replies_in(data: bytes) -> list[Any]:
     return replies
 
 
+def with_users(settings: dict[str, Any]) -> dict[str, Any]:
+    """Return a server's settings with `password` turned into the user "default"."""
+    others = {key: value for key, value in settings.items() if key != "password"}
+    return {"users": Users(settings.get("password") or ""), **others}
+
+
 class Talk:
     """One client of a service on a `FakeRouter`."""
 
@@ -35,6 +42,7 @@ class Talk:
         self.router = router if router is not None else FakeRouter()
         self.woken: list[RedisSession] = []
         state = settings.pop("state", None)
+        settings = with_users(settings)
         self.state: ServerState[RedisSession] = (
             state if state is not None else ServerState(self.router, self.router, TABLE, **settings)
         )

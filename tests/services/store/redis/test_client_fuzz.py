@@ -15,6 +15,7 @@ from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support.resp import encoded
 
 from ringleader.limits import CLIENT_SLICE_SECONDS
+from ringleader.runtime.users import Users
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 from ringleader.services.store.redis.turn import TurnBudget
@@ -68,7 +69,7 @@ class ConnectionMachine(RuleBasedStateMachine):
         self.router = FakeRouter(deferred=True)
         self.server = RedisServer(
             ClientSettings(
-                password=self.password,
+                users=Users(self.password),
                 unanswered_max=8,
                 output_bytes_max=2**20,
                 requests=RequestLimits(bulk_bytes_max=10_000),

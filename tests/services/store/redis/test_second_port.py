@@ -11,6 +11,9 @@ from services.store.redis.test_server import Wire, contexts, serving
 from support.ports import free_ports
 from support.resp import encoded
 
+from ringleader.runtime.base.users import initial
+from ringleader.runtime.config.password import hashes_of
+
 
 async def said(port: int, text: str, **options: Any) -> bytes:
     client = Wire(*await asyncio.open_connection("127.0.0.1", port, **options))
@@ -30,7 +33,7 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
             assert b"+OK" not in await said(port, "QUIT")
             text = "AUTH new;SET a 1;DBSIZE;QUIT"
             assert (await said(port, text, ssl=trusting)).count(b"-NOAUTH") == 2
-            server.state.set_passwords("new", "")
+            server.state.users.use_map({"default": initial("default", hashes_of("new"))})
             assert (await said(port, text, ssl=trusting)).split() == b"+OK +OK :0 +OK".split()
             assert b":1" in await said(server.port, text, ssl=trusting)
 

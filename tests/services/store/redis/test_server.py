@@ -23,7 +23,7 @@ from redis.backoff import NoBackoff
 from redis.cluster import LoadBalancingStrategy
 from redis.exceptions import RedisError
 from redis.retry import Retry
-from services.store.redis.conversation import Error, replies_in
+from services.store.redis.conversation import Error, replies_in, with_users
 from services.store.redis.fake_loop import FakeLoop, FakeTransport
 from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support import waiting
@@ -61,7 +61,7 @@ async def serving(router: FakeRouter | None = None, **settings: Any) -> AsyncIte
     loop = asyncio.get_running_loop()
     if router.on_dirty is None:
         router.on_dirty = lambda: loop.call_soon(router.commit)
-    server = RedisServer(ClientSettings(**settings), router, router)
+    server = RedisServer(ClientSettings(**with_users(settings)), router, router)
     server.state.transactions = FakeCoordinator(router)  # type: ignore[assignment]
     await server.start()
     router.port = server.port
@@ -621,7 +621,7 @@ class TestProtectedMode:
             ({"is_protected": lambda: True, "password": "p"}, True),
         ):
             router = FakeRouter()
-            server = RedisServer(ClientSettings(**settings), router, router)  # type: ignore[arg-type]
+            server = RedisServer(ClientSettings(**with_users(settings)), router, router)
             server.loop = FakeLoop()  # type: ignore[assignment]
             connection = RedisConnection(server)
             transport = FakeTransport(connection, host)

@@ -643,12 +643,12 @@ class TestAuthentication:
             return one == other
 
         talk = Talk(password="secret")
-        monkeypatch.setattr("ringleader.services.store.redis.state.hmac.compare_digest", compare)
+        monkeypatch.setattr("ringleader.runtime.users.hmac.compare_digest", compare)
         for wrong in ("", "s", "secre", "wrong!", "secret" * 100):
             assert talk.ask("AUTH", wrong).startswith("WRONGPASS")
         assert talk.ask("AUTH", "other", "secret").startswith("WRONGPASS")
         assert talk.ask("HELLO", 3, "AUTH", "default", "secret")
-        assert compared == [(32, 32)] * 7
+        assert compared == [(64, 64)] * 7
 
     def test_by_hello(self) -> None:
         talk = Talk(password="secret")

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from services.store.redis.conversation import with_users
 from services.store.redis.fake_loop import FakeLoop, FakeTransport
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
@@ -138,7 +139,7 @@ class Crowd:
     def __init__(self, **settings: Any) -> None:
         self.loop = FakeLoop()
         router = FakeRouter()
-        self.server = RedisServer(ClientSettings(**settings), router, router)
+        self.server = RedisServer(ClientSettings(**with_users(settings)), router, router)
         self.server.loop = self.loop  # type: ignore[assignment]
         clock = Clock(CLIENT_SLICE_SECONDS / 10)
         self.server.state.turn = TurnBudget(self.loop.call_soon, clock)

@@ -3,6 +3,7 @@
 const TIMEOUT_MS = 6000;
 const LOST = { error: "The node that served this page does not answer.", isLost: true };
 let password = null;
+let user = "default";
 
 const encode = (text) => encodeURIComponent(text.toWellFormed?.() ?? text);
 
@@ -27,7 +28,7 @@ export async function ask(view, query = {}, headers = {}) {
 /** Like `ask`, with the password.  Each verdict on it is an "access" event of the document. */
 export async function askProtected(view, query) {
   const sent = password;
-  const answer = await ask(view, query, sent === null ? {} : { "Ringleader-Password": encode(sent) });
+  const answer = await ask(view, query, sent === null ? {} : { "Ringleader-User": encode(user), "Ringleader-Password": encode(sent) });
   if (answer.access && sent === password) {
     if (answer.access.state !== "open") password = null; // or each update would be another guess
     document.dispatchEvent(new CustomEvent("access", { detail: answer.access }));
@@ -35,7 +36,8 @@ export async function askProtected(view, query) {
   return answer;
 }
 
-export function unlock(given) {
+export function unlock(name, given) {
+  user = name;
   password = given;
   return askProtected("access");
 }

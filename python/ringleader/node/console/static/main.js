@@ -96,7 +96,7 @@ onSubmit("gate-form", async () => {
   const given = byId("password").value;
   byId("password").value = "";
   show(byId("gate-why"));
-  const { error } = await unlock(given);
+  const { error } = await unlock(byId("user").value, given);
   if (error) show(byId("gate-why"), error);
   if (!isOpen()) return;
   byId(`view-${view}`).querySelector("input")?.focus(); // the form that had the focus is gone

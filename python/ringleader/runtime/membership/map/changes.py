@@ -18,6 +18,7 @@ from typing import Final, TypeVar
 from msgspec import Struct
 
 from ringleader.errors import FormatError
+from ringleader.runtime.base.users import User
 from ringleader.runtime.membership.map.cluster_map import (
     AdminJob,
     ClusterMap,
@@ -53,6 +54,7 @@ class MapChange(Struct, frozen=True, omit_defaults=True):
     jobs: dict[int, AdminJob | None] = {}
     invitations: dict[str, Invitation | None] = {}
     removed: dict[str, str | None] = {}
+    users: dict[str, User | None] = {}
 
 
 def difference(old: ClusterMap, new: ClusterMap) -> MapChange:
@@ -66,6 +68,7 @@ def difference(old: ClusterMap, new: ClusterMap) -> MapChange:
         _differing(old.jobs, new.jobs),
         _differing(old.invitations, new.invitations),
         _differing(old.removed, new.removed),
+        users=_differing(old.users, new.users),
     )
 
 
@@ -89,6 +92,7 @@ def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
         _patched(old.jobs, change.jobs),
         _patched(old.invitations, change.invitations),
         _patched(old.removed, change.removed),
+        users=_patched(old.users, change.users),
     )
     check(new, old)
     if old.head.level >= _DISKS_CHECKED_LEVEL:

@@ -24,6 +24,7 @@ from msgspec.structs import replace
 from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.runtime.base.reserved import RESERVED_GROUPS, TITLES
+from ringleader.runtime.base.users import User
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
@@ -382,6 +383,7 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
             leave it unchanged, and `changes.changed` increments it.
         jobs: the running jobs, and the last few that have ended.
         removed: the disk ids of the most recently removed nodes, by name.
+        users: the users that have been created or changed, by name.
     """
 
     head: MapHeader
@@ -392,6 +394,7 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
     jobs: dict[int, AdminJob] = {}
     invitations: dict[str, Invitation] = {}
     removed: dict[str, str] = {}
+    users: dict[str, User] = {}
 
     @property
     def shards(self) -> list[GroupDescriptor]:

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
+from ringleader.runtime.base.users import User
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, GroupDescriptor, Policy
 from ringleader.runtime.membership.map.interfaces import LocalReplica
@@ -24,13 +25,16 @@ class RestoredGroups(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         policy: the policy of the first map, if it differs from that of the cluster file.
+        users: the users of the backup.
     """
 
     groups: tuple[GroupDescriptor, ...] = ()
     policy: Policy | None = None
+    users: dict[str, User] = {}
 
     def added_to(self, map: ClusterMap) -> ClusterMap:
         """Return the first map of the restored cluster, given the map of its cluster file."""
+        map = replace(map, users=self.users)
         for group in self.groups:
             if group.number in RESERVED_GROUPS:
                 map = map.with_reserved_group(group.nodes)

@@ -112,6 +112,10 @@ class NodeLiveness:
         terms = {name: report.term for name, report in self.up().items() if report.term}
         return max(terms, key=terms.__getitem__, default=None)
 
+    def is_newest(self, epoch: int) -> bool:
+        """Return whether the coordinator is up, and no node that is up has a later map."""
+        return bool(self.coordinator()) and all(it.epoch <= epoch for it in self.up().values())
+
 
 def _partial_state(report: NodeReport) -> NodeState:
     """Derive a node's health from the report of an older release, which does not include it."""

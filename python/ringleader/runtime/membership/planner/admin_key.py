@@ -76,14 +76,14 @@ def after_removals(
 
 
 def without_secrets(map: ClusterMap) -> ClusterMap:
-    """Return the cluster map without its rotated admin key and its invitations.
+    """Return the cluster map without its rotated admin key, its invitations and its users.
 
     A removed node is shown this map, so that it learns of its removal but not of the new key. A map
     whose key was never rotated is returned unchanged.
     """
     if not map.head.rotations:
         return map
-    return replace(map, head=replace(map.head, rotated_key=b""), invitations={})
+    return replace(map, head=replace(map.head, rotated_key=b""), invitations={}, users={})
 
 
 def has_secrets(map: ClusterMap) -> bool:

@@ -42,6 +42,7 @@ from ringleader.runtime.membership.planner import (
     move_order,
     policy_effects,
     requests,
+    users,
     validate,
 )
 from ringleader.runtime.membership.planner.capacity import megabytes
@@ -81,6 +82,8 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
     """
     draft = _Draft(map, observed)
     yield from draft.apply(request)
+    if isinstance(request, requests.SetUser | requests.DeleteUsers):  # these move nothing
+        return Decision(draft.map, ChangePlan(draft.map != map, notes=tuple(draft.notes)))
     future = _Draft(draft.map, observed)
     if draft.invited:
         invitation = draft.map.invitations[draft.invited]
@@ -208,6 +211,8 @@ class _Draft:
                 self._split(request.shards)
             case requests.RotateKey():
                 self.map, self.notes = admin_key.rotated(self.map, request.key, self.observed)
+            case requests.SetUser() | requests.DeleteUsers():
+                self.map, self.notes = users.decided(self.map, request)
             case _:
                 assert_never(request)
 

@@ -203,9 +203,33 @@ class RotateKey(_AdminRequest, frozen=True, tag="RotateKey"):
         return "RotateKey()"
 
 
+class SetUser(_AdminRequest, frozen=True, tag="SetUser"):
+    """An admin request to create or change a user by the rules of Redis's `ACL SETUSER`.
+
+    Attributes:
+        rules: these name passwords by their hashes.
+        file_hashes: the passwords with which "default" or "super" enters the map: those in the
+            file of the node that asks. None if they are not known.
+    """
+
+    name: str
+    rules: tuple[str, ...] = ()
+    file_hashes: tuple[str, ...] | None = None
+
+    def __repr__(self) -> str:
+        return f"SetUser({self.name!r})"
+
+
+class DeleteUsers(_AdminRequest, frozen=True, tag="DeleteUsers"):
+    """An admin request to delete users. Its plan has one note for each that existed."""
+
+    names: tuple[str, ...]
+
+
 AdminRequest = (
     Add | Join | Describe | SetNode | SetPolicy | Drain | Remove | Replace
     | Rebalance | Pause | Resume | Cancel | Split | RotateKey | OpenDatabase | SetDatabase
+    | SetUser | DeleteUsers
 )  # fmt: skip
 
 

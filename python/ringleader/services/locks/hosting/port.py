@@ -94,7 +94,9 @@ class LockListener:
         The client's IP address, and its certificate's subject if any, are its identities for ACLs.
         """
         config, cell, about = self.config, self.cell, transport.get_extra_info
-        is_protected = config.protected_mode and not config.password
+        is_protected = config.protected_mode and not (
+            cell and cell.shared.settings.users.needs_login
+        )
         if cell is None:
             reason = "not ready"
         elif is_protected and not is_local_connection(about("peername"), about("sockname")):

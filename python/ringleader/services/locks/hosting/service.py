@@ -11,9 +11,8 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -111,7 +110,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         super().attach(runtime)
         self._bootstrap.runtime = runtime
         self.peers, self.logger, self.wake = runtime.peers, runtime.logger, runtime.wake
-        self._passwords = runtime.config
+        runtime.users.listeners.append(self._follow_users)
         self._locks = runtime.config.locks or Locks()
         self._own = runtime.own
         self._listener = LockListener(runtime.config, self._locks.clients_max, runtime.host)
@@ -159,17 +158,10 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         if self.cell is None or not self._is_started:
             self._listener.stop()
 
-    def set_passwords(self, config: ClusterConfig) -> None:
-        """Accept the passwords in these settings from now on, or once the replica has started."""
-        self._passwords = config
+    def _follow_users(self, revoked: Collection[str]) -> None:
+        """Apply a change of the cluster's users to the clients, if this node has a replica."""
         if self.cell is not None:
-            self.cell.shared.settings = replace(
-                self.cell.shared.settings,
-                password=config.password.encode(errors="surrogateescape"),
-                second_password=config.second_password.encode(errors="surrogateescape"),
-                super_password=config.super_password.encode(),
-                second_super_password=config.second_super_password.encode(),
-            )
+            self.cell.follow_users(revoked)
 
     # --- the replica ----------------------------------------------------------------------------
 
@@ -188,6 +180,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         settings = CellSettings(
             name=self.peers.name,
             replicas=tuple(self.lock_membership.replicas),
+            users=self.runtime.users,
             bounds=Bounds(*(getattr(locks, name) for name in Bounds.__struct_fields__)),
             election_s=self.config.election_ms / 1000,
             request_timeout_s=self.config.limits.patience_ms / 1000,
@@ -203,7 +196,6 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self.replica = replica
         self._group = CellGroup(settings, replica, self._send_data, self.wake)
         self.cell = self._group.cell
-        self.set_passwords(self._passwords)
         self._reconfigure()
 
     def replica_dropped(self, group: int) -> None:

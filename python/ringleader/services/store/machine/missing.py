@@ -35,7 +35,7 @@ _MISSING: Final = {
     ),
     "use EVAL or EVALSHA": "FCALL FCALL_RO FUNCTION",
     "a script that runs too long is stopped by itself, and changes nothing": "SCRIPT|KILL",
-    'the only user is "default", and the cluster file sets its password': "ACL",
+    "the cluster stores every change of its users at once": "ACL|LOAD ACL|SAVE",
     "every write is on disk before its reply; for a copy, use `ringleader backup`": (
         "BGREWRITEAOF BGSAVE LASTSAVE SAVE"
     ),

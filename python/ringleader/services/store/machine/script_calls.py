@@ -16,7 +16,7 @@ from ringleader.limits import (
     TRANSACTION_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream
-from ringleader.services.store.machine import scripts
+from ringleader.services.store.machine import rights, scripts
 from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.commands import (
     COMMANDS,
@@ -42,6 +42,8 @@ Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
 Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes]], Run]
 #: Returns the error for a write for which there is no room, or None.
 Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
+#: Records a call that a user may not make (`runtime.users.DenialLog.add`).
+OnDenied: TypeAlias = Callable[[str, str, str, bytes, str], None]
 
 #: Redis's replies to calls that a script may not make.
 UNKNOWN_COMMAND: Final = ReplyError("ERR Unknown Redis command called from script")
@@ -58,7 +60,7 @@ _DATA: Final = {
 _LOCAL: Final = {b"PUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
 #: The commands of clients that scripts cannot call, besides those with the flag "noscript".
 _FORBIDDEN: Final = frozenset(
-    b"ASKING AUTH CLIENT CLUSTER COMMAND CONFIG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
+    b"ACL ASKING AUTH CLIENT CLUSTER COMMAND CONFIG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
     b"FLUSHALL FLUSHDB HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY READWRITE "
     b"RESET SCRIPT SELECT SLOWLOG SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT WATCH".split()
 )
@@ -90,6 +92,7 @@ class ScriptCalls:
         begin: begins each checked call in place of the store.
 
     Attributes:
+        on_denied: is told of each call that the script's user may not make, unless it is None.
         writes: the commands that repeat the script's changes on the replicas.
         refusal: the error of a write for which there is no room, or None. That write was executed
             nevertheless, and the caller decides whether the script's changes stay.
@@ -101,8 +104,10 @@ class ScriptCalls:
         "_is_read_only",
         "_messages",
         "_refusal_of",
+        "_rights",
         "_slots",
         "_store",
+        "on_denied",
         "refusal",
         "writes",
     )
@@ -114,6 +119,8 @@ class ScriptCalls:
         self._store = store
         self._refusal_of = refusal_of
         self._is_read_only = False
+        self._rights: rights.Rights | None = None
+        self.on_denied: OnDenied | None = None
         #: The only slots that the script may use, or None if it may use all keys.
         self._slots: set[int] | None = None
         self._messages: list[bytes] = []
@@ -131,7 +138,9 @@ class ScriptCalls:
         """
         store, has_time = self._store, self._store.has_time
         keys = scripts.declared_keys(args)
-        if mode := args[1]:
+        if args[1]:
+            mode, _, encoded = args[1].partition(scripts.RIGHTS)
+            self._rights = rights.decoded(encoded) if encoded else None
             self._is_read_only = scripts.READ_ONLY in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
         deadline_s = clock_s() + SCRIPT_SECONDS_MAX
@@ -172,6 +181,8 @@ class ScriptCalls:
             return _READ_ONLY
         size = sum(map(len, args))
         try:
+            if self._rights is not None:
+                self._check_rights(command, args)
             if command.level > _SCRIPTS_LEVEL:
                 check_level(command, self._store.level())
             if size > STORE_KEY_BYTES_MAX:
@@ -192,6 +203,14 @@ class ScriptCalls:
                 self.refusal = self._refusal_of(command, args)
         return self._begin_call(args)
 
+    def _check_rights(self, command: DataCommand | None, args: list[bytes]) -> None:
+        """Raise Redis's `CommandError` for a call that the script's user may not make."""
+        user = self._rights
+        if user is not None and (refusal := user.refusal(command, args)):
+            if self.on_denied is not None:
+                self.on_denied(user.name, refusal.reason, "lua", refusal.subject, "")
+            raise CommandError(f"ERR ACL failure in script: {refusal.text(user.name)}")
+
     def _local(self, args: list[bytes]) -> Reply:
         """Answer a call that is no command on keys."""
         name = args[0].upper()
@@ -201,6 +220,10 @@ class ScriptCalls:
             return NOT_ALLOWED if name in _FORBIDDEN or name in COMMANDS else UNKNOWN_COMMAND
         if len(args) not in _LOCAL[name]:
             return WRONG_ARITY
+        try:
+            self._check_rights(None, args)
+        except CommandError as error:
+            return error.reply
         if name == b"TIME":
             return [b"%d" % part for part in divmod(1000 * self._store.now, 10**6)]
         if name != b"PUBLISH":

@@ -30,6 +30,7 @@ from ringleader.services.store.machine.keys import HIDE_NONE, Expiries
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.script_calls import (
     TOO_LARGE,
+    OnDenied,
     Refusal,
     Runner,
     ScriptCalls,
@@ -96,6 +97,8 @@ class Trial:
         clock_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self._store = store
+        #: Is told of each call of a script that its user may not make.
+        self.on_denied: OnDenied | None = None
         self._runner = runner
         self._refusal_of = refusal
         self._clock_s = clock_s
@@ -244,6 +247,7 @@ class Trial:
         calls = ScriptCalls(copy, self._refusal_of)
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()
+        calls.on_denied = self.on_denied
         try:
             reply = yield from calls.running(self._runner, args, text, self._clock_s)
             done = yield from scripts.packing(calls.writes, reply)

@@ -206,6 +206,7 @@ class BlockedCommand:
         move_across: makes the attempt of a move whose keys are in two shards; None for a pop.
 
     Attributes:
+        asked: the command as the client has sent it.
         is_attempting: True while its pop or read is in flight.
     """
 
@@ -225,7 +226,7 @@ class BlockedCommand:
         self.client = client
         self.is_attempting = False
         self._owner = owner
-        self._args = args
+        self._args = self.asked = args
         self._name = args[0].upper()
         self._keys = list(dict.fromkeys(keys))
         self._kind = kind

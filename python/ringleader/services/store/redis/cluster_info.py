@@ -9,6 +9,7 @@ from typing import Any, Protocol
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
+from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,3 +114,8 @@ class ClusterInfo(Protocol):
 
     def raise_level(self, to: int) -> list[str]:
         """Raise the cluster's feature level. Return the reasons against it, or [] on success."""
+
+    def change_users(
+        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+    ) -> None:
+        """Change users on all nodes, and pass the outcome to `done` later."""

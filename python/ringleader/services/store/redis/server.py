@@ -24,6 +24,7 @@ import ssl
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Final, Protocol, cast, final
 
 from ringleader.errors import MisuseError
@@ -47,7 +48,9 @@ from ringleader.limits import (
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
+from ringleader.runtime.users import Users
 from ringleader.services.store.redis.cluster_info import ClusterInfo
+from ringleader.services.store.redis.commands.acl import follow_users
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.connection import RedisConnection, WriteBatch
 from ringleader.services.store.redis.memory_limiter import ClientMemoryLimiter, pop_for_turn
@@ -75,11 +78,11 @@ class Logger(Protocol):
 
 @dataclass(frozen=True, kw_only=True)
 class ClientSettings:
-    """The address, passwords, limits and timeouts with which a node serves Redis clients.
+    """The address, users, limits and timeouts with which a node serves Redis clients.
 
     Attributes:
         host, port: the address to listen on; port 0: any free one.
-        password, second_password: those of the user "default"; "": none.
+        users: who may log in, and with which rights.
         is_protected: whether remote clients are refused if there is no password.
         tls: the server's TLS context, or None.
         readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
@@ -100,8 +103,7 @@ class ClientSettings:
 
     host: str = "127.0.0.1"
     port: int = 0
-    password: str = field(default="", repr=False)
-    second_password: str = field(default="", repr=False)
+    users: Users = field(default_factory=Users)
     is_protected: Callable[[], bool] = lambda: False
     tls: ssl.SSLContext | None = None
     readonly_lag_s: float = 5.0
@@ -170,7 +172,7 @@ class RedisServer:
     """Listens for a node's Redis clients, and shares the event loop's time among them.
 
     Args:
-        settings: the address, passwords and limits.
+        settings: the address, users and limits.
         router: executes data commands on the shards.
         cluster: describes the node and its cluster, for INFO and CLUSTER.
         logger: gets a line when a client is closed for its behaviour.
@@ -199,8 +201,7 @@ class RedisServer:
             router,
             cluster,
             TABLE,
-            password=settings.password or None,
-            second_password=settings.second_password,
+            users=settings.users,
             limits=settings.requests,
             lag_max_s=settings.readonly_lag_s,
             clients_max=settings.clients_max,
@@ -214,6 +215,7 @@ class RedisServer:
             warn=self._warn,
         )
         self.state.stats.clock_s = host.budget_s
+        settings.users.listeners.append(partial(follow_users, self.state))
         self.connections: dict[int, RedisConnection] = {}
         self.writes = WriteBatch(self._call_soon, self.state.turn)
         self.state.pubsub.call_soon, self.state.pubsub.log = self._call_soon, self.log_info
@@ -289,14 +291,14 @@ class RedisServer:
     def _accepted(self) -> asyncio.BaseProtocol:
         """Return the protocol object for a new client's socket."""
         connection = RedisConnection(self)
-        if self.state.has_password:
+        if self.state.users.needs_login:
             return _PreAuthReader(connection, self._preauth_buffer)
         return cast(asyncio.Protocol, connection)
 
     def denies(self, peer: Any, local: Any) -> bool:
         """Return whether a client at the address `peer` is refused by protected mode, which admits
         only clients on this machine while no password is set."""
-        if self.state.has_password:
+        if self.state.users.needs_login:
             return False
         return not is_local_connection(peer, local) and self.settings.is_protected()
 

@@ -22,6 +22,8 @@ cdef class RedisSession:
     cdef public object last_s
     cdef public object last_command
     cdef public object name
+    cdef public object user
+    cdef public object rights
     cdef public object library
     cdef public object library_version
     cdef public int protocol

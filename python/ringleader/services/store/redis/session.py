@@ -26,9 +26,10 @@ Rules:
 
 The loop of `_run` is the node's hottest code, so this module is compiled. Its fast path takes
 commands with one key, the minimum number of arguments, and a name all in upper or lower case. The
-connection must be *plain*: authenticated, outside a transaction, with replies on. Everything else
-takes `_begin`. A pipeline of such writes begins with one call to the router for each shard
-(`_begin_pipeline`). The GETs of many clients share one call for each shard (`_answer_gets`).
+connection must be *plain*: of a user with all rights, outside a transaction, with replies on.
+Everything else takes `_begin`. A pipeline of such writes begins with one call to the router for
+each shard (`_begin_pipeline`). The GETs of many clients share one call for each shard
+(`_answer_gets`).
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, encode
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
+from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import (
     PENDING,
@@ -62,6 +64,8 @@ from ringleader.runtime.groups.routing import (
 )
 from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.machine.rights import Rights, rights_of
+from ringleader.services.store.redis.access import no_permission, refusal_of
 from ringleader.services.store.redis.blocked import BlockedCommand
 from ringleader.services.store.redis.databases import (
     NO_SHARD,
@@ -152,6 +156,7 @@ class RedisSession:
         origin: the router's record of this connection.
         is_readonly: True after READONLY. `origin.readonly` is the same, but False after a WATCH.
         is_authenticated: True if the client has given the password, or needs none.
+        user, rights: the name of the client's user, and its rights, or None if it has all.
         is_plain: True if commands may take the fast path; see `update_is_plain`.
         transaction: the open MULTI, or None.
         watched: the watched keys, each with the version that its WATCH returned.
@@ -226,6 +231,7 @@ class RedisSession:
         "protocol",
         "pushed_bytes",
         "replying",
+        "rights",
         "shards",
         "skips_next",
         "state",
@@ -233,6 +239,7 @@ class RedisSession:
         "taken_count",
         "touches",
         "transaction",
+        "user",
         "wake",
         "watched",
         "watched_database",
@@ -269,6 +276,8 @@ class RedisSession:
         self.library_version = b""
         self.evictable = True
         self.touches = True
+        self.user = DEFAULT
+        self.rights: Rights | None = None
         self._require_password()
         self.wake = wake
         self.is_awake = False
@@ -549,15 +558,18 @@ class RedisSession:
 
     # --- the client's settings -------------------------------------------------------------------
 
-    def authenticated(self) -> None:
-        """Record that the client has given the password, and lift the parser's low limits."""
+    def authenticated(self, user: str) -> None:
+        """Record that the client has given a user's password, and lift the parser's low limits."""
+        self.user, self.rights = user, rights_of(user, self.state.users.all[user])
         self.is_authenticated = self._parser.trusted = True
         self.state.unauthenticated.pop(self.id, None)
         self.update_is_plain()
 
     def _require_password(self) -> None:
-        """Require the client to authenticate, if there is a password."""
-        self.is_authenticated = self._parser.trusted = not self.state.has_password
+        """Make the client the user "default", or require it to authenticate."""
+        users = self.state.users
+        self.user, self.rights = DEFAULT, rights_of(DEFAULT, users.all[DEFAULT])
+        self.is_authenticated = self._parser.trusted = not users.needs_login
         if not self.is_authenticated:
             self.state.unauthenticated.setdefault(self.id, self)
         self.update_is_plain()
@@ -565,11 +577,12 @@ class RedisSession:
     def update_is_plain(self) -> None:
         """Recompute whether this connection's commands may take the fast path.
 
-        They may if it is authenticated, outside a transaction, not subscribed, has replies on, and
-        its database is open. Call this after changing any of these.
+        They may if it is authenticated with all rights, outside a transaction, not subscribed, has
+        replies on, and its database is open. Call this after changing any of these.
         """
         self.is_plain = (
             self.is_authenticated
+            and self.rights is None
             and self.transaction is None
             and self.subscriber is None
             and self.replying
@@ -1005,6 +1018,8 @@ class RedisSession:
             if not self.is_authenticated and not (local is not None and local.is_open):
                 return NOAUTH
             self.last_command = args[0]
+            if self.rights is not None:
+                self.check_rights(command, local, args)
             if self.subscriber is not None and self.protocol == 2:
                 check_while_subscribed(args)
             if (
@@ -1035,6 +1050,24 @@ class RedisSession:
             elif transaction is None and len(args) > 1 and args[0].upper() == b"WATCH":
                 self.has_refused_watch = True
             return error.reply
+
+    def check_rights(
+        self,
+        command: DataCommand | None,
+        local: LocalCommand[RedisSession] | None,
+        args: list[bytes],
+    ) -> None:
+        """Log and refuse a command that the client's user may not run.
+
+        Raises:
+            CommandError: with Redis's error text.
+        """
+        rights = self.rights
+        if rights and (refusal := refusal_of(rights, command, local, args, self.database)):
+            context = "toplevel" if self.transaction is None else "multi"
+            denials = self.state.users.denials
+            denials.add(self.user, refusal.reason, context, refusal.subject, self.address)
+            raise no_permission(self.user, refusal)
 
     def await_database(self, creates: bool) -> bool:
         """Look for the shard of the connection's database, and return False if the current command
@@ -1123,6 +1156,10 @@ class RedisSession:
         self._reads_left = 0
         self.state.router.scheduler.add(job)
         return PENDING
+
+    def pause_commands(self) -> None:
+        """Begin no other command until the current one, a barrier, has answered its PENDING."""
+        self._reads_left = 0
 
     def block(self, command: BlockedCommand) -> Reply:
         """Start a blocking command, and run no other one meanwhile; see `run_alone`."""

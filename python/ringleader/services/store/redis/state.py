@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import time
 from collections.abc import Callable
 from typing import Final, Generic, Protocol, TypeVar
@@ -16,8 +14,8 @@ from ringleader.limits import (
     CLIENTS_MAX,
 )
 from ringleader.runtime.base.scheduler import DeferredReply
-from ringleader.runtime.config.password import plain
 from ringleader.runtime.groups.routing import CommandRouter
+from ringleader.runtime.users import Users
 from ringleader.services.store.machine.keys import KeyCounts
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
@@ -45,11 +43,6 @@ class CountedSession(Protocol):
 S = TypeVar("S", bound=CountedSession)
 
 
-def _digest(password: bytes) -> bytes:
-    """Hash a password to a fixed length, so that all comparisons take the same time."""
-    return hashlib.sha256(plain(password)).digest()
-
-
 class ServerState(Generic[S]):
     """The settings, open sessions and counters that all Redis connections of a node share.
 
@@ -57,8 +50,7 @@ class ServerState(Generic[S]):
         router: executes data commands.
         cluster: the source for INFO and CLUSTER.
         table: all commands by name, which is `commands.table.TABLE`.
-        password: the password of the user "default"; None: no authentication.
-        second_password: is accepted too.
+        users: who may log in; by default, everybody is the user "default" with all rights.
         limits: the limits of one command.
         lag_max_s: how old READONLY reads may be, unless the client sets another bound.
         clients_max: open connections.
@@ -91,8 +83,7 @@ class ServerState(Generic[S]):
         cluster: ClusterInfo,
         table: dict[bytes, Entry],
         *,
-        password: str | None = None,
-        second_password: str = "",
+        users: Users | None = None,
         limits: RequestLimits | None = None,
         lag_max_s: float = 5.0,
         clients_max: int = CLIENTS_MAX,
@@ -107,7 +98,7 @@ class ServerState(Generic[S]):
     ) -> None:
         self.router = router
         self.cluster = cluster
-        self.set_passwords(password, second_password)
+        self.users = users or Users()
         self.limits = limits if limits is not None else RequestLimits()
         self.lag_max_s = lag_max_s
         self.clients_max = clients_max
@@ -139,23 +130,6 @@ class ServerState(Generic[S]):
         self.key_counts = KeyCounts()
         self.reset_counts()
         self._last_id = 0
-
-    def set_passwords(self, *passwords: str | None) -> None:
-        """Replace the accepted passwords. Clients that have authenticated stay connected."""
-        self._digests = [_digest(it.encode(errors="surrogateescape")) for it in passwords if it]
-
-    @property
-    def has_password(self) -> bool:
-        """Return whether clients have to authenticate."""
-        return bool(self._digests)
-
-    def is_password(self, given: bytes) -> bool:
-        """Return whether `given` is an accepted password, or True if no password is set.
-
-        The comparison takes constant time.
-        """
-        digest = _digest(given)
-        return not self._digests or sum(hmac.compare_digest(digest, it) for it in self._digests) > 0
 
     def refuse_web_page(self, address: str) -> None:
         """Count and log a client that is closed because it sent HTTP."""

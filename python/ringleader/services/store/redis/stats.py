@@ -24,7 +24,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import Reply
 
 #: The commands whose arguments may hold a password. So may unknown ones, which are never logged.
-_SECRET: Final = frozenset((b"AUTH", b"HELLO", b"CONFIG", b"COMMAND"))
+_SECRET: Final = frozenset((b"ACL", b"AUTH", b"HELLO", b"CONFIG", b"COMMAND"))
 
 
 class CommandSender(Protocol):

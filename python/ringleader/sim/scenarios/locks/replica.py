@@ -20,6 +20,7 @@ from ringleader.limits import (
 from ringleader.locks.jute import Xid
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.users import Users
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.caches import ReplyHold
 from ringleader.services.locks.connection import ClientConnection
@@ -166,6 +167,7 @@ class CellReplica:
             0, node.driver, machine, time, on_dirty=self.wake, on_refused=ignore, on_unknown=ignore
         )
         settings = CellSettings(
+            users=Users(),
             name=str(node.id),
             replicas=tuple(map(str, cluster.nodes)),
             bounds=c.Bounds(cache_ms=oracle.mirror.cache_ms),

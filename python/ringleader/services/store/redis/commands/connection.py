@@ -10,6 +10,7 @@ from typing import Final
 
 from ringleader.limits import CLIENT_NAME_BYTES_MAX, DATABASES
 from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
@@ -140,18 +141,18 @@ def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: ReplyW
 
 
 def _authenticate(session: RedisSession, user: bytes, password: bytes) -> None:
-    is_password = session.state.is_password(password)
-    if not is_password or user != b"default":
+    name = text_of(user)
+    if session.state.users.log_in(name, password, "toplevel", session.address) is None:
         session.state.failed_authentications += 1
         raise CommandError(_WRONGPASS)
-    session.authenticated()
+    session.authenticated(name)
 
 
 def auth(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run AUTH: check the password of the user "default", and authenticate the connection."""
+    """Run AUTH: check the password of a user, or of "default", and act as that user."""
     if len(args) > 3:
         raise CommandError(SYNTAX)
-    if len(args) == 2 and not session.state.has_password:
+    if len(args) == 2 and session.state.users.all[DEFAULT].is_open:
         raise CommandError(
             "ERR AUTH <password> called without any password configured for the default user. "
             "Are you sure your configuration is correct?"
@@ -275,7 +276,7 @@ def _line(session: RedisSession) -> str:
         "unanswered": session.unanswered_count,
         "events": "r",
         "cmd": text_of(session.last_command[:64]).lower() or "NULL",
-        "user": "default",
+        "user": session.user,
         "redir": -1,
         "resp": session.protocol,
         "lib-name": text_of(session.library),
@@ -341,8 +342,9 @@ def client_kill(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -
         elif name == b"TYPE":
             everyone = _of_type(everyone, value)
         elif name == b"USER":
-            if value != b"default":
+            if text_of(value) not in session.state.users.all:
                 raise CommandError(f"ERR No such user '{text_of(value)}'")
+            everyone = [other for other in everyone if other.user == text_of(value)]
         elif name == b"SKIPME":
             if value.upper() not in (b"YES", b"NO"):
                 raise CommandError(SYNTAX)

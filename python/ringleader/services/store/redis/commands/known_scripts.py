@@ -65,6 +65,11 @@ def eval_keys(args: list[bytes]) -> list[bytes]:
     return args[3 : 3 + count]
 
 
+def calls_of(sha: bytes) -> tuple[str, ...]:
+    """Return the names of the commands that one of `SCRIPTS`, or one of its kind, may call."""
+    return ("exists", "incrby") if sha in COUNTERS else ("get", "del", "pttl", "pexpire")
+
+
 def _is_counter(script: bytes) -> bool:
     """Return whether a script is a variant of django-redis's counter that calls nothing else."""
     return _COUNTER in script and script.count(b"call(") == 1 + script.count(b"'EXISTS'")

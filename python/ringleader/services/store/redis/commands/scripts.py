@@ -38,6 +38,8 @@ def needs_lua(session: RedisSession, args: list[bytes]) -> bool:
     """Return whether one of `EVALS` runs as Lua, and not as a command of `known_scripts.py`."""
     sha = args[1].lower() if args[0].upper() == b"EVALSHA" else b""
     is_built_in = sha in known_scripts.SCRIPTS and session.state.scripts.texts.get(sha) is None
+    if is_built_in and session.rights is not None:  # the command would not check the script's calls
+        is_built_in = all(map(session.rights.may_run, known_scripts.calls_of(sha)))
     return has_lua(session) and not is_built_in
 
 
@@ -72,7 +74,8 @@ def _run_args(session: RedisSession, args: list[bytes], keys: list[bytes]) -> li
     else:
         raise CommandError(NOSCRIPT)
     argv = args[3 + len(keys) :]
-    return scripts.run_args(sha, text, keys, argv, is_read_only, not session.database)
+    rights = session.rights.encoded if session.rights else b""
+    return scripts.run_args(sha, text, keys, argv, is_read_only, not session.database, rights)
 
 
 def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[bytes]]:

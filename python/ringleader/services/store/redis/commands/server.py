@@ -16,6 +16,7 @@ from ringleader.limits import DATABASES, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
+from ringleader.services.store.machine.categories import CATEGORIES, NAMES
 from ringleader.services.store.machine.commands import (
     HIDDEN_FLAGS,
     INTERNAL,
@@ -51,19 +52,8 @@ def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
     flags = {"readonly" if flag == "read" else flag for flag in shown.flags}
     if local is not None and local.is_open:
         flags.add("no_auth")
-    categories = [
-        f"@{category}"
-        for category, is_in in (
-            ("read", "readonly" in flags),
-            ("write", "write" in flags),
-            ("keyspace", command is not None),
-            ("pubsub", "pubsub" in flags),
-            ("connection", command is None and "pubsub" not in flags),
-            ("fast", "fast" in flags),
-            ("slow", "fast" not in flags),
-        )
-        if is_in
-    ]
+    kinds = CATEGORIES.get(shown.name.decode().lower(), ())
+    categories = [f"@{category}" for category in NAMES if category in kinds]
     keys = (command.first_key, command.last_key, command.step) if command is not None else (0, 0, 0)
     if command is not None and command.find_keys is not None:
         flags.add("movablekeys")

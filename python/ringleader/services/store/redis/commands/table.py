@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from ringleader.services.store.redis.commands import (
+    acl,
     blocking,
     cluster,
     conditional,
@@ -24,6 +25,7 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
     [
         *gates.COMMANDS,  # first, so that a command with a handler of its own keeps that
         *connection.COMMANDS,
+        *acl.COMMANDS,
         *server.COMMANDS,
         *cluster.COMMANDS,
         *keyspace.COMMANDS,

@@ -84,6 +84,7 @@ class Transaction:
     """
 
     __slots__ = (
+        "_asked",
         "_bytes",
         "_data",
         "_has_keyless",
@@ -91,6 +92,7 @@ class Transaction:
         "_message_count",
         "_order",
         "_planned",
+        "_rights",
         "_session",
         "_slots",
         "failed",
@@ -99,6 +101,10 @@ class Transaction:
     def __init__(self, session: RedisSession) -> None:
         self.failed = False
         self._session = session
+        #: The user's rights at MULTI, and the commands as the client has sent them since.
+        #: The rights with which all commands were queued, or None if those have varied.
+        self._rights = session.rights
+        self._asked: list[list[bytes]] = []
         #: The commands that the shards will execute.
         self._data: list[list[bytes]] = []
         #: All commands in order: a local one, or None for the next one of `_data`.
@@ -140,6 +146,9 @@ class Transaction:
                 f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
+        self._asked.append(args)
+        if self._session.rights is not self._rights:
+            self._rights = None
         level = self._session.state.cluster.level.active
         if local is not None and local.name == b"SELECT":
             if integer(args[1]) != self._session.database:
@@ -225,6 +234,8 @@ class Transaction:
         """
         session = self._session
         watched = session.watched
+        if session.rights is not None and session.rights is not self._rights:
+            self._check_new_rights()
         check_watched_database(session)
         if session.has_refused_watch:
             return NULL_ARRAY
@@ -249,6 +260,20 @@ class Transaction:
         return mapped.answer(
             atomic.pipelined(session, send, mapped) if may_divide else send(mapped)
         )
+
+    def _check_new_rights(self) -> None:
+        """Refuse the transaction unless rights that have changed since MULTI allow all of it.
+
+        Raises:
+            CommandError: a command is forbidden now, or is a script, which has the former rights.
+        """
+        for args in self._asked:
+            command, _, local = self._session.state.table[args[0].upper()]
+            self._session.check_rights(command, local, args)
+            if args[0].upper() in scripts.EVALS:
+                raise CommandError(
+                    "EXECABORT Transaction discarded because the user's rights have changed."
+                )
 
     def _answered(self, waiter: ReplyWaiter, reply: Reply) -> Reply:
         """Merge the shard's reply to EXEC with the replies to the transaction's commands that this

@@ -1,0 +1,34 @@
+"""Carries out `ringleader cluster user`, which changes a user with the admin key."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import click
+
+from ringleader.cli.cluster.admin_client import AdminClient
+from ringleader.runtime.base.users import check_name
+from ringleader.runtime.config.parse import read_passwords
+from ringleader.runtime.config.password import with_hashes
+from ringleader.runtime.membership.planner import requests
+from ringleader.services.store.machine.rights import check_commands
+
+
+def run(
+    client: AdminClient, name: str, rules: Sequence[str], password_file: str | None, delete: bool
+) -> str:
+    """Create, change or delete a user, and return the line that says so."""
+    if delete == bool(rules or password_file):
+        raise click.UsageError("Give either --delete, or rules or --password-file.")
+    check_name(name)
+    if delete:
+        plan = client.submit(requests.DeleteUsers((name,)), f"delete the user {name}")
+        return "" if plan.changes else f"there is no user {name}"
+    hashed = with_hashes(rules)
+    check_commands(hashed)
+    if password_file is not None:
+        passwords = filter(None, read_passwords(Path(password_file)))
+        hashed += ("resetpass", *with_hashes(f">{each}" for each in passwords))
+    plan = client.submit(requests.SetUser(name, hashed), f"change the user {name}")
+    return f"the user {name} is changed" if plan.changes else f"the user {name} is unchanged"

@@ -1,0 +1,55 @@
+"""Applies the admin requests that change users to the cluster map."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from ringleader.errors import SettingError
+from ringleader.limits import USERS_MAX
+from ringleader.runtime.base import users
+from ringleader.runtime.datadir import level
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.planner.requests import DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.validate import AdminRequestRefused
+
+NEEDS_LEVEL = (
+    f"users need feature level {level.USERS}: upgrade all nodes, and then run "
+    "`ringleader cluster upgrade --finish`"
+)
+
+
+def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap, list[str]]:
+    """Return the cluster map after a request, and a note for each user that it has deleted.
+
+    Raises:
+        AdminRequestRefused: the feature level is too low, or the request is invalid.
+    """
+    if map.head.level < level.USERS:
+        raise AdminRequestRefused(NEEDS_LEVEL)
+    if isinstance(request, DeleteUsers):
+        for name in users.FROM_FILES:  # the passwords in the files would work again
+            if name in request.names:
+                raise AdminRequestRefused(f"The '{name}' user cannot be removed")
+        gone = map.users.keys() & request.names
+        kept = {name: user for name, user in map.users.items() if name not in gone}
+        return replace(map, users=kept), [f"deleted the user {name}" for name in sorted(gone)]
+    try:
+        user = users.edited(map.users.get(request.name) or _new(map, request), request.rules)
+    except SettingError as error:
+        raise AdminRequestRefused(str(error)) from None
+    return replace(map, users=map.users | {request.name: user}), []
+
+
+def _new(map: ClusterMap, request: SetUser) -> users.User:
+    """Return the user that a request begins with if the map lacks it, or raise SettingError."""
+    name = request.name
+    users.check_name(name)
+    if len(map.users) >= USERS_MAX:
+        raise SettingError(f"a cluster has at most {USERS_MAX} users")
+    replaces = not {"reset", "resetpass", "nopass"}.isdisjoint(it.lower() for it in request.rules)
+    if name in users.FROM_FILES and request.file_hashes is None and not replaces:
+        raise SettingError(
+            f"the cluster does not know the passwords of {name} yet, because each node reads them "
+            "from a file: give --password-file too, or the rule nopass"
+        )
+    return users.initial(name, request.file_hashes or ())
