@@ -690,3 +690,14 @@ def test_invalid_messages_begin_no_repair(family: Any, make: Any, reason: str | 
     group.run(2)
     assert list(group[message.to].rejected) == ([reason] if reason else [])
     assert not any(group[name].losses for name in "abc")
+
+
+def test_a_member_that_has_not_heard_of_its_loss_is_not_counted_again(family: Any) -> None:
+    """It would get its entries back, and never learn that it may have forgotten a vote."""
+    group = Group(family)
+    group.lose_last_write()
+    group.drops = lambda message: isinstance(message, LossNotice)
+    group.run(5)
+    group.cuts = {"b"}
+    assert group.write("a", b"later") == []
+    assert group["a"].progress["c"].repairing

@@ -148,7 +148,7 @@ ROLLED_BACK = Setting(
 
 #: The leader repairs a member without asking the other voters for their terms.
 REPAIRS_AT_ONCE = changes_in(
-    CORE_BASE, ("if peer.check_round and self._others_answered(peer):", "if peer.check_round:")
+    CORE_BASE, (" and is_told and self._others_answered(peer):", " and is_told:")
 )
 
 #: Leases in use, and clocks that drift so far that a lease which ignores it is no lease.

@@ -1405,7 +1405,8 @@ class CoreBase:
         for peer in self._peers:
             if peer.repair_index == INDEX_MAX and not peer.check_round and self._knows_all_voters():
                 self._suspend(peer)  # repeat step 3, now with all voters
-            if peer.check_round and self._others_answered(peer):
+            is_told = peer.nonce or not self.announces_loss
+            if peer.check_round and is_told and self._others_answered(peer):
                 peer.forget(self.commit, self._last)
                 peer.check_round = 0
                 peer.counts_from = self.round + 1
