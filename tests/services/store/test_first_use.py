@@ -91,6 +91,16 @@ def test_an_older_feature_level_fails_at_once(active, made_at):
     assert not node.asked
 
 
+def test_a_read_of_a_missing_database_keeps_the_node_from_idling():
+    runtime = Mock()
+    runtime.loop.time.return_value = 0.0
+    catalog = DatabaseCatalog(runtime)
+    catalog.refresh(Mock())
+    catalog.check()
+    runtime.ask_coordinator.assert_called_once()
+    runtime.note_work.assert_called_once()
+
+
 def test_a_new_cluster_waits_for_its_feature_level():
     node = Node(FIRST)
     node.use("a")

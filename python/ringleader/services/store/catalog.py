@@ -88,6 +88,7 @@ class DatabaseCatalog:
         if callers and not self._served_count and not self._is_asking:
             self._is_asking, self._served_count, self._epoch = True, len(callers), 0
             runtime.ask_coordinator(_ASK_EPOCH, self._on_reply)
+            runtime.note_work()  # an idle node would forward the request late
             runtime.wake()
 
     def _has_map(self) -> bool:
