@@ -174,9 +174,9 @@ COMMANDS: Final = _table(
     ("PEXPIRE", -3, "write fast", 1, 1, 1, generic.pexpire),
     ("PEXPIREAT", -3, "write fast", 1, 1, 1, generic.pexpireat),
     ("PEXPIRETIME", 2, "read fast", 1, 1, 1, generic.pexpiretime),
-    ("PFADD", -2, "write denyoom fast level5", 1, 1, 1, hyperloglog.pfadd),
-    ("PFCOUNT", -2, "read level5", 1, -1, 1, hyperloglog.pfcount),
-    ("PFMERGE", -2, "write denyoom level5", 1, -1, 1, hyperloglog.pfmerge),
+    ("PFADD", -2, "write denyoom fast level5", 1, 1, 1, hyperloglog.pfadd_5),
+    ("PFCOUNT", -2, "read level5", 1, -1, 1, hyperloglog.pfcount_5),
+    ("PFMERGE", -2, "write denyoom level5", 1, -1, 1, hyperloglog.pfmerge_5),
     ("PSETEX", 4, "write denyoom", 1, 1, 1, strings.psetex),
     ("PTTL", 2, "read fast", 1, 1, 1, generic.pttl),
     ("RANDOMKEY", 1, "read", 0, 0, 0, generic.randomkey),
@@ -287,6 +287,9 @@ COMMANDS: Final = _table(
 INTERNAL: Final = _table(
     ("EXEC", 3, "write internal compound once", 0, 0, 0, internal.exec_),
     ("FLUSHDB", 1, "write internal level3", 0, 0, 0, generic.flushdb),
+    ("HLL.ADD", -2, "write denyoom fast internal level6", 1, 1, 1, hyperloglog.pfadd),
+    ("HLL.COUNT", -2, "read internal level6", 1, -1, 1, hyperloglog.pfcount),
+    ("HLL.MERGE", -2, "write denyoom internal level6", 1, -1, 1, hyperloglog.pfmerge),
     ("HSCAN", -3, "read internal level3", 1, 1, 1, hashes.hscan),
     ("INCRBY.EXISTING", 3, "write denyoom fast internal level3", 1, 1, 1, internal.incrby_existing),
     ("LIST.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.list_unpop),
@@ -336,11 +339,19 @@ _ALL: Final = COMMANDS | INTERNAL
 KNOWN: Final = _ALL | {name.lower(): command for name, command in _ALL.items()}
 _spellings: dict[bytes, DataCommand] = dict(COMMANDS)
 
+#: Old logs must replay as they ran. So a corrected command enters the log under a new name, as soon
+#: as the feature level allows that.
+SUCCESSORS: Final = {
+    COMMANDS[b"PFADD"]: INTERNAL[b"HLL.ADD"],
+    COMMANDS[b"PFCOUNT"]: INTERNAL[b"HLL.COUNT"],
+    COMMANDS[b"PFMERGE"]: INTERNAL[b"HLL.MERGE"],
+    COMMANDS[b"ZREMRANGEBYLEX"]: INTERNAL[b"ZSET.REMLEX"],
+}
 
 #: The writes that clients send, and whose replies hold no stored value.
 _SHARING: Final = frozenset(
     command
-    for command in COMMANDS.values()
+    for command in (*COMMANDS.values(), *SUCCESSORS.values())
     if command.is_write and command.flags.isdisjoint(("value", "once", "pop"))
 )
 
@@ -439,11 +450,6 @@ def check_sizes(command: DataCommand, args: list[bytes]) -> None:
 def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
     """Give a "random" command a seed as its last argument, so that all replicas choose alike."""
     return [*args, random.randbytes(8)] if "random" in command.flags else args
-
-
-#: Old logs must replay as they ran. So a corrected write enters the log under a new name, as soon
-#: as the feature level allows that.
-SUCCESSORS: Final = {COMMANDS[b"ZREMRANGEBYLEX"]: INTERNAL[b"ZSET.REMLEX"]}
 
 
 def as_logged(
