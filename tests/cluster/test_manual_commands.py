@@ -52,6 +52,7 @@ PAGES_NOT_RUN = {
     "docs/howto/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
     "docs/howto/router.md": "it needs model servers: compat/test_llm_router.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
+    "docs/howto/import.md": "it needs Redis and ZooKeeper: test_transfer_*.py have these commands",
     "docs/howto/containers.md": "it needs Docker: test_containers.py has these operations",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",
     "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",

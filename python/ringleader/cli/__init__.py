@@ -14,6 +14,7 @@
     ringleader status --dir DIR                     show a cluster's nodes, shards and leaders
     ringleader cluster add|remove|set|status|...    grow, shrink and change a running cluster
     ringleader bench --at HOST:PORT                 measure a cluster, or any Redis server
+    ringleader import|export URL                    copy data from or to Redis or ZooKeeper
     ringleader wal dump|verify DIR                  show or check a node's log
     ringleader secret                               print a secret for replicated objects
     ringleader token                                print the token for their clients

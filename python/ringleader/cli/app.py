@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import importlib
+import keyword
 import os
 import sys
 from typing import Any
@@ -42,7 +43,9 @@ MODULES = {
     "compare": "rings.compare",
     "completion": "completion",
     "demo": "cluster.demo",
+    "export": "transfer.commands",
     "fork": "cluster.fork",
+    "import": "transfer.commands",
     "join": "cluster.join",
     "lock": "locks.lock",
     "plan": "rings.plan",
@@ -72,7 +75,7 @@ class App(click.Group):
         if cmd_name not in MODULES:
             return None
         module = importlib.import_module(f"ringleader.cli.{MODULES[cmd_name]}")
-        command: click.Command = getattr(module, cmd_name)
+        command: click.Command = getattr(module, cmd_name + "_" * keyword.iskeyword(cmd_name))
         for each in (command, *getattr(command, "commands", {}).values()):
             # click wraps a summary that it is given, but cuts off one that it makes itself.
             each.short_help = " ".join((each.help or "").partition("\n\n")[0].split())

@@ -118,7 +118,8 @@ def extra_for(words: Sequence[str]) -> str:
         return "cli" if "--hosts" in flags else "node"
     if command == "simulate":  # all other machines are parts of the node
         return "cli" if _values(words, "--machine") <= {"map"} else "node"
-    return "node" if command in {*_NEED_POSIX, "bench", "token"} - {"demo"} else "cli"
+    clients = {"bench", "export", "import", "token"}
+    return "node" if command in (_NEED_POSIX | clients) - {"demo"} else "cli"
 
 
 def _extra_for_files(arguments: Sequence[str]) -> str:

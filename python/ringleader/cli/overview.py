@@ -40,6 +40,12 @@ GROUPS: Final = {
         "join": "Join a running cluster as a new node, and run that node.",
         "backup": "Save a cluster's data to a file, or verify such a file.",
         "restore": "Create a node's data directory from a backup.",
+        "import": (
+            "Copy the data of a running Redis, Valkey or ZooKeeper into a cluster, and verify it."
+        ),
+        "export": (
+            "Copy a cluster's data into a running Redis, Valkey or ZooKeeper, and verify it."
+        ),
         "fork": "Make a new cluster from copies of node directories, such as for staging.",
         "readdress": "Give a stopped node the new addresses of its cluster.",
         "wal": "Show or check the write-ahead log in a node's data directory.",

@@ -317,3 +317,23 @@ TRANSACTION_PAUSE_MS: Final = 5000
 TRANSACTION_PAUSES_MAX: Final = 64
 #: Bytes of a transaction's age, and of the id of a pause.
 TRANSACTION_NAME_BYTES_MAX: Final = 2**9
+
+# --- import and export -------------------------------------------------------------------------
+
+#: Batches of keys that are under way at once. Each has so many keys, and about this size.
+TRANSFER_BATCHES: Final = 8
+TRANSFER_BATCH_KEYS: Final = 2**11
+TRANSFER_BATCH_BYTES: Final = 2**22
+#: Items of a collection that one command reads or writes.
+TRANSFER_PAGE_ITEMS: Final = 2**10
+#: Znodes that are read or written at a time.
+TRANSFER_BATCH_ZNODES: Final = 2**7
+#: ZooKeeper's default for jute.maxbuffer. It closes a connection that sends a larger request.
+TRANSFER_REQUEST_BYTES_MAX: Final = 2**20 - 1
+#: The most by which the sequence number of one znode is advanced.
+TRANSFER_SEQUENCE_MAX: Final = 10**6
+#: A silent connection is replaced after this time, and an outage ends the transfer after this time.
+TRANSFER_SILENCE_SECONDS: Final = 15.0
+TRANSFER_OUTAGE_SECONDS: Final = 60.0
+#: If the clocks of the two sides differ by more than this, the command warns.
+TRANSFER_CLOCK_MS_MAX: Final = 2000

@@ -21,7 +21,8 @@ Host: TypeAlias = tuple[str, int]
 
 
 class Options(NamedTuple):
-    """What a session is opened with.  `root` is the chroot, or empty."""
+    """What a session is opened with.  `root` is the chroot, or empty.  Each of `credentials` is
+    a further "user:password" with which it logs in."""
 
     hosts: list[Host]
     root: bytes
@@ -30,6 +31,7 @@ class Options(NamedTuple):
     password: str | None
     tls: ssl.SSLContext | None
     user: str = "default"
+    credentials: tuple[bytes, ...] = ()
 
 
 def checked(

@@ -14,6 +14,8 @@ from ringleader.errors import SettingError
 
 Command = tuple[bytes, ...]
 
+_INCOMPLETE = object()
+
 packed: Callable[[Command], bytes] = hiredis.pack_command  # type: ignore[assignment]
 
 
@@ -65,14 +67,23 @@ class RespConnection(asyncio.Protocol):
     """
 
     def __init__(self) -> None:
-        self._reader = hiredis.Reader()
-        self._waiting: deque[asyncio.Future[Any]] = deque()
+        self._reader = hiredis.Reader(notEnoughData=_INCOMPLETE)
+        #: Each future, with the number of replies that it gets in a list, or 0 for a single reply.
+        self._waiting: deque[tuple[asyncio.Future[Any], int]] = deque()
+        self._replies: deque[Any] = deque()
+        self._received_bytes = 0
         self._transport: asyncio.Transport | None = None
         self._lost: Exception | None = None
 
     @classmethod
     async def open(
-        cls, host: str, port: int, *, password: str = "", tls: ssl.SSLContext | None = None
+        cls,
+        host: str,
+        port: int,
+        *,
+        user: str = "",
+        password: str = "",
+        tls: ssl.SSLContext | None = None,
     ) -> RespConnection:
         """Connect to a Redis server, and send AUTH if there is a password.
 
@@ -86,8 +97,9 @@ class RespConnection(asyncio.Protocol):
         except ssl.SSLCertVerificationError as error:
             raise ConnectionError(describe_error(error)) from error
         if password:
+            words = [it.encode(errors="surrogateescape") for it in (user, password) if it]
             try:
-                await made.call(b"AUTH", password.encode(errors="surrogateescape"))
+                await made.call(b"AUTH", *words)
             except BaseException:
                 made.close()
                 raise
@@ -111,12 +123,33 @@ class RespConnection(asyncio.Protocol):
         Raises:
             ConnectionError: the connection is lost.
         """
+        return self._write(b"".join(map(packed, commands)), [0] * len(commands))
+
+    async def pipeline(self, data: bytes, count: int, silence_s: float) -> list[Any]:
+        """Send at least one encoded command, and return the `count` replies. Errors are values.
+
+        Raises:
+            ConnectionError: the connection is lost.
+            TimeoutError: no byte has left or arrived for `silence_s` seconds.
+        """
+        (future,), before = self._write(data, [count]), None
+        assert self._transport is not None
+        while not future.done():
+            now = self._received_bytes, self._transport.get_write_buffer_size()
+            if now == before:
+                raise TimeoutError(f"there was no reply for {silence_s:g} s")
+            before = now
+            await asyncio.wait([future], timeout=silence_s)
+        replies: list[Any] = future.result()
+        return replies
+
+    def _write(self, data: bytes, counts: list[int]) -> list[asyncio.Future[Any]]:
         if self._lost is not None or self._transport is None:
             raise ConnectionResetError("the connection is closed") from self._lost
         loop = asyncio.get_running_loop()
-        futures = [loop.create_future() for _ in commands]
-        self._waiting.extend(futures)
-        self._transport.write(b"".join(map(packed, commands)))
+        futures = [loop.create_future() for _ in counts]
+        self._waiting.extend(zip(futures, counts, strict=True))
+        self._transport.write(data)
         return futures
 
     def close(self) -> None:
@@ -130,19 +163,25 @@ class RespConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Resolve the oldest waiting futures with the replies that have arrived."""
+        self._received_bytes += len(data)
         self._reader.feed(data)
+        replies, waiting = self._replies, self._waiting
         try:
-            while (reply := self._reader.gets()) is not False:
-                future = self._waiting.popleft()
-                if not future.done():
-                    future.set_result(reply)
-        except (hiredis.ProtocolError, IndexError):  # invalid RESP, or an unexpected reply
+            replies.extend(iter(self._reader.gets, _INCOMPLETE))
+        except hiredis.ProtocolError:
+            self.close()
+        while waiting and len(replies) >= (waiting[0][1] or 1):
+            future, count = waiting.popleft()
+            result = [replies.popleft() for _ in range(count)] if count else replies.popleft()
+            if not future.done():
+                future.set_result(result)
+        if replies and not waiting:  # nobody has asked for these
             self.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail the futures of all commands that have no reply yet."""
         self._lost = exc or ConnectionResetError("the server closed the connection")
-        for future in self._waiting:
+        for future, _ in self._waiting:
             if not future.done():
                 future.set_exception(ConnectionResetError("the connection was lost"))
                 future.exception()  # mark it as retrieved

@@ -449,8 +449,11 @@ class Session:
         self.id, self._secret, self.timeout_s = id, secret, timeout_ms / 1000
         self.is_attached = True
         self._on_pong()
+        credentials = [*self.options.credentials]
         if password := self.options.password:
-            credential = f"{self.options.user}:{password}".encode(errors="surrogateescape")
+            own = f"{self.options.user}:{password}"
+            credentials.insert(0, own.encode(errors="surrogateescape"))
+        for credential in credentials:
             fields = jute.INT.pack(0) + jute.buffer(b"digest") + jute.buffer(credential)
             self.transport.write(_HEAD.pack(8 + len(fields), Xid.AUTH, Op.AUTH) + fields)
         waiting, self._calls = self._calls, deque()

@@ -1,0 +1,207 @@
+"""The options and the output of `ringleader import` and `ringleader export`."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option, refusals
+from ringleader.cli.progress import working
+from ringleader.cli.transfer.job import Job
+from ringleader.errors import RingleaderError
+
+if TYPE_CHECKING:
+    from ringleader.cli.transfer.endpoints import Endpoint
+
+EXIT_INCOMPLETE: Final = 1
+#: --json lists all problems.
+_PROBLEMS_SHOWN: Final = 50
+
+
+def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Return a decorator that adds the options of both commands."""
+    options = [
+        dir_option,
+        config_option,
+        click.option(
+            url_flag, "cluster_url", metavar="URL",
+            help="Find the cluster by the URL of a node, instead of --dir. It may name a user.",
+        ),
+        click.option(
+            "--db", "database", type=click.IntRange(0, 15), metavar="N",
+            help="The cluster's database.  [default: as in the URL, or else all]",
+        ),
+        click.option(
+            "--resume", "resumes", is_flag=True,
+            help="Accept a target that has data, and copy only what is missing or differs.",
+        ),
+        click.option(
+            "--delete", "deletes", is_flag=True,
+            help="With --resume, also delete from the target what the source lacks.",
+        ),
+        click.option("--check", "only_checks", is_flag=True, help="Compare, and change nothing."),
+    ]  # fmt: skip
+    for side in ("source", "target"):
+        options += [
+            click.option(
+                f"--{side}-password-env", metavar="NAME",
+                help=f"Environment variable that contains the {side}'s password.",
+            ),
+            click.option(
+                f"--{side}-tls-ca", metavar="FILE",
+                help=f"Use TLS for the {side}, and trust this certificate authority.",
+            ),
+        ]  # fmt: skip
+
+    def add(command: Callable[..., None]) -> Callable[..., None]:
+        for option in reversed([*options, json_option]):
+            command = option(command)
+        return command
+
+    return add
+
+
+@click.command("import")
+@click.argument("url")
+@_options("--to")
+def import_(url: str, **given: Any) -> None:
+    """Copy the data of a running Redis, Valkey or ZooKeeper into a cluster, and verify it.
+
+    \b
+    URL is one of these. For TLS, write rediss:// or zookeepers://.
+      redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]
+      zookeeper://[USER:PASSWORD@]HOST[:PORT][/PATH]
+
+    The source is only read. Exit codes: 0 both sides are the same; 1 the command lists what is
+    not, or has stopped early; 2 it was refused, and nothing has changed.
+    """
+    _transfer(url, "--to", **given)
+
+
+@click.command()
+@click.argument("url")
+@_options("--from")
+def export(url: str, **given: Any) -> None:
+    """Copy a cluster's data into a running Redis, Valkey or ZooKeeper, and verify it.
+
+    URL and the exit codes are those of `ringleader import`. The cluster is only read.
+    """
+    _transfer(url, "--from", **given)
+
+
+def _transfer(
+    url: str,
+    url_flag: str,
+    *,
+    resumes: bool,
+    deletes: bool,
+    only_checks: bool,
+    as_json: bool,
+    **given: Any,
+) -> None:
+    if deletes and not resumes:
+        raise click.UsageError("--delete needs --resume.")
+    if only_checks and resumes:
+        raise click.UsageError("Give only one of --check and --resume.")
+    import asyncio
+
+    from ringleader.cli.transfer import redis_copy, znode_copy
+
+    began_s, stopped = time.monotonic(), ""
+    with refusals(as_json=as_json), working("connecting") as bar:
+        source, target = _endpoints(url, url_flag, **given)
+        job = Job(resumes, deletes, only_checks, bar.update)
+        try:
+            if source.protocol == "redis":
+                asyncio.run(redis_copy.transfer(source, target, job))
+            else:
+                znode_copy.transfer(source, target, job)
+        except (RingleaderError, OSError) as error:
+            if not job.has_begun:
+                raise
+            stopped = str(error)
+    seconds = time.monotonic() - began_s
+    if as_json:
+        print_json(_summary(job, stopped, seconds), indent=2)
+    else:
+        _print(job, "keys" if source.protocol == "redis" else "znodes", stopped, seconds)
+    if stopped or job.problems:
+        click.get_current_context().exit(EXIT_INCOMPLETE)
+
+
+def _endpoints(
+    url: str,
+    url_flag: str,
+    *,
+    directory: str | None,
+    file: str | None,
+    cluster_url: str | None,
+    database: int | None,
+    **given: str | None,
+) -> list[Endpoint]:
+    """Return the source and the target."""
+    from ringleader.cli.transfer.endpoints import from_cluster, from_url
+
+    other = from_url(url)
+    if other.protocol == "redis" and len(other.hosts) > 1:  # a scan cannot change the server
+        raise click.UsageError("The URL of a Redis must name only one server.")
+    directory = cluster_directory(directory, file, {url_flag: cluster_url})
+    if cluster_url is None:
+        cluster = from_cluster(other.protocol, directory, file)
+    elif (cluster := from_url(cluster_url)).protocol != other.protocol:
+        raise click.UsageError(f"{url_flag} must be a {other.protocol}:// URL too.")
+    if database is not None:
+        if cluster.protocol != "redis" or cluster.database not in (None, database):
+            raise click.UsageError(f"--db {database} does not go with this URL.")
+        cluster = replace(cluster, database=database)
+    sides = [other, cluster] if url_flag == "--to" else [cluster, other]
+    for at, side in enumerate(("source", "target")):
+        if (name := given[f"{side}_password_env"]) is not None:
+            if name not in os.environ:
+                raise click.UsageError(f"--{side}-password-env {name}: this variable is not set.")
+            sides[at] = replace(sides[at], password=os.environ[name])
+        if (ca := given[f"{side}_tls_ca"]) is not None:
+            sides[at] = replace(sides[at], ca=ca)
+        if sides[at].user and not sides[at].password:
+            raise click.UsageError(
+                f"The {side}'s URL has a user, but no password: write USER:PASSWORD@ or "
+                f":PASSWORD@, or give --{side}-password-env."
+            )
+    return sides
+
+
+def _summary(job: Job, stopped: str, seconds: float) -> dict[str, Any]:
+    """Return the object that --json prints."""
+    return {
+        "outcome": "stopped" if stopped else "different" if job.problems else "same",
+        "message": stopped,
+        "seconds": round(seconds, 3),
+        "copied": job.copied,
+        "deleted": job.deleted,
+        "verified": job.verified,
+        "problems": [problem._asdict() for problem in job.problems],
+        "warnings": job.warnings,
+    }
+
+
+def _print(job: Job, things: str, stopped: str, seconds: float) -> None:
+    for database, name, reason in job.problems[:_PROBLEMS_SHOWN]:
+        place = "" if database is None else f"database {database}, "
+        click.echo(f"{place}{name[:200]}{'...' * (len(name) > 200)}: {reason}")
+    if (more := len(job.problems) - _PROBLEMS_SHOWN) > 0:
+        click.echo(f"There are {more:,} more, which --check --json lists.")
+    counts = [] if job.only_checks else [f"{job.copied:,} copied"]
+    counts += [f"{job.deleted:,} deleted"] * job.deletes
+    counts += [f"{job.verified:,} verified", f"{len(job.problems):,} not the same"]
+    click.echo(f"{things.capitalize()}: {', '.join(counts)}, in {seconds:.1f} s.")
+    for warning in job.warnings:
+        click.echo(warning, err=True)
+    if stopped:
+        again = "" if job.only_checks else " To go on, repeat the command with --resume."
+        click.echo(f"Stopped: {stopped.rstrip('.')}.{again}", err=True)

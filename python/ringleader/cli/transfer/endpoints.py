@@ -1,0 +1,102 @@
+"""Finds the servers and the login of one side of a transfer, in a URL or in a cluster's files."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field, replace
+from typing import Final, Literal, TypeAlias
+from urllib.parse import unquote
+
+from ringleader.errors import ClusterFileError, SettingError
+from ringleader.locks.protocol import calls
+
+Protocol: TypeAlias = Literal["redis", "zookeeper"]
+
+#: With a further "s", a scheme stands for TLS.
+_SCHEMES: Final[dict[str, Protocol]] = {
+    "redis": "redis",
+    "valkey": "redis",
+    "zookeeper": "zookeeper",
+}
+_PORTS: Final = {"redis": 6379, "zookeeper": 2181}
+_URL: Final = re.compile(
+    r"(redis|valkey|zookeeper)(s?)://(?:([^:/]*)(?::([^/]*))?@)?([^/@]+)(/[^?#@]*)?"
+)
+_HOST: Final = re.compile(
+    r"(?:\[([\w:.%]+)\]|([\w-]{1,63}(?:\.[\w-]{1,63})*\.?))(?::([0-9]{1,5}))?"
+)
+_FORMS: Final = (
+    "write redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE] or "
+    "zookeeper://[USER:PASSWORD@]HOST[:PORT][/PATH], with special characters in the form %2F"
+)
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """One side of a transfer.
+
+    Attributes:
+        hosts: servers that all have the same data.
+        user: "" stands for the default user.
+        ca: as for `resp.tls`.
+        database, path: the part of the data that is meant, or None if none was named.
+    """
+
+    protocol: Protocol
+    hosts: tuple[tuple[str, int], ...]
+    user: str = ""
+    password: str = field(default="", repr=False)
+    ca: str | None = None
+    database: int | None = None
+    path: bytes | None = None
+
+    def __str__(self) -> str:
+        host, port = self.hosts[0]
+        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def from_url(url: str) -> Endpoint:
+    """Parse a URL.
+
+    Raises:
+        SettingError: it is malformed. The message does not repeat it, because of its password.
+    """
+    if not (parts := _URL.fullmatch(url)):
+        raise SettingError(f"a URL is malformed: {_FORMS}")
+    scheme, secure, user, password, hosts, path = (each or "" for each in parts.groups())
+    protocol, addresses = _SCHEMES[scheme], []
+    for text in hosts.split(","):
+        found = _HOST.fullmatch(text)
+        if not found or not 0 < (port := int(found[3] or _PORTS[protocol])) < 2**16:
+            raise SettingError(f"a URL has a malformed host or port: {_FORMS}")
+        addresses.append((found[1] or found[2], port))
+    user, password, path = (unquote(it, errors="surrogateescape") for it in (user, password, path))
+    endpoint = Endpoint(protocol, tuple(addresses), user, password, "" if secure else None)
+    if not (path := path.rstrip("/")):
+        return endpoint
+    if protocol == "zookeeper":
+        return replace(endpoint, path=calls.encoded(path))
+    if not re.fullmatch(r"/[0-9]{1,9}", path):
+        raise SettingError(f"the path of a {scheme}:// URL must be the number of a database")
+    return replace(endpoint, database=int(path[1:]))
+
+
+def from_cluster(protocol: Protocol, directory: str | None, file: str | None) -> Endpoint:
+    """Return the store or the lock service of the cluster that a directory or a file describes."""
+    from ringleader.cli.cluster import client_hosts
+    from ringleader.cli.cluster.finding import cluster_of
+
+    config = cluster_of(directory, file, secrets=True)
+    ca = config.tls.ca if config.tls.clients else None
+    if protocol == "redis":
+        hosts = client_hosts.addresses(config.nodes)
+    elif config.cell is None:
+        raise ClusterFileError(
+            f"{config.path}: this cluster has no lock service: add a [locks] table"
+        )
+    else:
+        nodes = [node for node in config.nodes if node.name in config.cell.replicas]
+        hosts = client_hosts.addresses(nodes, "locks_port")
+        if config.super_password:  # no ACL restricts this user
+            return Endpoint(protocol, tuple(hosts), "super", config.super_password, ca)
+    return Endpoint(protocol, tuple(hosts), "", config.password, ca)

@@ -1,0 +1,326 @@
+"""Copies a tree of znodes between a ZooKeeper and the lock service, and verifies the copy.
+
+Both trees are read into memory, which the lock service needs for them anyway. A znode's ACL might
+forbid creating its children or reading it back. So it belongs to the transfer's own user until the
+data is verified, and gets its ACL last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Final, TypeVar
+
+from ringleader.cli.cluster import resp
+from ringleader.cli.transfer.endpoints import Endpoint
+from ringleader.cli.transfer.job import DIFFERENT, MISSING, ONLY_IN_TARGET, Job, Problem, shown
+from ringleader.errors import CellError, LimitError, RefusedError, RingleaderError
+from ringleader.limits import (
+    CELL_PATH_BYTES_MAX,
+    TRANSFER_BATCH_ZNODES,
+    TRANSFER_OUTAGE_SECONDS,
+    TRANSFER_REQUEST_BYTES_MAX,
+    TRANSFER_SEQUENCE_MAX,
+    TRANSFER_SILENCE_SECONDS,
+)
+from ringleader.locks import jute
+from ringleader.locks.jute import INT, Code, Op
+from ringleader.locks.options import Options
+from ringleader.locks.protocol import calls, znodes
+from ringleader.locks.protocol.calls import ANY_VERSION, NO_WATCH, Call
+from ringleader.locks.protocol.session import Session
+from ringleader.locks.protocol.steps import Steps
+from ringleader.locks.session import finish, opened, run
+from ringleader.services.locks import acl, quotas
+
+_T = TypeVar("_T")
+_SYSTEM: Final = b"/zookeeper"
+_ALL_RIGHTS: Final = 31
+_OPEN: Final = frozenset([(_ALL_RIGHTS, b"world", b"anyone")])
+#: The name of the child that is created and deleted to advance a sequence number.
+_FILLER: Final = b"ringleader-sequence"
+#: Fillers in one transaction, which may have 1,000 operations.
+_FILLERS_MAX: Final = 250
+
+
+@dataclass(slots=True)
+class _Znode:
+    """What is copied of a znode.
+
+    Attributes:
+        sequence: the number that its next sequential child gets.
+        trouble: why it cannot be copied, or "". Its children are then unknown.
+    """
+
+    data: bytes | None = None
+    acl: frozenset[acl.Entry] = _OPEN
+    sequence: int = 0
+    is_ephemeral: bool = False
+    trouble: str = ""
+
+
+#: Znodes by their paths below the tree's root, which is b"". Parents come before their children.
+_Tree = dict[bytes, _Znode]
+
+
+class _Side:
+    """A session with one side, and the root of the tree there."""
+
+    def __init__(self, name: str, session: Session, root: bytes, job: Job) -> None:
+        self.name, self.session, self._root, self._job = name, session, root.rstrip(b"/"), job
+
+    def path(self, below: bytes) -> bytes:
+        """Return the server's path for a path in a `_Tree`."""
+        return self._root + below or b"/"
+
+    def run(self, steps: Steps[_T]) -> _T:
+        """Run an operation of the session."""
+        return run(self.session.transport.mutex, steps)
+
+    def ask(self, batch: Sequence[Call], step: str = "") -> None:
+        """Send calls that are safe to repeat, and wait for all replies."""
+        for at in range(0, len(batch), TRANSFER_BATCH_ZNODES):
+            self.run(self.session.ask(*batch[at : at + TRANSFER_BATCH_ZNODES]))
+            if step:
+                self._job.show(at, len(batch), step)
+
+    def error_of(self, call: Call) -> str:
+        """Return the error that a call got, or ""."""
+        try:
+            call.result()
+        except RingleaderError as error:
+            return f"{self.name} answers: {str(error).rpartition(f'{calls.text(call.path)}: ')[2]}"
+        return ""
+
+    def read(self) -> _Tree:
+        """Read the whole tree, which is empty if its root does not exist."""
+        tree: _Tree = {}
+        paths, done = [b""], 0
+        self.ask([calls.sync()])
+        while some := paths[done : done + TRANSFER_BATCH_ZNODES]:
+            reads = [
+                (Call(Op.GET_DATA, at, NO_WATCH), Call(Op.GET_ACL, at), _listing(at))
+                for at in map(self.path, some)
+            ]
+            self.ask([call for three in reads for call in three])
+            for path, (data, rights, listing) in zip(some, reads, strict=True):
+                if failed := next((call for call in (data, rights, listing) if call.code), None):
+                    if failed.code != Code.NO_NODE:
+                        tree[path] = _Znode(trouble=self.error_of(failed))
+                    continue
+                tree[path] = _parsed(data.result(), rights.result())
+                children = (path + b"/" + name for name in sorted(listing.result().strings()))
+                paths += (each for each in children if self.path(each) != _SYSTEM)
+            done += len(some)
+            self._job.show(0, 0, f"reading {self.name}, {done:,} znodes")
+        return tree
+
+
+def _listing(path: bytes) -> Call:
+    return Call(Op.GET_CHILDREN, path, NO_WATCH)
+
+
+def _parsed(data: jute.Reader, rights: jute.Reader) -> _Znode:
+    value, stat = data.buffer(), data.stat()
+    entries = [(rights.int32(), rights.string(), rights.string()) for _ in range(rights.int32())]
+    # `cversion` counts the creations and the deletions of children, and a sequence only the former.
+    sequence = (stat.cversion + stat.children) // 2
+    return _Znode(value, frozenset(entries), sequence, stat.owner != 0)
+
+
+def _credential(endpoint: Endpoint) -> bytes:
+    """Return "user:password" for the scheme `digest`, or b"" without a password."""
+    text = f"{endpoint.user or 'default'}:{endpoint.password}" if endpoint.password else ""
+    return text.encode(errors="surrogateescape")
+
+
+@contextmanager
+def _session(name: str, endpoint: Endpoint, *credentials: bytes) -> Iterator[Session]:
+    options = Options(
+        [*endpoint.hosts], b"", TRANSFER_SILENCE_SECONDS, TRANSFER_OUTAGE_SECONDS, None,
+        resp.tls(endpoint.ca), credentials=tuple(filter(None, credentials)),
+    )  # fmt: skip
+    try:
+        session = opened(options, TRANSFER_SILENCE_SECONDS)
+    except CellError as error:
+        raise RefusedError(f"{name} at {endpoint}: {error}") from error
+    try:
+        yield session
+    finally:
+        finish(session)
+
+
+def transfer(source: Endpoint, target: Endpoint, job: Job) -> None:
+    """Do a job, and record its results in it."""
+    roots = source.path or target.path or b"/", target.path or source.path or b"/"
+    if any(calls.is_within(root, _SYSTEM) for root in roots):
+        raise RefusedError("/zookeeper belongs to the server, and cannot be copied")
+    own, theirs = _credential(target), _credential(source)
+    # The copied ACLs name the source's user. These two users have other passwords in the target.
+    also = b"" if theirs.startswith((b"default:", b"super:")) else theirs
+    with ExitStack() as stack:
+        reading = stack.enter_context(_session("the source", source, theirs))
+        writing = stack.enter_context(_session("the target", target, own, also))
+        sides = (
+            _Side("the source", reading, roots[0], job),
+            _Side("the target", writing, roots[1], job),
+        )
+        _Copy(*sides, own or also, job).transfer()
+
+
+class _Copy:
+    """The transfer of one tree. `owner` is the credential to which new znodes belong at first."""
+
+    def __init__(self, source: _Side, target: _Side, owner: bytes, job: Job) -> None:
+        self._source, self._target, self._job = source, target, job
+        identity = acl.digest(owner).removeprefix(b"digest:")
+        if owner.startswith(b"super:"):  # it needs no rights, so its hash stays out of the log
+            identity = b"super:*"
+        self._first_acl = acl.encode([(_ALL_RIGHTS, b"digest", identity)] if owner else _OPEN)
+        #: Why a write to a znode has failed.
+        self._refused: dict[bytes, str] = {}
+
+    def transfer(self) -> None:
+        """Delete, copy and verify, as far as the job asks for that."""
+        job, wanted, found = self._job, self._source.read(), self._target.read()
+        if not wanted or wanted[b""].trouble:
+            why = wanted[b""].trouble if wanted else "the source has no such znode"
+            raise RefusedError(f"{shown(self._source.path(b''))}: {why}")
+        content = f"{shown(self._target.path(b''))} has data or children"
+        job.begin(_is_empty(wanted), "" if _is_empty(found) else content)
+        if not job.only_checks:
+            if job.deletes:
+                self._delete(wanted, found)
+            self._write(wanted, found)
+            self._advance_sequences(wanted, self._target.read())
+            wanted, found = self._source.read(), self._target.read()
+            self._set_acls(wanted, found)
+        self._verify(wanted, found)
+
+    def _send(self, writes: dict[bytes, Call], step: str, harmless: int = Code.OK) -> int:
+        """Send a write for each of some znodes, and return how many have succeeded. `harmless` is
+        the error that a write gets if it is repeated."""
+        self._target.ask([*writes.values()], step)
+        failed = {at: call for at, call in writes.items() if call.code not in (Code.OK, harmless)}
+        self._refused |= {at: self._target.error_of(call) for at, call in failed.items()}
+        return len(writes) - len(failed)
+
+    def _delete(self, wanted: _Tree, found: _Tree) -> None:
+        others = reversed(_only_in_target(wanted, found))
+        writes = {at: Call(Op.DELETE, self._target.path(at), ANY_VERSION) for at in others}
+        self._job.deleted += self._send(writes, "deleting", Code.NO_NODE)
+
+    def _write(self, wanted: _Tree, found: _Tree) -> None:
+        target, writes = self._target, {}
+        if not found and (parent := calls.parent(target.path(b""))) != b"/":
+            target.run(znodes.make(target.session, parent))
+        for path, node in wanted.items():
+            old, where = found.get(path), target.path(path)
+            if node.trouble or node.is_ephemeral or (old and old.data == node.data):
+                continue
+            try:
+                if len(where) > CELL_PATH_BYTES_MAX:
+                    raise LimitError(f"a path may have at most {CELL_PATH_BYTES_MAX} bytes")
+                data = jute.buffer(None) if node.data is None else calls.data_field(node.data)
+                if old:
+                    call = Call(Op.SET_DATA, where, data + ANY_VERSION)
+                else:
+                    first_acl = jute.OPEN_ACL if node.acl == _OPEN else self._first_acl
+                    call = Call(Op.CREATE, where, data + first_acl + INT.pack(0))
+                if jute.REQUEST.size - INT.size + len(call.body) > TRANSFER_REQUEST_BYTES_MAX:
+                    raise LimitError(f"a request has at most {TRANSFER_REQUEST_BYTES_MAX} bytes")
+                writes[path] = call
+            except LimitError as error:
+                self._refused[path] = str(error)
+        self._job.copied += self._send(writes, "copying", Code.NODE_EXISTS)
+
+    def _advance_sequences(self, wanted: _Tree, found: _Tree) -> None:
+        """Make new sequential children follow those that the source has ever had. No request sets
+        that number, so children are created and deleted until it is reached."""
+        gaps = {at: wanted[at].sequence - it.sequence for at, it in found.items() if at in wanted}
+        gaps = {at: gap for at, gap in gaps.items() if 0 < gap <= TRANSFER_SEQUENCE_MAX}
+        done, total = 0, sum(gaps.values())
+        for path, gap in gaps.items():
+            filler = jute.buffer(calls.child(self._target.path(path), _FILLER))
+            pair = jute.PART.pack(Op.CREATE, False, -1) + filler + jute.buffer(b"")
+            pair += jute.OPEN_ACL + INT.pack(0)
+            pair += jute.PART.pack(Op.DELETE, False, -1) + filler + ANY_VERSION
+            most = min(_FILLERS_MAX, TRANSFER_REQUEST_BYTES_MAX // len(pair) - 1)
+            for first in range(0, gap, most):
+                call, count = Call(Op.MULTI, b""), min(most, gap - first)
+                call.body = pair * count + jute.END
+                self._target.ask([call])
+                self._job.show(done := done + count, total, "advancing sequence numbers")
+
+    def _set_acls(self, wanted: _Tree, found: _Tree) -> None:
+        """Set the ACLs that differ. Note them in `found`, because they may forbid reading back."""
+        writes = {}
+        for path, node in wanted.items():
+            old = found.get(path)
+            if old and old.acl != node.acl and not (_left_out(node) or _hides_acl(node)):
+                fields = acl.encode(sorted(node.acl)) + ANY_VERSION
+                writes[path] = Call(Op.SET_ACL, self._target.path(path), fields)
+        self._send(writes, "setting ACLs")
+        for path, call in writes.items():
+            if call.code == Code.OK:
+                found[path].acl = wanted[path].acl
+            elif call.code == Code.INVALID_ACL:
+                schemes = ", ".join(sorted({shown(scheme) for _, scheme, _ in wanted[path].acl}))
+                self._refused[path] = f"the target does not accept its ACL, which uses {schemes}"
+
+    def _verify(self, wanted: _Tree, found: _Tree) -> None:
+        job, source = self._job, self._source
+        problems = {}
+        for path, node in wanted.items():
+            if reason := _left_out(node) or _difference(node, found.get(path)):
+                problems[source.path(path)] = self._refused.get(path, reason)
+            else:
+                job.verified += 1
+        for path in _only_in_target(wanted, found):
+            problems[source.path(path)] = self._refused.get(path, ONLY_IN_TARGET)
+        if source.path(b"") == b"/":
+            source.ask([listing := _listing(quotas.ROOT)])
+            for name in () if listing.code else listing.result().strings():
+                problems[calls.child(quotas.ROOT, name)] = "quotas are not copied"
+        job.problems += (Problem(None, shown(at), why) for at, why in sorted(problems.items()))
+
+
+def _is_empty(tree: _Tree) -> bool:
+    return len(tree) <= 1 and not any(node.data or node.trouble for node in tree.values())
+
+
+def _left_out(node: _Znode) -> str:
+    """Return why a znode of the source is not copied, or ""."""
+    return "it is ephemeral, so its client must create it" if node.is_ephemeral else node.trouble
+
+
+def _hides_acl(node: _Znode) -> bool:
+    """Without the right ADMIN, a client gets "x" in place of the hash of a password."""
+    return any(scheme == b"digest" and name.endswith(b":x") for _, scheme, name in node.acl)
+
+
+def _difference(node: _Znode, other: _Znode | None) -> str:
+    """Return how a znode of the target differs from that of the source, or ""."""
+    if other is None or other.trouble:
+        return other.trouble if other else MISSING
+    if node.data != other.data or other.is_ephemeral:
+        return DIFFERENT
+    if _hides_acl(node):
+        return "its ACL is not copied, because the source shows it only with the right ADMIN"
+    if node.acl != other.acl:
+        return "its ACL differs"
+    if node.sequence > other.sequence:
+        return f"its next sequential child gets the number {other.sequence}, not {node.sequence}"
+    return ""
+
+
+def _only_in_target(wanted: _Tree, found: _Tree) -> list[bytes]:
+    """Return the persistent znodes that the source is known to lack, with parents first."""
+    others: dict[bytes, None] = {}
+    for path, node in found.items():
+        parent = path.rpartition(b"/")[0]
+        is_listed = not wanted[parent].trouble if parent in wanted else parent in others
+        if path not in wanted and is_listed and not node.is_ephemeral:
+            others[path] = None
+    return [*others]

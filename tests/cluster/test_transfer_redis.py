@@ -1,0 +1,358 @@
+"""`ringleader import` and `ringleader export` between a real Redis and real nodes."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from cluster.processes import Cluster, Connection, wait_until
+from cluster.redis_servers import connect, redis_on_port
+from support.certificates import Authority
+from support.ports import free_ports
+
+from ringleader.cli.app import app
+from ringleader.cli.transfer import redis_client, redis_copy
+from ringleader.limits import TRANSFER_PAGE_ITEMS
+
+pytestmark = pytest.mark.soak
+
+LATER_MS = int(time.time() + 86_400) * 1000 + 123
+MANY = 2 * TRANSFER_PAGE_ITEMS + 1
+
+
+@pytest.fixture
+def port(tmp_path: Path) -> Iterator[int]:
+    with redis_on_port(tmp_path, "--databases", "20") as found:
+        yield found
+
+
+@pytest.fixture
+def redis(port: int) -> Iterator[Connection]:
+    with connect(port) as connection:
+        yield connection
+
+
+@pytest.fixture
+def ours(cluster: Cluster) -> Iterator[Connection]:
+    """A connection to the shared cluster, which is empty."""
+    cluster.healthy("eu-1")
+    with cluster.connect("eu-1", seconds=30) as connection:
+        do(connection, ["FLUSHALL"])
+        yield connection
+
+
+def do(connection: Connection, *commands: Any) -> list[Any]:
+    connection.send(*(it.split() if isinstance(it, str) else it for it in commands))
+    replies = [connection.reply() for _ in commands]
+    assert not [reply for reply in replies if isinstance(reply, Exception)]
+    return replies
+
+
+def transfer(verb: str, url: str | int, *words: object, code: int = 0) -> Any:
+    url = url if isinstance(url, str) else f"redis://127.0.0.1:{url}"
+    words = tuple(
+        word
+        for it in words
+        for word in (("--config", it.config) if isinstance(it, Cluster) else [it])
+    )
+    result = CliRunner().invoke(
+        app, [verb, url, *map(str, words), "--json"], catch_exceptions=False
+    )
+    assert result.exit_code == code, result.output
+    return json.loads(result.stdout)
+
+
+def reasons(result: Any) -> dict[str, str]:
+    return {problem["name"]: problem["reason"] for problem in result["problems"]}
+
+
+def pairs(items: list[Any]) -> dict[bytes, Any]:
+    return dict(zip(items[::2], items[1::2], strict=True))
+
+
+def content(connection: Connection) -> dict[bytes, Any]:
+    """All that a client can see of a database, read by other commands than a transfer uses."""
+
+    def stream(key: bytes) -> Any:
+        groups = {}
+        for group in map(pairs, connection.call("XINFO", "GROUPS", key)):
+            name = group[b"name"]
+            pending = connection.call("XPENDING", key, name, "-", "+", 10**6)
+            rows = [(at, who, idle_ms > 3_000_000, count) for at, who, idle_ms, count in pending]
+            groups[name] = group[b"last-delivered-id"], group[b"consumers"], rows
+        last_id = pairs(connection.call("XINFO", "STREAM", key))[b"last-generated-id"]
+        return connection.call("XREVRANGE", key, "+", "-"), last_id, groups
+
+    def scores(key: bytes) -> Any:
+        found = pairs(connection.call("ZRANGE", key, 0, -1, "WITHSCORES"))
+        return [(member, float(score)) for member, score in found.items()]
+
+    readers = {
+        b"string": lambda key: connection.call("GET", key),
+        b"hash": lambda key: pairs(connection.call("HGETALL", key)),
+        b"list": lambda key: connection.call("LRANGE", key, 0, -1),
+        b"set": lambda key: set(connection.call("SMEMBERS", key)),
+        b"zset": scores,
+        b"stream": stream,
+    }
+    return {
+        key: (readers[connection.call("TYPE", key)](key), connection.call("PEXPIRETIME", key))
+        for key in connection.call("KEYS", "*")
+    }
+
+
+def fill(redis: Connection) -> None:
+    numbers = range(1, MANY + 1)
+    do(
+        redis,
+        *(["SET", "", ""], ["SET", b"\xff\r\n\0", bytes(range(256))], "SET n 12", "SETBIT b 99 1"),
+        *("PFADD sparse a b c", ["PFADD", "dense", *range(5000)], "GEOADD geo 13.4 52.5 berlin"),
+        *("RPUSH list b a b", ["RPUSH", "long list", *numbers], ["SADD", "set", "", "a"]),
+        *("HSET hash f v", ["HSET", "long hash", *(it for n in numbers for it in (n, -n))]),
+        *(["SADD", "long set", *numbers], "ZADD zset -inf a 0.1 b 1e-300 c inf d"),
+        ["ZADD", "long zset", *(it for n in numbers for it in (n / 7, n))],
+        *(["XADD", "stream", f"{n}-1", "f", n, "f", "again"] for n in numbers),
+        *("XGROUP CREATE stream workers 0", "XGROUP CREATE stream late $"),
+        "XGROUP CREATECONSUMER stream workers idle",
+        f"XREADGROUP GROUP workers ann COUNT {MANY - 10} STREAMS stream >",
+        *("XACK stream workers 5-1", "XCLAIM stream workers bob 0 7-1 IDLE 3600000 RETRYCOUNT 9"),
+        *(f"XDEL stream 8-1 {MANY}-1", "XTRIM stream MINID 3"),
+        *("XADD emptied 5-5 f v", "XDEL emptied 5-5", "XGROUP CREATE unused g $ MKSTREAM"),
+        *(["PEXPIREAT", key, LATER_MS] for key in ("n", "list", "hash", "set", "zset", "stream")),
+    )
+
+
+def test_all_types_there_and_back(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    fill(redis)
+    before = content(redis)
+    result = transfer("import", port, cluster)
+    assert (result["copied"], result["verified"]) == (len(before), len(before))
+    assert content(ours) == content(redis) == before
+    assert do(ours, "PFCOUNT sparse", "PFCOUNT dense") == do(
+        redis, "PFCOUNT sparse", "PFCOUNT dense"
+    )
+    do(ours, "PFADD sparse d")
+    do(redis, "FLUSHALL")
+    transfer("export", port, cluster)
+    assert content(redis) == content(ours)
+    assert do(redis, "PFCOUNT sparse") == [4]
+
+
+def test_each_kind_of_difference_is_found_and_repaired(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    fill(redis)
+    do(redis, *(f"XGROUP CREATE s{n} g 0 MKSTREAM" for n in range(3)))
+    transfer("import", port, cluster)
+    changes = {
+        "n": "PERSIST n",
+        "b": "SETBIT b 1 1",
+        "new": "SET new 1",
+        "geo": "DEL geo",
+        "list": "LMOVE list list LEFT RIGHT",
+        "set": "SREM set a",
+        "hash": "HSET hash f w",
+        "zset": "ZADD zset 0.10000000000000002 b",
+        "stream": "XACK stream workers 2000-1",
+        "s0": "XGROUP SETID s0 g 1",
+        "s1": "XGROUP CREATECONSUMER s1 g c",
+        "s2": "XADD s2 MAXLEN 0 1 f v",
+    }
+    do(redis, *changes.values())
+    before = content(ours)
+    assert "the target is not empty" in transfer("import", port, cluster, code=2)["message"]
+    assert reasons(transfer("import", port, cluster, "--check", code=1)).keys() == changes.keys()
+    assert content(ours) == before
+    result = transfer("import", port, cluster, "--resume", code=1)
+    assert (result["copied"], [*reasons(result)]) == (len(changes) - 1, ["geo"])
+    result = transfer("import", port, cluster, "--resume", "--delete")
+    assert (result["copied"], result["deleted"]) == (0, 1)
+    assert content(ours) == content(redis)
+    do(redis, "FLUSHALL")
+    result = transfer("import", port, cluster, "--resume", "--delete", code=2)
+    assert "the source is empty" in result["message"]
+
+
+def test_what_cannot_be_taken_is_listed(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    huge, long_key = b"x" * (2**24 + 1), "k" * (2**16 + 1)
+    do(redis, "SET good 1", ["SET", "huge", huge], ["RPUSH", "part", "a", huge, "b"])
+    do(redis, ["SET", long_key, 1], "SELECT 2", "SET two 2", "SELECT 17", "SET far 1", "SELECT 0")
+    expected = {"huge", "part", long_key, "*"}
+    do(redis, "HSET fields f v")
+    if not isinstance(redis.call("HEXPIRE", "fields", 1000, "FIELDS", 1, "f"), Exception):
+        expected.add("fields")
+    found = reasons(transfer("import", port, cluster, code=1))
+    assert found.keys() == expected
+    assert "ERR" in found["huge"]
+    assert content(ours).keys() == {b"good", b"fields"} - {it.encode() for it in expected}
+    assert do(ours, "SELECT 2", "GET two") == [b"OK", b"2"]
+    words = ["import", f"redis://127.0.0.1:{port}", "--config", str(cluster.config), "--check"]
+    printed = CliRunner().invoke(app, words).stdout
+    assert "database 0, huge: it is missing in the target\n" in printed
+    assert f"{len(expected)} not the same" in printed
+
+
+def test_a_change_of_the_source_during_the_copy_is_listed(
+    cluster: Cluster,
+    ours: Connection,
+    port: int,
+    redis: Connection,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    do(redis, "MSET same 1 value 1 timed 1 gone 1", "SET kept 1 EX 1000")
+    changes = ["SET value 2", "EXPIRE timed 1000", "DEL gone", "PERSIST kept", "SET new 1"]
+    writing = redis_copy.writing
+
+    def change_first(records: Any) -> Any:
+        do(redis, *changes)
+        return writing(records)
+
+    monkeypatch.setattr(redis_copy, "writing", change_first)
+    found = reasons(transfer("import", port, cluster, code=1))
+    assert found.keys() == {change.split()[1] for change in changes}
+
+
+def test_a_forbidden_database_and_functions_are_reported(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    library = "#!lua name=l\nredis.register_function('f', function() return 1 end)"
+    do(redis, ["FUNCTION", "LOAD", library], "SELECT 3", "SET k 1")
+    do(redis, "ACL SETUSER ann on >pw ~* +@all -select")
+    result = transfer("import", f"redis://ann:pw@127.0.0.1:{port}", cluster, code=1)
+    assert [(it["database"], it["name"]) for it in result["problems"]] == [(3, "*")]
+    assert "functions" in result["warnings"][0]
+
+
+def test_one_database_into_another(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    do(ours, "SET other 1")
+    do(redis, "SET zero 0", "SELECT 17", "RPUSH far a")
+    transfer("import", f"redis://127.0.0.1:{port}/17", cluster, "--db", 1)
+    assert do(ours, "KEYS *", "SELECT 1", "KEYS *") == [[b"other"], b"OK", [b"far"]]
+    transfer("export", port, cluster, "--db", 1)
+    assert do(redis, "SELECT 1", "KEYS *") == [b"OK", [b"far"]]
+    result = transfer("import", f"redis://127.0.0.1:{port}/17", cluster, code=2)
+    assert "has no database 17" in result["message"]
+
+
+def test_users_and_tls(
+    cluster: Cluster, ours: Connection, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authority, (tls_port,) = Authority(tmp_path), free_ports(1)
+    pem = authority.issue("redis", "subjectAltName=IP:127.0.0.1")
+    options = ["--tls-port", tls_port, "--tls-cert-file", pem, "--tls-auth-clients", "no"]
+    options += ["--tls-key-file", pem.with_suffix(".key")]
+    with redis_on_port(tmp_path, *map(str, options)) as port, connect(port) as redis:
+        do(redis, "SET a:1 1", "SADD a:2 x", "SET secret 1")
+        do(redis, "ACL SETUSER ann on >p/w ~a:* +@read +@connection +info +time")
+        do(redis, "ACL SETUSER bob on >pw ~* +@all", "CONFIG SET requirepass other")
+        for url, words in {
+            f"redis://127.0.0.1:{port}": "NOAUTH",
+            f"redis://ann:wrong@127.0.0.1:{port}": "WRONGPASS",
+            f"rediss://ann:p%2Fw@127.0.0.1:{tls_port}": "is not trusted",
+        }.items():
+            assert words in transfer("import", url, cluster, code=2)["message"]
+        url = f"rediss://ann:p%2Fw@127.0.0.1:{tls_port}"
+        result = transfer("import", url, cluster, "--source-tls-ca", authority.pem, code=1)
+        assert [*reasons(result)] == ["secret"]
+        assert "NOPERM" in reasons(result)["secret"]
+        monkeypatch.setenv("WORD", "pw")
+        words = "--from", f"redis://127.0.0.1:{cluster.nodes['eu-2'].port}"
+        transfer(
+            "export",
+            f"redis://bob@127.0.0.1:{port}/5",
+            *words,
+            "--db",
+            0,
+            "--target-password-env",
+            "WORD",
+        )
+        assert do(redis, "SELECT 5", "DBSIZE") == [b"OK", 2]
+
+
+def test_a_redis_before_version_7(cluster: Cluster, ours: Connection, tmp_path: Path) -> None:
+    options = ("--rename-command", "PEXPIRETIME", "", "--rename-command", "MEMORY", "")
+    with redis_on_port(tmp_path, *options) as port, connect(port) as redis:
+        do(redis, f"SET a 1 PXAT {LATER_MS}", "SADD b 1")
+        transfer("import", port, cluster)
+    assert do(ours, "PEXPIRETIME a", "PTTL b") == [pytest.approx(LATER_MS, abs=1000), -1]
+
+
+def test_a_redis_cluster_is_refused(cluster: Cluster, tmp_path: Path) -> None:
+    options = ("--cluster-enabled", "yes", "--cluster-port", str(free_ports(1)[0]))
+    with redis_on_port(tmp_path, *options) as port:
+        assert "Redis Cluster" in transfer("import", port, cluster, code=2)["message"]
+
+
+def test_a_full_target_stops_the_transfer(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    do(ours, *(["SET", n, "x" * 10_000] for n in range(1000)))
+    do(redis, "CONFIG SET maxmemory 4mb")
+    result = transfer("export", port, cluster, code=1)
+    assert (result["outcome"], "OOM" in result["message"]) == ("stopped", True)
+    do(redis, "CONFIG SET maxmemory 0")
+    assert transfer("export", port, cluster, "--resume")["verified"] == 1000
+
+
+def test_a_source_that_falls_silent(
+    cluster: Cluster,
+    ours: Connection,
+    port: int,
+    redis: Connection,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(redis_client, "TRANSFER_SILENCE_SECONDS", 0.3)
+    do(redis, "CLIENT PAUSE 10000")
+    assert "no reply for 0.3 s" in transfer("import", port, cluster, code=2)["message"]
+
+
+@pytest.mark.parametrize("database", [0, 1])
+def test_a_killed_import_resumes_and_outlives_a_leader(
+    tmp_path: Path, port: int, redis: Connection, database: int
+) -> None:
+    count = 20_000
+    do(redis, ["SELECT", database])
+    for first in range(0, count, 1000):
+        numbers = range(first, first + 1000)
+        do(redis, *(["SET", n, n] if n % 4 else ["RPUSH", n, n, "b"] for n in numbers))
+    with Cluster(tmp_path / "c") as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        command = [sys.executable, "-m", "ringleader", "import", f"redis://127.0.0.1:{port}"]
+        command += ["--config", str(cluster.config), "--resume", "--json"]
+
+        def size() -> int:
+            return cluster.call("eu-1", "DBSIZE", db=database)
+
+        with subprocess.Popen(command) as process:
+            wait_until(size, "some keys have arrived", step=0.01)
+            process.kill()
+        assert process.returncode == -signal.SIGKILL
+        status = cluster.admin("eu-1", "status", codes=(0, 1))
+        leader = status["databases"][0]["leader"] if database else cluster.leader("k")
+        before = size()
+        assert 0 < before < count
+        with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+            wait_until(lambda: size() > before, "more keys have arrived", step=0.01)
+            cluster.kill(leader)
+            assert process.poll() is None
+            result = json.loads(process.communicate(timeout=200)[0])
+        assert result["outcome"] == "same", result
+        assert 0 < result["copied"] < count == result["verified"]
+        with cluster.connect(cluster.up()[0].name, db=database) as ours:
+            reads = [["GET", n] if n % 4 else ["LRANGE", n, 0, -1] for n in range(0, count, 7)]
+            assert do(ours, *reads) == do(redis, *reads)

@@ -1,0 +1,161 @@
+"""`ringleader import` and `ringleader export` between a real ZooKeeper and the lock service."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+from cluster.ensemble import Ensemble, zookeeper
+from kazoo.client import KazooClient
+from kazoo.security import make_acl, make_digest_acl
+
+from ringleader.cli.app import app
+from ringleader.cli.transfer import znode_copy
+
+pytestmark = pytest.mark.soak
+
+ANN = make_digest_acl("ann", "pw", all=True)
+READ_ONLY = make_acl("world", "anyone", read=True)
+
+
+@contextmanager
+def client(port: int, *logins: str) -> Iterator[KazooClient]:
+    made = KazooClient(f"127.0.0.1:{port}", auth_data=[("digest", each) for each in logins])
+    made.start(60)
+    try:
+        yield made
+    finally:
+        made.stop()
+        made.close()
+
+
+@pytest.fixture(scope="module")
+def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
+    with zookeeper(tmp_path_factory.mktemp("zookeeper")) as found:
+        yield found
+
+
+@pytest.fixture(scope="module")
+def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Ensemble]:
+    folder = tmp_path_factory.mktemp("cell")
+    (folder / "password").write_text("common\n", encoding="utf-8")
+    with Ensemble(folder, {"eu": 1}, {"password_file": "password"}) as cluster:
+        cluster.start()
+        yield cluster
+
+
+@pytest.fixture
+def theirs(port: int) -> Iterator[KazooClient]:
+    with client(port, "ann:pw") as made:
+        yield made
+
+
+@pytest.fixture
+def ours(cell: Ensemble) -> Iterator[KazooClient]:
+    with client(cell.ports["eu-1"], "default:common", "ann:pw") as made:
+        yield made
+
+
+@pytest.fixture
+def transfer(port: int, cell: Ensemble) -> Any:
+    def run(verb: str, path: str, *words: str, code: int = 0) -> Any:
+        place = () if {"--to", "--from"} & {*words} else ("--config", str(cell.config))
+        line = [verb, f"zookeeper://ann:pw@127.0.0.1:{port}{path}", *place, *words, "--json"]
+        result = CliRunner().invoke(app, line, catch_exceptions=False)
+        assert result.exit_code == code, result.output
+        found = json.loads(result.stdout)
+        return found | {"problems": {it["name"]: it["reason"] for it in found.get("problems", ())}}
+
+    return run
+
+
+def content(server: KazooClient, path: str) -> Any:
+    names = sorted(set(server.get_children(path)) - {"zookeeper"})
+    below = {name: content(server, f"{path}/{name}") for name in names}
+    return server.get(path)[0], sorted(server.get_acls(path)[0]), below
+
+
+def test_a_whole_tree_there_and_back(
+    transfer: Any, theirs: KazooClient, ours: KazooClient, cell: Ensemble
+) -> None:
+    theirs.create("/app/é", bytes(range(256)), makepath=True)
+    theirs.create("/app/null", None)
+    theirs.create("/app/large", b"x" * 1_000_000)
+    theirs.create("/app/private", b"secret", [ANN])
+    theirs.create("/app/private/fixed", b"1")
+    theirs.create("/app/private/fixed/child", b"2")
+    theirs.set_acls("/app/private/fixed", [READ_ONLY])
+    jobs = [theirs.create("/jobs/j-", b"j", sequence=True, makepath=True) for _ in range(300)]
+    for path in jobs[:100] + jobs[-5:]:
+        theirs.delete(path)
+    result = transfer("import", "")
+    assert (result["copied"], result["verified"]) == (203, 204)
+    assert content(ours, "/") == content(theirs, "/")
+    assert transfer("import", "", "--resume")["copied"] == 0
+    source = f"zookeeper://:common@127.0.0.1:{cell.ports['eu-1']}/jobs"
+    transfer("export", "/back/jobs", "--from", source)
+    assert content(theirs, "/back/jobs") == content(theirs, "/jobs")
+    for server, parent in ((ours, "/jobs"), (theirs, "/jobs"), (theirs, "/back/jobs")):
+        assert server.create(f"{parent}/j-", sequence=True) == f"{parent}/j-0000000300"
+
+
+def test_differences_are_found_and_repaired(
+    transfer: Any, theirs: KazooClient, ours: KazooClient
+) -> None:
+    assert "no such znode" in transfer("import", "/a/b", code=2)["message"]
+    for name in ("data", "acl", "gone/child"):
+        theirs.create(f"/a/b/{name}", makepath=True)
+    transfer("import", "/a/b")
+    theirs.set("/a/b/data", b"new")
+    theirs.set_acls("/a/b/acl", [ANN])
+    theirs.delete("/a/b/gone", recursive=True)
+    theirs.create("/a/b/new")
+    before = content(ours, "/a")
+    assert "the target is not empty" in transfer("import", "/a/b", code=2)["message"]
+    names = {f"/a/b{it}" for it in ("", "/data", "/acl", "/gone", "/gone/child", "/new")}
+    assert transfer("import", "/a/b", "--check", code=1)["problems"].keys() == names
+    assert content(ours, "/a") == before
+    result = transfer("import", "/a/b", "--resume", "--delete")
+    assert (result["copied"], result["deleted"]) == (2, 2)
+    assert content(ours, "/a") == content(theirs, "/a")
+
+
+def test_what_cannot_be_taken_is_listed(
+    transfer: Any, theirs: KazooClient, ours: KazooClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(znode_copy, "TRANSFER_SEQUENCE_MAX", 3)
+    bob = make_digest_acl("bob", "pw", all=True)
+    theirs.create("/c/lock", ephemeral=True, makepath=True)
+    theirs.create("/c/forbidden", b"1", [bob])
+    theirs.create("/c/hidden", b"1", [bob, READ_ONLY])
+    theirs.create("/c/good", b"1")
+    for _ in range(4):
+        theirs.delete(theirs.create("/c/good/id-", sequence=True))
+    theirs.create("/c/" + "x" * 4096)
+    found = transfer("import", "/c", code=1)["problems"]
+    words = {"lock": "ephemeral", "forbidden": "ACL forbids", "hidden": "ADMIN"}
+    words |= {"good": "number 0, not 4", "x" * 4096: "at most 4096"}
+    assert found.keys() == {f"/c/{name}" for name in words}
+    assert all(word in found[f"/c/{name}"] for name, word in words.items()), found
+    assert sorted(ours.get_children("/c")) == ["good", "hidden"]
+    ours.create("/c/forbidden/child", makepath=True)
+    assert transfer("import", "/c", "--resume", "--delete", code=1)["deleted"] == 0
+
+
+def test_what_zookeeper_cannot_take_is_listed(
+    transfer: Any, theirs: KazooClient, ours: KazooClient
+) -> None:
+    everyone = make_acl("world", "anyone", all=True)
+    ours.create("/d/large", b"x" * 2**20, makepath=True)
+    ours.create("/d/small", b"1")
+    ours.create("/d/x509", b"1", [everyone, make_acl("x509", "CN=carl", all=True)])
+    found = transfer("export", "/d", code=1)["problems"]
+    assert found.keys() == {"/d/large", "/d/x509"}
+    assert "at most 1048575 bytes" in found["/d/large"]
+    assert "x509" in found["/d/x509"]
+    assert sorted(theirs.get_children("/d")) == ["small", "x509"]
+    assert theirs.get_acls("/d/x509")[0] == [ANN]  # it is not left open
