@@ -40,6 +40,7 @@ LACKING = {
     "locks": no_load,
     "databases": no_load,
     "transactions": no_load,
+    "transfer": lambda: None if shutil.which("redis-server") else "redis-server is not installed",
     "wan": lambda: no_load() or wan.missing(),
 }
 

@@ -53,6 +53,7 @@ SERVICES = {
     "databases": "Databases with a home datacenter",
     "queues": "The commands of task queues",
     "transactions": "Transactions across shards",
+    "transfer": "Importing from Redis",
 }
 #: In the order in which they run.
 SUITES = (*TITLES, *SERVICES)

@@ -24,7 +24,7 @@ from bench.support.report import SUITES
 from bench.support.runner import Listed
 
 #: In these suites only the nodes run the other version. The clients stay the same.
-NODE_SUITES = ("cluster", "locks", "wan", "databases", "queues", "transactions")
+NODE_SUITES = ("cluster", "locks", "wan", "databases", "queues", "transactions", "transfer")
 
 #: The seconds for one operation in one turn, by the title of a result and a contestant.
 Turn = dict[tuple[str, str], float]
