@@ -220,6 +220,10 @@ def test_other_uses_of_the_file_say_what_to_do(path: Path) -> None:
         pickle.dumps(open_mapped(path))
 
 
+@pytest.mark.skipif(
+    sys.platform == "win32" and "WINEPREFIX" in os.environ,
+    reason="any ProcessPoolExecutor hangs under Wine 8",
+)
 def test_the_workers_of_the_manual(tmp_path: Path) -> None:
     shown = save_files(tmp_path, "workers.py")
     done = run_python(tmp_path, "workers.py")

@@ -149,7 +149,7 @@ def test_torn_writes_and_damage_in_recycled_segments(
     tmp_path: Path, seed: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     random = Random(seed)
-    source, copy = tmp_path / "log", tmp_path / "copy"
+    source = tmp_path / "log"
     with opened(source, direct=bool(seed % 2)) as log:
         for count in range(random.randint(40, 60)):
             log.append(random.randbytes(random.randint(500, 1500)))
@@ -166,10 +166,11 @@ def test_torn_writes_and_damage_in_recycled_segments(
 
     # The power fails during the last write: any of its sectors may have reached the disk.
     caplog.set_level(logging.INFO, "ringleader.storage")
-    for _ in range(8):
+    for attempt in range(8):
         sectors = range(0, len(new), SECTOR_BYTES)
         torn = b"".join(random.choice((old, new))[at : at + SECTOR_BYTES] for at in sectors)
-        put(copy, {**before, name: torn})
+        # The last log still has readers, and Wine keeps their folder.
+        copy = put(tmp_path / f"torn-{attempt}", {**before, name: torn})
         (summary,) = examine.verify(copy).groups
         caplog.clear()
         with opened(copy) as again:
@@ -179,8 +180,8 @@ def test_torn_writes_and_damage_in_recycled_segments(
 
     # It was acknowledged, and then the disk flips a bit or forgets the write.
     damaged = flipped(new, random.randrange(start, end), random.randrange(8))
-    assert_refused(copy, {**after, name: damaged})
-    assert_refused(copy, {**after, name: old})
+    assert_refused(tmp_path / "flipped", {**after, name: damaged})
+    assert_refused(tmp_path / "forgotten", {**after, name: old})
 
 
 @pytest.mark.parametrize("watermark", ["missing", "empty", "older", "damaged", "of another log"])
