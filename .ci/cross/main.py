@@ -29,8 +29,8 @@ Check = tuple[str, Callable[[], str]]
 
 DIGESTS = "tests/vectors/digests.py"
 WRITTEN = HOME / "written"
-#: The seconds after which one program has failed.
-TIMEOUT_S = 1800
+#: The seconds after which one program has failed. The full list of tests is slow in an emulator.
+TIMEOUT_S, FULL_TIMEOUT_S = 1800, 4 * 3600
 
 EVERYWHERE = ["tests/platforms/test_everywhere.py"]
 #: What CI runs, with the compiled Python modules run from their source.
@@ -42,19 +42,22 @@ QUICK = {
 PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/test_keys.py"]
 PORTABLE += ["tests/consensus", "tests/storage", "tests/locks", "tests/sim/test_transcripts.py"]
 NODES = ["tests/platforms/test_nodes.py", "-m", "soak"]
-FULL = {name: [*PORTABLE, "-m", "not slow"] for name in TARGETS}
+FULL = [*PORTABLE, "-m", "not slow"]
 
 
-def python(target: Target | None, *words: object, **env: str) -> str:
+def python(target: Target | None, *words: object, timeout_s: int = TIMEOUT_S, **env: str) -> str:
     """Run a platform's Python, or this one, and return what it has printed."""
-    done = subprocess.run(
-        [*(target.command() if target else [sys.executable]), *map(str, words)],
-        cwd=CHECKOUT,
-        env=os.environ | (target.environment() if target else {}) | env,
-        input=b"",  # Python under Wine does not start with some other kinds of input
-        capture_output=True,
-        timeout=TIMEOUT_S,
-    )
+    try:
+        done = subprocess.run(
+            [*(target.command() if target else [sys.executable]), *map(str, words)],
+            cwd=CHECKOUT,
+            env=os.environ | (target.environment() if target else {}) | env,
+            input=b"",  # Python under Wine does not start with some other kinds of input
+            capture_output=True,
+            timeout=timeout_s,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise RuntimeError(f"{(error.stdout or b'').decode(errors='replace')}\n{error}") from None
     output = done.stdout.decode(errors="replace").replace("\r\n", "\n")
     assert done.returncode == 0, output + done.stderr.decode(errors="replace")
     return output
@@ -89,7 +92,9 @@ def read(target: Target | None) -> str:
 
 def test(target: Target, arguments: list[str], **env: str) -> str:
     pytest = ["-m", "pytest", "-q", "-p", "no:cacheprovider", "--tb=short"]
-    return python(target, *pytest, *arguments, RINGLEADER_QUICK="1", **env).splitlines()[-1]
+    timeout_s = FULL_TIMEOUT_S if arguments == FULL else TIMEOUT_S
+    output = python(target, *pytest, *arguments, timeout_s=timeout_s, RINGLEADER_QUICK="1", **env)
+    return output.splitlines()[-1]
 
 
 def test_nodes(target: Target) -> str:
@@ -121,7 +126,7 @@ def check(targets: list[Target], is_quick: bool, tests: list[str] | None) -> Non
     run_all([(it.name, partial(build, it, with_cores=not is_quick)) for it in targets], 1)
     if is_quick:
         os.environ["RINGLEADER_PURE"] = "cores"
-    lists = QUICK if is_quick else FULL
+    lists = QUICK if is_quick else dict.fromkeys(TARGETS, FULL)
     checks: list[Check] = [
         (it.name, partial(test, it, tests or lists[it.name]))
         for it in targets
