@@ -295,7 +295,7 @@ def expectations() -> dict[str, set[str]]:
     """Lines that end at the cursor, and what has to be offered there."""
     lines = {
         "ringleader simulate --faults cra": {"crash"},
-        "ringleader cluster re": {"rebalance", "remove", "replace", "resume"},
+        "ringleader cluster re": {"rebalance", "recover", "remove", "replace", "resume"},
         "ringleader completion ": set(SHELLS),
     }
     for path, command in TREE.items():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shutil
 import time
+from functools import partial
 from pathlib import Path
 
 import hiredis
@@ -24,6 +25,10 @@ def write(cluster: Cluster, name: str, keys: list[str]) -> None:
     with cluster.connect(name) as client:
         client.send(*(("SET", key, f"v of {key}") for key in keys))
         assert [client.reply() for _ in keys] == [b"OK"] * len(keys)
+
+
+def has_logged(cluster: Cluster, name: str, event: str) -> bool:
+    return event in cluster.nodes[name].log.read_text("utf-8")
 
 
 @pytest.mark.soak
@@ -49,50 +54,55 @@ def test_what_two_of_three_acknowledged_survives_a_lost_disk(
         cluster.launch(a)
         cluster.wait_ready(a, c)
         assert read_all(cluster, c, KEYS) == [f"v of {key}".encode() for key in KEYS]
+        wait_until(lambda: status(cluster, b)["waiting"] is None, "it has fetched its data")
         assert read_all(cluster, b, KEYS[:5]) == [f"v of {key}".encode() for key in KEYS[:5]]
 
 
 @pytest.mark.soak
-def test_a_disk_that_is_lost_in_a_healthy_cluster(tmp_path: Path, consensus: str) -> None:
+def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
         a, b, c = cluster.nodes
         cluster.start()
         write(cluster, a, KEYS)
-        cluster.kill(b)
+        cluster.healthy(b)
+        cluster.kill(b, c)
         mounted = cluster.nodes[b].directory
         mounted.rename(tmp_path / "unmounted")
         cluster.launch(b)
-        wait_until(lambda: status(cluster, b)["waiting"], f"{b} waits")
-        wait_until(lambda: f"{a} and {c} saw" in status(cluster, b)["waiting"], "both told it")
-        said = status(cluster, b)["waiting"]
-        for words in ("lost its data", "Mount that disk", "--refetch"):
-            assert words in said
+        wait_until(lambda: f"{a} saw" in (status(cluster, b)["waiting"] or ""), "it is told")
+        for words in ("lost its data", "Mount that disk", f"without data: {c}"):
+            assert words in status(cluster, b)["waiting"]
         assert status(cluster, b)["shards"] == []
         code, page = health(cluster, b)
         assert code == 503
-        assert "--refetch" in page
-        assert health(cluster, a)[0] == 200
+        assert "Mount that disk" in page
         for name, event in ((b, "this node votes in no shard"), (a, "a peer lost its disk")):
-            lines = cluster.nodes[name].log.read_text("utf-8").splitlines()
-            (line,) = [each for each in lines if event in each]
-            assert "--refetch" in line
+            wait_until(partial(has_logged, cluster, name, event), event)
         shown = CliRunner().invoke(app, ["status", "--config", str(cluster.config), "--check"])
         assert shown.exit_code == 1
         assert re.search(rf"^{b} .* waiting ", shown.output, re.MULTILINE)
-        assert "--refetch" in shown.output
-        # It still brings commands to the others, and its vote is not needed for them.
-        write(cluster, b, KEYS)
-        # The disk is mounted again: nothing else is to be done.
-        cluster.kill(b)
-        shutil.move(mounted, tmp_path / "empty")
-        shutil.move(tmp_path / "unmounted", mounted)
-        cluster.start(b)
-        wait_until(lambda: status(cluster, b)["waiting"] is None, f"{b} takes part")
-        # It is gone for good: the node comes back as a new member, from an empty directory.
+
+        def mount() -> None:
+            cluster.kill(b)
+            shutil.rmtree(mounted)
+            shutil.copytree(tmp_path / "unmounted", mounted)
+            cluster.launch(b)
+
+        # The others cannot do without it yet, so nothing was given up.
+        mount()
+        cluster.wait_ready(a, b)
+        assert not (mounted / "refetch.json").exists()
+        # Now they can: it comes back as a new member, from an empty directory.
+        cluster.start(c)
         cluster.kill(b)
         shutil.rmtree(mounted)
-        cluster.launch(b, options=["--refetch"])
-        wait_until(lambda: status(cluster, b)["waiting"] is None, f"{b} is back")
+        cluster.launch(b)
+        wait_until((mounted / "refetch.json").exists, "it fetches all data")
+        cluster.healthy(a)
+        # The first disk is out of date now, and is fetched again if it is mounted after all.
+        mount()
+        wait_until((mounted / "refetch.json").exists, "it fetches all data again")
+        cluster.healthy(a)
         cluster.kill(a)
         cluster.wait_ready(b, c)
         assert read_all(cluster, b, KEYS) == [f"v of {key}".encode() for key in KEYS]
@@ -113,9 +123,7 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
         cluster.kill(b)
         shutil.rmtree(cluster.nodes[b].directory)
         cluster.launch(b)
-        wait_until(lambda: "--refetch" in (status(cluster, b)["waiting"] or ""), "it waits")
-        cluster.kill(b)
-        cluster.launch(b, options=["--refetch"])
+        wait_until((cluster.nodes[b].directory / "refetch.json").exists, "it fetches all data")
         wait_until(lambda: status(cluster, b)["waiting"] is None, f"{b} is back")
         cluster.wait_ready()
         assert read_all(cluster, b, KEYS) == [f"v of {key}".encode() for key in KEYS]

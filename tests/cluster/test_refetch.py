@@ -1,4 +1,4 @@
-"""A node whose log is damaged or lost, and that fetches everything again."""
+"""A node whose log is damaged or lost fetches everything again, without an operator."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
-from cluster.test_identity import refusal
 
 pytestmark = pytest.mark.soak
 
@@ -46,26 +45,19 @@ def test_a_node_that_lost_its_log_becomes_a_voter_again(
         if has_map:
             wait_until((cluster.nodes["eu-3"].directory / "admin.key").exists, "it has the map")
         cluster.kill("eu-3")
+        said = "another disk"
         if loss == "damaged":
-            name = damage(log_of(cluster, "eu-3"))
-            said = refusal(cluster, "eu-3")
-            assert name in said
-            assert "byte" in said
-            assert "--refetch" in said
+            said = damage(log_of(cluster, "eu-3"))
         elif loss == "emptied":
             shutil.rmtree(log_of(cluster, "eu-3"))
-            said = refusal(cluster, "eu-3")
-            assert "the log is gone" in said
-            assert "--refetch" in said
+            said = "the log is gone"
         else:
             shutil.rmtree(cluster.nodes["eu-3"].directory)
-        cluster.launch("eu-3", options=["--refetch"])
-        cluster.wait_ready("eu-3")
+        cluster.start("eu-3")
         marker = cluster.nodes["eu-3"].directory / "refetch.json"
         wait_until(lambda: '"shards": []' in marker.read_text("utf-8"), "all shards are back")
-        assert len(list(cluster.nodes["eu-3"].directory.glob("log.replaced-*"))) == (
-            0 if loss == "gone" else 1
-        )
+        assert said in cluster.nodes["eu-3"].log.read_text("utf-8")
+        assert len([*cluster.nodes["eu-3"].directory.glob("log.replaced-*")]) == 1
         # It counts: the others may lose one.
         cluster.kill("eu-1")
         assert cluster.call("eu-3", "GET", "k7") == b"v7"

@@ -8,6 +8,7 @@ import contextlib
 import errno
 import json
 import os
+import re
 import shutil
 import time
 from collections.abc import Callable
@@ -78,6 +79,7 @@ class Boot:
         #: Of each shard that it votes in at once: its voters, and its term.
         self.shards: dict[int, tuple[set[str], int]] = {}
         self.asks: list[tuple[int, bytes]] = []
+        self.waiting: str | None = None
 
     def run(self, then: Callable[[Node], None] = lambda _: None) -> Boot:
         async def begin() -> None:
@@ -93,6 +95,7 @@ class Boot:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
                 self.asks = [(each.number, each.action) for each in node.admission.premap.rejoins]
+                self.waiting = node.waiting
                 then(node)
             finally:
                 node.disk.close()
@@ -152,11 +155,46 @@ def test_a_log_that_is_gone_is_not_a_new_one(used: Path, lose: Callable[[Path], 
     assert Boot(used).run().shards[0] == ({"n1", "n2", "n3"}, TERM)
     lose(used / "log")
     for _ in range(2):
-        with pytest.raises(LogDamagedError, match=r"n1/log: .*--refetch"):
-            Boot(used).run()
+        boot = Boot(used).run()
+        assert (boot.shards, boot.asks) == ({}, [])
+        assert re.match(r"its log cannot be trusted: .*n1/log: .*fetches all data", boot.waiting)
     again = Boot(used, refetch=True).run()
     assert again.shards == {}
     assert again.asks == [(0, LEAVE), (1, LEAVE)]
+
+
+def test_a_node_that_has_the_only_copy_refuses_to_start_without_its_log(tmp_path: Path) -> None:
+    Boot(tmp_path, nodes=1).run(promise)
+    lose_files(tmp_path / "log")
+    with pytest.raises(LogDamagedError, match="from a backup"):
+        Boot(tmp_path, nodes=1).run()
+
+
+def test_only_the_last_log_is_kept_unless_its_refetch_is_unfinished(used: Path) -> None:
+    def finish(node: Node) -> None:
+        for number in range(2):
+            node.admission._on_rebuilt(number)
+
+    Boot(used, refetch=True).run()
+    Boot(used, refetch=True).run(finish)
+    assert len([*used.glob("log.replaced-*")]) == 2
+    Boot(used, refetch=True).run()
+    assert len([*used.glob("log.replaced-*")]) == 1
+
+
+def test_a_retired_log_stays_retired_until_it_is_fetched_again(used: Path) -> None:
+    def retire(node: Node) -> None:
+        node.admission.retire("it is too old")
+        assert node.admission.restart.is_set()
+        assert all(shard.driver.failed for shard in node.shards)
+
+    Boot(used).run(retire)
+    for _ in range(2):
+        boot = Boot(used).run()
+        assert boot.shards == {}
+        assert "it is too old" in boot.waiting
+    Boot(used, refetch=True).run()
+    assert Boot(used).run().asks == [(0, LEAVE), (1, LEAVE)]
 
 
 def test_a_first_start_that_ended_early_is_begun_again(
@@ -397,8 +435,9 @@ def test_shards_that_are_back_stay_back(used: Path) -> None:
     later = Boot(used).run()
     assert later.asks == [(1, LEAVE)]
     lose_files(used / "log")
-    with pytest.raises(LogDamagedError, match="--refetch"):
-        Boot(used).run()
+    damaged = Boot(used).run()
+    assert (damaged.shards, damaged.asks) == ({}, [])
+    assert "its log cannot be trusted" in damaged.waiting
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b"[]", b'{"incarnation": 5, "shards": []}'])

@@ -212,7 +212,7 @@ def test_a_join_continues_after_a_crash(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("consensus", BOTH)
-def test_a_lost_disk_does_not_vote_and_each_label_refetches_once(
+def test_a_lost_disk_is_fetched_again_and_each_label_refetches_once(
     tmp_path: Path, consensus: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     with running(tmp_path, consensus=consensus) as cluster:
@@ -221,13 +221,10 @@ def test_a_lost_disk_does_not_vote_and_each_label_refetches_once(
         cluster.nodes["c"].stop()
         shutil.rmtree(tmp_path / "c")
         c = cluster.start("c")
-        why = wait_for(lambda: "lost its data" in (it := c.runtime.waiting or "") and it, "a text")
-        assert 'refetch="a new label"' in why
-        assert not c.runtime.shards
-        wait_for(lambda: 'refetch="a new label"' in caplog.text, "the remedy in the log")
-        assert "--" not in why + caplog.text
-        c = cluster.start("c", refetch="first")
-        wait_for(lambda: not c.runtime.waiting and local_total(c) == 115, "the refetch")
-        assert cluster.start("c", refetch="first").runtime.admission.refetch.incarnation == 1
-        assert cluster.start("c", refetch="second").runtime.admission.refetch.incarnation == 2
-        assert cluster.start("c", refetch="first").runtime.admission.refetch.incarnation == 2
+        wait_for(lambda: c.runtime.admission.refetch.incarnation == 1, "the refetch")
+        wait_for(lambda: not c.runtime.waiting and local_total(c) == 115, "its end")
+        assert "lost its data" in caplog.text
+        assert "--" not in caplog.text
+        add(c, 1)
+        for label, count in (("first", 2), ("first", 2), ("second", 3), ("first", 3)):
+            assert cluster.start("c", refetch=label).runtime.admission.refetch.incarnation == count

@@ -1,8 +1,12 @@
-"""Decides whether a node may vote in its groups, as its data directory may be new or replaced.
+"""Decides whether a node may vote in its groups, as its data may be new, damaged or lost.
 
 A node that has lost its disk could vote twice in one term. So a node with a new directory starts no
 replica until its peers confirm that they know no earlier disk under its name (`datadir.disks`). It
 also must not bootstrap a second cluster beside one that it belonged to (`datadir.prior_cluster`).
+
+There is one way back from a log that is damaged, lost or out of date. The node runs none of that
+log's replicas, which are then like crashed ones. As soon as the other replicas can do without it,
+it refetches: it moves the log aside, and returns to each group as a learner with a new replica id.
 """
 
 from __future__ import annotations
@@ -66,6 +70,9 @@ class Admission:
         has_adopted_map: whether the membership agent, not the cluster file, decides on replicas.
         is_stopped: whether the node is stopping or its disk has failed; it then does not begin to
             vote.
+        restart: is set when this node must stop and start again.
+        must_refetch: whether that start must be a refetch.
+        discard_shared: deletes this node's replicas of all groups that have other replicas.
         fenced: is set when this node must stop, because it has bootstrapped a second cluster.
     """
 
@@ -122,10 +129,13 @@ class Admission:
             cell=reserved.nodes if reserved else (),
             has_all_records=self.level.made_at > level.FIRST,
             is_new=is_new,
-            needs_all=config.is_embedded,
+            nodes=[node.name for node in written.nodes],
             on_report=self._on_disk_report,
         )
-        self.fenced = asyncio.Event()
+        self.disks.damage = identity.read(directory).get(identity.RETIRED, "")
+        self.fenced, self.restart = asyncio.Event(), asyncio.Event()
+        self.must_refetch = self._is_in_map = False
+        self.discard_shared: Callable[[], None] = lambda: None
         self._listens_until_s = math.inf
         #: The evidence that this node belonged to a prior cluster, or "".
         self._evidence = ""
@@ -139,18 +149,25 @@ class Admission:
         #: The event and the node of each error that `log_once` has logged.
         self._logged: set[tuple[str, str]] = set()
 
-    def start(self, registry: ReplicaRegistry, on_failure: Callable[[StorageError], None]) -> None:
+    def start(
+        self,
+        registry: ReplicaRegistry,
+        on_failure: Callable[[StorageError], None],
+        on_admit: Callable[[], None],
+    ) -> None:
         """Start the replicas that the cluster file gives this node, if it may vote.
 
         This does nothing once the cluster map decides on the replicas.
 
-        `on_failure` is called if the permission to vote cannot be recorded on disk.
+        `on_failure` is called if the permission to vote cannot be recorded on disk. `on_admit`
+        is called just before a new node begins to vote.
         """
         self._registry, self._peers, self._on_failure = registry, registry.peers, on_failure
+        self._on_admit, registry.on_loss = on_admit, self.retire
         self.premap = PremapReplicas(registry, self.logger, self._on_rebuilt)
         self._peers.hello.on_prior_cluster = self._on_prior_cluster
         if registry.wal.groups and self.disks.state == disks.NEW and not self.disks.restored:
-            self.disks.admit()  # meanwhile, a release without disk ids has used this directory
+            self.disks.admit({})  # meanwhile, a release without disk ids has used this directory
         self._start_replicas(self.specs.values())
         self._check_disks()
 
@@ -165,6 +182,30 @@ class Admission:
         sharing = {name for group in groups if len(group.replicas) > 1 for name in group.replicas}
         self.disks.pinned = {name for name, node in map.nodes.items() if node.has_joined}
         self.disks.unrelated = map.nodes.keys() - sharing - self.disks.pinned
+        was_in_map, self._is_in_map = self._is_in_map, map.nodes[self.name].disk_id == self.disks.id
+        if was_in_map and not self._is_in_map and self.can_refetch:
+            self.retire("the cluster has gone on with another directory of this node")
+
+    def retire(self, why: str) -> None:
+        """Stop all replicas for good, because the log is older than what this node has promised.
+
+        They share one disk, so none of them can be trusted. The node then restarts without them.
+        But if it has the only replica of some group, it keeps its log and deletes the others.
+        """
+        if self.disks.damage:
+            return
+        self.logger.error("this node lost entries that it had acknowledged", why=why)
+        if self.has_adopted_map and not self.can_refetch:
+            self.discard_shared()
+            return
+        self.disks.damage = why
+        self._registry.halt()
+        try:
+            identity.update(self.directory, {identity.RETIRED: why})
+        except (OSError, RingleaderError) as error:
+            self._on_failure(StorageError(f"{self.directory}: {error}"))
+        else:
+            self.restart.set()
 
     def step(self) -> None:
         """Let this node vote if that has become safe, and continue to start its replicas.
@@ -176,6 +217,7 @@ class Admission:
         until_s = self.host.monotonic_s() + prior_cluster.LISTEN_S - rejoin.PERIOD_S
         self._listens_until_s = min(self._listens_until_s, until_s)
         self._check_disks()
+        self._refetch_if_lost()
         self._bootstrap_reserved_group()
         self.premap.step()
 
@@ -212,16 +254,26 @@ class Admission:
             )
         if self.disks.state == disks.MEMBER:
             return None
-        if self.disks.state == disks.NEW and not self._shares_a_group:
+        if self.disks.state == disks.NEW and not self._vote_blockers():
             return "its directory is new, so it waits briefly for nodes of an earlier cluster"
+        remedy = self.remedy()
+        if self.disks.state == disks.LOST and self.can_refetch:
+            remedy = "It fetches all data again once the other replicas can do without it"
         why = self.disks.explain(
-            self._vote_blockers(), self.remedy(), is_embedded=self.written.is_embedded
+            self._vote_blockers(), remedy, is_embedded=self.written.is_embedded
         )
         if self._is_paused:
             return f"{why}; run `ringleader cluster resume`, because moves are paused"
         fetched = [self._registry.spec(number) for number in self.refetch.shards]
+        if self.disks.state == disks.LOST:
+            fetched = self._shared_groups()
         lacking = rejoin.groups_without_quorum(self.name, fetched, self._peers.has_data)
-        return f"{why}; {rejoin.describe(lacking, fetched)}" if lacking else why
+        if not lacking:
+            return why
+        why = f"{why}; {rejoin.describe(lacking, fetched)}"
+        if self.config.epoch and self.level.active >= level.RECOVERY:
+            why += ". If their data is lost for good, use `ringleader cluster recover`"
+        return why
 
     def unreplicated_group(self) -> str | None:
         """Return the name of a group whose only replica is on this node, or None."""
@@ -238,16 +290,25 @@ class Admission:
         return f"Start this node with {option}: it fetches all data from the other replicas"
 
     @property
+    def can_refetch(self) -> bool:
+        """True if other nodes have replicas of all this node's groups."""
+        return len(self.config.nodes) > 1 and self.unreplicated_group() is None
+
+    @property
     def _shares_a_group(self) -> bool:
         """True if this node has a group with replicas on other nodes."""
         return any(len(spec.replicas) > 1 for spec in self.config.groups_of(self.name))
+
+    def _shared_groups(self) -> list[ShardLayout]:
+        """Return this node's groups that other nodes could give back to it."""
+        return [it for it in self.config.groups_of(self.name) if has_other_copies(it)]
 
     # --- admission ------------------------------------------------------------------------------
 
     def admit(self) -> bool:
         """Record durably that this node may vote. Return False if the disk has failed."""
         try:
-            self.disks.admit()
+            self.disks.admit(self._peers.abouts())
         except (OSError, RingleaderError) as error:
             self.is_stopped = True
             self._on_failure(StorageError(f"{self.directory}: {error}"))
@@ -285,6 +346,7 @@ class Admission:
         if self.disks.state in (disks.NEW, disks.LOST) and self._may_be_admitted():
             self._was_lost = self.disks.state == disks.LOST
             self._evidence = ""
+            self._on_admit()
             if self._was_lost and self.config.epoch:
                 self.disks.is_resuming = True  # the map says what it holds: `AgentHost._resume`
             elif self.admit():
@@ -312,20 +374,19 @@ class Admission:
             self.log_once(
                 "a peer lost its disk",
                 peer,
-                f"mount its old disk, or start it with {self.written.refetch_option}: until then "
-                "its votes do not count",
+                "its votes do not count until it has its old disk back, or has fetched its data",
             )
 
     def _may_be_admitted(self) -> bool:
         """Return whether no group can depend on votes or entries that this node has lost."""
-        if self._registry.wal.failed is not None:
+        if self._registry.wal.failed is not None or self.disks.damage:
             return False
         is_new = self.disks.state == disks.NEW
         if self._evidence and (is_new or not self.config.epoch):
             return False
         if self._shares_a_group:
             return is_new and not self._vote_blockers()
-        if is_new and self._listens_for_prior_cluster:
+        if is_new and (self._listens_for_prior_cluster or self._vote_blockers()):
             return False
         # No other replica counts on its votes, unless a map differs from the cluster file.
         knows_groups = self.level.active < level.MAPPED or self.config.epoch > 0
@@ -368,6 +429,21 @@ class Admission:
 
     # --- refetch --------------------------------------------------------------------------------
 
+    def _refetch_if_lost(self) -> None:
+        """Have a node that lost its data restart with a refetch, once its groups can do without it.
+
+        Until then its directory stays as it is, so that mounting the right disk undoes everything.
+        """
+        if self.disks.state != disks.LOST or not self.can_refetch or self.restart.is_set():
+            return
+        if self.level.active >= level.MAPPED and not self.has_adopted_map:
+            return  # the cluster file may name other replicas
+        has_data = self._peers.has_data
+        lacking = rejoin.groups_without_quorum(self.name, self._shared_groups(), has_data)
+        if not lacking and any(map(has_data, self._peers.names)):
+            self.must_refetch = True
+            self.restart.set()
+
     def _begin_refetch(self) -> None:
         """Record that this node must fetch all its groups from their other replicas.
 
@@ -393,6 +469,7 @@ class Admission:
             )
         numbers = [number for number in self.specs if self.services.is_bootstrapped(number)]
         self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))
+        identity.update(self.directory, {identity.RETIRED: None})
         self.logger.warning("fetching all shards from the other replicas")
 
     def update_refetch(self, remaining: set[int], *, is_paused: bool) -> None:
@@ -414,6 +491,8 @@ class Admission:
             self.logger.error("cannot record that the shard was rebuilt", error=str(error))
         if database := self._registry.spec(number).database:
             self.logger.info("a database has its replica again", database=database)
-        elif number != MAP_GROUP:
+        elif number < MAP_GROUP:
             self.logger.info("rebuilt shard from other replicas", shard=number)
+        elif number != MAP_GROUP:
+            self.logger.info(f"{title(number)} has its replica again")
         self._peers.announce()

@@ -2,7 +2,7 @@
 
 A node first runs the replicas that its cluster file gives it (`premap`). Then it *adopts* the
 cluster map: it records those replicas in `map.json`, and from then on the agent starts and drops
-replicas. A node that lost its disk only stores the map, and routes by it. It sends no reports, so
+replicas. A node that lost its data only stores the map, and routes by it. It sends no reports, so
 it counts as down and gets no replica.
 """
 
@@ -79,7 +79,7 @@ class AgentHost:
         self.name = admission.name
         self.now_s, self.wall_ms = registry.clock.now_s, registry.clock.wall_ms
         self.start_replica, self.drop_replica = registry.start_driver, registry.drop
-        self.is_up = registry.peers.is_up
+        self.is_up, self.restart = registry.peers.is_up, admission.restart.set
         self.removed = asyncio.Event()
         self._admission = admission
         self._disk = admission.disks.id.hex()
@@ -103,6 +103,10 @@ class AgentHost:
         self._overrides = addresses.read(admission.directory).overrides
         found = map_file.read(admission.directory)
         admission.has_adopted_map = found is not None
+        #: The replicas of a damaged log. They stay on record, because the right disk may return.
+        self._unusable: dict[int, LocalReplica] = {}
+        if found and admission.disks.damage:
+            self._unusable, found = found.held, AgentState(found.map)
         #: The addresses that the map had, if all nodes have new addresses at this start.
         self._former = relocation.former_addresses(
             registry.config.nodes, found.map if found else None
@@ -115,6 +119,7 @@ class AgentHost:
             registry.config.limits.patience_ms,
             registry.config.tls.clients,
             own.client_host,
+            registry.config.locks.timeout_ms_max if registry.config.locks else 0,
         )
         self._tls = registry.config.tls
         self._key_lock = threading.Lock()
@@ -128,6 +133,7 @@ class AgentHost:
             node_state=node_state,
             make_splitter=admission.services.shard_owner.splitter,
         )
+        admission.discard_shared = self.agent.replicas.discard_shared
         self.agent.round_trips = registry.config.round_trips or registry.config.wan
         registry.diverged = lambda: self.agent.executor.diverged
 
@@ -264,6 +270,8 @@ class AgentHost:
         if not admission.has_lost_disk and self.name in self._initial_members:
             held[MAP_GROUP] = LocalReplica(0, self._initial_members)
         try:
+            if admission.disks.damage:  # the list lacks the replicas of that log
+                identity.update(admission.directory, {identity.RETIRED: admission.disks.damage})
             map_file.write(admission.directory, AgentState(map, held))
         except OSError as error:
             admission.log_once("cannot save the cluster map", self.name, str(error))
@@ -454,6 +462,18 @@ class AgentHost:
             self._peers.send_data(node, PREFIX + data)
             self._wake()
 
+    def has_lost_data(self, node: str) -> bool:
+        """Return whether a node is connected, and says that it runs no replica of its own.
+
+        A node that waits to refetch shows no disk, and does not count: it may still have data.
+        """
+        about = self._peers.abouts().get(node)
+        return about is not None and about.state == disks.LOST and bool(about.disk)
+
+    def position(self, group: int) -> tuple[int, int]:
+        """Return the term and the index of the last entry in this node's log of a group."""
+        return self._registry.wal.group(group).stored_position[1:]
+
     def size(self, group: int) -> int:
         """Return the approximate bytes of a snapshot of this node's replica of a group."""
         return self._registry.running[group].machine.snapshot_size
@@ -503,7 +523,9 @@ class AgentHost:
         This blocks, and raises OSError.
         """
         self._write_marker(state.map)
-        map_file.write(self._admission.directory, state)
+        map_file.write(
+            self._admission.directory, AgentState(state.map, self._unusable | state.held)
+        )
         if state.map and self._overrides:
             self._overrides = relocation.active_overrides(self._overrides, state.map)
             addresses.update(self._admission.directory, overrides=self._overrides)

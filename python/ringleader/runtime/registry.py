@@ -6,12 +6,14 @@ import asyncio
 import contextlib
 from bisect import insort
 from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Any
 
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
+from ringleader.consensus.repair import LossNotice
 from ringleader.errors import RingleaderError
 from ringleader.limits import DRAIN_SECONDS_MAX
 from ringleader.runtime.base.callbacks import ignore
@@ -20,8 +22,9 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member
+from ringleader.runtime.groups import takeover
 from ringleader.runtime.groups.election_grace import ElectionGrace
-from ringleader.runtime.groups.factory import DivergenceFilter, ShardTransport, make_driver
+from ringleader.runtime.groups.factory import DivergenceFilter, ShardTransport, make_core
 from ringleader.runtime.groups.interfaces import CommandMeter
 from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
@@ -48,6 +51,7 @@ class ReplicaRegistry:
         serving: the replicas that belong to services: all except the replica of the cluster map.
         shards: the replicas of shards, ordered by number.
         sizes: the bytes in memory of each serving replica, as of the last call of `changed`.
+        on_loss: is called with the reason if a replica turns out to have lost entries.
         diverged: returns the nodes whose replica has diverged, by group.
     """
 
@@ -73,6 +77,7 @@ class ReplicaRegistry:
         self.shards: list[Replica] = []
         self.sizes: dict[int, int] = {}
         self.diverged: Callable[[], Mapping[int, Collection[str]]] = dict
+        self.on_loss: Callable[[str], None] = ignore
         self._services = services
         self._pacer = pacer
         self._meter = meter
@@ -107,6 +112,7 @@ class ReplicaRegistry:
         initial_members: Sequence[str],
         replica_id: int = 0,
         map_machine: StateMachine | None = None,
+        takeover_commands: Sequence[bytes] | None = None,
     ) -> Replica:
         """Start this node's replica of a group from its log, or return it if it runs already.
 
@@ -114,6 +120,8 @@ class ReplicaRegistry:
             initial_members: the group's members until its log says otherwise.
             map_machine: the state machine, if the group is that of the cluster map. Every other
                 machine comes from the service that owns the group.
+            takeover_commands: if given, the replica takes the group over with these commands and
+                those of the service, unless it has done so before (`groups.takeover`).
         """
         if number in self.running:
             return self.running[number]
@@ -125,19 +133,28 @@ class ReplicaRegistry:
         if owner and owner.may_diverge:
             transport = DivergenceFilter(transport, machine)
             storage.may_snapshot = lambda: machine.divergence is None
-        driver = make_driver(
+        found = self._services.shard_owner.prepared_log(number) if is_routed else None
+        found = found or storage.load()
+        core_of = partial(
+            make_core,
             self.peers.host,
             self.config,
             member(self.peers.name, replica_id),
             self.spec(number),
             initial_members,
-            storage,
-            transport,
-            machine,
-            self._pacer,
-            self._services.shard_owner.prepared_log(number) if is_routed else None,
             eager_commit=owner is not None and owner.eager_commit,
         )
+        core = core_of(found)
+        if takeover_commands is not None and takeover.is_due(core):
+            own = owner.after_loss(number, self.clock.wall_ms()) if owner else ()
+            core = core_of(takeover.write(core, found, storage, [*takeover_commands, *own]))
+        sizes = self.peers.host.sizes
+        driver = self.peers.host.driver(
+            number, core, storage, transport, machine,
+            forward=False, snapshot_bytes=sizes.snapshot_bytes_min,
+            keep_entries=sizes.keep_entries_max, patience_ticks=self.config.patience_ticks,
+            pacer=self._pacer,
+        )  # fmt: skip
         replica = self.running[number] = Replica(
             number,
             driver,
@@ -162,6 +179,9 @@ class ReplicaRegistry:
         if owner:
             self.serving[number] = replica
             owner.replica_started(replica)
+        if core.repairing:
+            why = f"an earlier release had begun to repair {title(number)}"
+            self.peers.loop.call_soon(self.on_loss, why)
         return replica
 
     def _limit_leases(self, peer: str, lease_ms: int) -> None:
@@ -187,9 +207,15 @@ class ReplicaRegistry:
         replica_id: int,
         initial_members: Sequence[str],
         machine: StateMachine | None,
+        takeover_commands: Sequence[bytes] | None = None,
     ) -> Driver:
         """Start a replica that the cluster map calls for, unless it runs. Return its driver."""
-        return self.start(group, initial_members, replica_id, machine).driver
+        return self.start(group, initial_members, replica_id, machine, takeover_commands).driver
+
+    def halt(self) -> None:
+        """Make all replicas stop voting and answering at once, and keep their logs."""
+        for replica in self.running.values():
+            replica.driver.close()
 
     def drop(self, group: int, done: Callable[[], None]) -> None:
         """Stop a group's replica if it runs, delete its log and snapshots, and then call `done`.
@@ -267,12 +293,16 @@ class ReplicaRegistry:
     def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
         """Deliver a peer's consensus messages to their replicas, in one batch for each group.
 
-        A message for a replica id that does not run here is dropped.
+        A message for a replica id that does not run here is dropped. A leader's notice of lost
+        entries never reaches a core, which would repair itself under its old id.
         """
         running = self.running
         by_driver: dict[Driver, list[Message]] = {}
         for number, message in messages:
             if (replica := running.get(number)) is not None and message.to == replica.core.id:
+                if type(message) is LossNotice:
+                    self.on_loss(f"the leader of {replica.title or title(number)} has noticed that")
+                    return
                 by_driver.setdefault(replica.driver, []).append(message)
         for driver, batch in by_driver.items():
             driver.receive_all(batch)

@@ -46,8 +46,8 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.expiry import KeyExpiry
+from ringleader.runtime.groups.losses import LossMonitor
 from ringleader.runtime.groups.proposer import Proposer
-from ringleader.runtime.groups.repair import RepairMonitor
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
@@ -238,11 +238,9 @@ class Runtime:
                 on_pressure=self._on_log_pressure,
                 has_begun=recorded is not None and recorded >= incarnation,
             )
-            self._steps = self._steps_of_turn()
             on_step("reading and checking the log")
-            self._load_log()
-            # This must be on record before the node votes or acknowledges anything.
-            identity.record_log(directory, incarnation)
+            self._has_log = self._load_log()
+            self._steps = self._steps_of_turn()
             self.registry = ReplicaRegistry(
                 config,
                 self.wal,
@@ -254,10 +252,10 @@ class Runtime:
                 self.metrics,
                 self.proposer.add,
             )
-            repairs = RepairMonitor(
-                self.registry.running, self.peers.level, logger, self.observer.label, config.tick_ms
+            losses = LossMonitor(
+                self.registry.running, self.level, logger, self.observer.label, config.tick_ms
             )
-            self.clock.drivers += [repairs, self.observer.turns]
+            self.clock.drivers += [losses, self.observer.turns]
             self.shards = self.registry.shards
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
             for service in services:
@@ -284,27 +282,37 @@ class Runtime:
                 **{it.prefix: it.receive for it in self.services.listeners if it.prefix},
             }
             on_step("loading the data into memory")
-            admission.start(self.registry, self._on_storage_failure)
+            admission.start(self.registry, self._on_storage_failure, self._raise_level_to_vote)
             self.agent_host.start()
         except BaseException:
             self.disk.close()
             raise
 
-    def _load_log(self) -> None:
-        """Read and check the write-ahead log.
+    def _load_log(self) -> bool:
+        """Read and check the write-ahead log. Return False if the node must run without it.
 
-        An error's message names the directory. If the log is damaged, it also names the remedy.
+        It does so if the log is damaged and other nodes have the data. Otherwise an error's message
+        names the directory, and for damage also the remedy.
         """
+        admission = self.admission
         try:
+            if admission.disks.damage:
+                raise LogDamagedError(admission.disks.damage)
             self.wal.load()
         except StorageError as error:
             has_path = str(self.directory) in str(error)
             text = str(error) if has_path else f"{self.directory / 'log'}: {error}"
-            if isinstance(error, LogDamagedError):
-                raise LogDamagedError(f"{text}. {self.admission.remedy()}") from error
-            if has_path:
-                raise
-            raise StorageError(text) from error
+            if not isinstance(error, LogDamagedError):
+                if has_path:
+                    raise
+                raise StorageError(text) from error
+            if not admission.can_refetch:
+                raise LogDamagedError(f"{text}. {admission.remedy()}") from error
+            admission.disks.damage = text
+            return False
+        # This must be on record before the node votes or acknowledges anything.
+        identity.record_log(self.directory, admission.refetch.incarnation)
+        return True
 
     def _use_passwords(self) -> None:
         """Let peers prove only those passwords of this node's file that nobody has revoked."""
@@ -410,7 +418,7 @@ class Runtime:
         return (
             self.proposer.flush,
             self.peers.flush,
-            self.wal.flush,
+            *[self.wal.flush] * self._has_log,
             self.peers.flush,  # messages that waited only for earlier writes
             *self.services.overrides(Worker.after_turn),
         )
@@ -659,6 +667,18 @@ class Runtime:
             for why in self.raise_level(to):
                 self.logger.warning("the feature level cannot be raised", to=to, why=why)
 
+    def _raise_level_to_vote(self) -> None:
+        """Give a new cluster all its features before this node begins to vote in it.
+
+        With `--new`, the initial members that are absent do not count.
+        """
+        met = {name: about for name, about in self.peers.abouts().items() if about}
+        if self.has_new_directory and all(it.state == disks.NEW for it in met.values()):
+            to = level.bootstrap_level(self.level, met)
+            if not self.peers.auth.level_blockers(to):
+                with contextlib.suppress(OSError, RingleaderError):  # the admission fails too
+                    self.peers.raise_level(to)
+
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success.
 
@@ -687,7 +707,7 @@ class Runtime:
         if warning is not None and self.timing_warning is None:
             self.logger.warning(warning)
         self.timing_warning = warning
-        if self.wal.idle:
+        if self._has_log:
             self.wal.mark()
 
     def _allow_for_large_frame(self, sender: str) -> None:

@@ -268,6 +268,10 @@ class GroupOwner(Service, ABC):
     def transport(self, group: int) -> Transport:
         """Return the object through which a new replica sends its consensus messages."""
 
+    def after_loss(self, group: int, now_ms: int) -> list[bytes]:
+        """Return the log entries that follow a forced recovery, which may have lost entries."""
+        return []
+
     def replica_started(self, replica: Replica) -> None:
         """Handle the start of a replica of this service, whose state may not be restored yet."""
 

@@ -114,7 +114,7 @@ class World:
         if node.state == NEW and not node.vote_blockers(
             said, lambda other: other not in self.nodes
         ):
-            node.admit()
+            node.admit(said)
             self.entries.setdefault(name, set())
 
     def announce(self, name: str) -> None:
@@ -241,21 +241,49 @@ def test_initial_members_come_in_any_order(tmp_path: Path) -> None:
     world.start("b")
     assert parts(world) == {"b": NEW}, "it could be one that lost its disk"
     world.start("c")
-    assert parts(world) == {"b": MEMBER, "c": MEMBER}
+    assert parts(world) == {"b": NEW, "c": NEW}, "both could have lost their disks"
+    said = {"c": world.heard["c", "b"]}
+    why = world.nodes["b"].explain(world.nodes["b"].vote_blockers(said, lambda name: True), "")
+    assert "a cannot be asked" in why
+    assert "--new" in why
     world.start("a")
     assert set(parts(world).values()) == {MEMBER}
 
 
-def test_an_initial_member_that_stops_before_the_other_heard_of_it(tmp_path: Path) -> None:
+def first_to_vote(world: World, rng: random.Random) -> str:
+    """Start all nodes, and deliver HELLOs until one of them votes."""
+    for name in world.names:
+        world.start(name)
+    while not world.members():
+        world.deliver(*rng.choice([key for key, some in world.wires.items() if some]))
+    return world.members()[0]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_initial_members_that_stop_before_they_hear_of_the_bootstrap(
+    tmp_path: Path, seed: int
+) -> None:
     world = World(tmp_path, "abc")
-    world.start("a")
-    world.start("b")
-    world.deliver("b", "b", "a")
-    world.deliver("b", "a", "b")
-    assert {name: node.state for name, node in world.nodes.items()} == {"a": NEW, "b": MEMBER}
-    world.kill("b")
-    world.start("b")
-    assert parts(world) == {"a": MEMBER, "b": MEMBER}
+    first = first_to_vote(world, random.Random(seed))
+    for name in world.names:
+        world.kill(name)
+    late = min({*world.names} - {first})
+    world.start(first)
+    world.start(late)
+    assert parts(world) == {first: MEMBER, late: MEMBER}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_disk_that_is_lost_during_the_bootstrap_is_not_listed_again(
+    tmp_path: Path, seed: int
+) -> None:
+    """The other two still count as new, and must not bootstrap with the second disk."""
+    world = World(tmp_path, "abc")
+    first = first_to_vote(world, random.Random(seed))
+    world.kill(first)
+    world.lose(first)
+    world.start(first)
+    assert parts(world)[first] == LOST
 
 
 def test_a_lost_disk_stays_lost(tmp_path: Path) -> None:
@@ -309,10 +337,11 @@ def test_who_comes_back_by_refetch_is_remembered(tmp_path: Path) -> None:
 @pytest.mark.parametrize("is_new", [False, True])
 def test_a_late_initial_member_needs_several_confirmations(tmp_path: Path, is_new: bool) -> None:
     """Or c could never tell that b has had data."""
-    world = World(tmp_path, "abc", is_new=is_new)
+    world = World(tmp_path, "abc", is_new=True)
     world.start("a")
     world.start("c")
     assert parts(world) == {"a": MEMBER, "c": MEMBER}
+    world.is_new = is_new
     world.kill("c")
     world.start("b")
     # By --new the operator says that it is one, and will have to be right.
@@ -330,8 +359,8 @@ def test_a_late_initial_member_needs_several_confirmations(tmp_path: Path, is_ne
 
 
 def test_a_cluster_that_was_bootstrapped_again(tmp_path: Path) -> None:
-    """A majority of new directories is a new cluster; members of the old one are not mixed in."""
-    world = World(tmp_path, "abc")
+    """With --new, a majority of new directories is a new cluster. The old one is not mixed in."""
+    world = World(tmp_path, "abc", is_new=True)
     world.start("a")
     world.start("b")
     assert parts(world) == {"a": MEMBER, "b": MEMBER}
@@ -346,11 +375,23 @@ def test_a_cluster_that_was_bootstrapped_again(tmp_path: Path) -> None:
     assert world.refused == {frozenset("ab"), frozenset("ac")}
 
 
+def test_two_empty_volumes_bootstrap_no_second_cluster(tmp_path: Path) -> None:
+    world = founded(tmp_path)
+    for name in "abc":
+        world.kill(name)
+    for name in "bc":
+        world.lose(name)
+        world.start(name)
+    assert parts(world) == {"b": NEW, "c": NEW}
+    world.start("a")
+    assert parts(world) == {"a": MEMBER, "b": LOST, "c": LOST}
+
+
 def test_one_directory_needs_no_word(tmp_path: Path) -> None:
     world = World(tmp_path, "a")
     node = world.start("a")
     assert node.vote_blockers({}, lambda name: False) == []
-    node.admit()
+    node.admit({})
     assert world.start("a").state == MEMBER
 
 
@@ -369,7 +410,6 @@ def test_who_has_no_memory_cannot_tell(tmp_path: Path) -> None:
     assert node.vote_blockers(said, lambda name: True) == ["a cannot tell", "c cannot tell"]
     why = node.explain(node.vote_blockers(said, lambda name: True), "Start it with --refetch")
     assert "a cannot tell, c cannot tell" in why
-    assert "start it with --refetch" in why
 
 
 def test_a_peer_of_the_first_release(tmp_path: Path) -> None:

@@ -120,7 +120,7 @@ class AgentEnvironment:
         self.kept = kept
         done()
 
-    def start_replica(self, group, replica_id, initial_members, machine):
+    def start_replica(self, group, replica_id, initial_members, machine, takeover_commands=None):
         disk = self.disks.setdefault(group, MemoryStorage())
         found = disk.load()
         if self.world.consensus == "raft":
@@ -144,6 +144,13 @@ class AgentEnvironment:
         self.drivers.pop(group, None)
         self.disks.pop(group, None)
         done()
+
+    def has_lost_data(self, node):
+        return False
+
+    def position(self, group):
+        log = self.drivers[group].core.log
+        return log.last_term, log.last
 
     def size(self, group):
         return len(self.drivers[group].machine.data)

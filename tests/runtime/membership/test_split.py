@@ -36,9 +36,10 @@ class AgentEnvironment(agents.AgentEnvironment):
         wal.load()
         return wal.group(group)
 
-    def start_replica(self, group, replica_id, initial_members, machine):
+    def start_replica(self, group, replica_id, initial_members, machine, commands=None):
         self.disks[group] = self._open(group)
-        return super().start_replica(group, replica_id, initial_members, machine or Store())
+        machine = machine or Store()
+        return super().start_replica(group, replica_id, initial_members, machine, commands)
 
     def start(self):
         self.calls = []

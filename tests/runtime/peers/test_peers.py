@@ -1019,7 +1019,7 @@ def test_a_release_without_levels_hears_one_hello(
                 first = await old.next()
                 assert first is not None
                 assert first[0] == c.HELLO
-                disks.admit()  # what it says of itself changes
+                disks.admit({})  # what it says of itself changes
                 eu.announce()
                 old.say(c.frame(c.PING, c.Ping(1, False)))
                 frame = await old.next()

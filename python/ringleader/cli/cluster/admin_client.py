@@ -21,6 +21,7 @@ from ringleader.node import local
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, identity, level
 from ringleader.runtime.membership.planner import admin_key
+from ringleader.runtime.membership.planner.recovery import SESSIONS_MAY_LAST
 from ringleader.runtime.membership.planner.requests import (
     AdminEnvelope,
     AdminReply,
@@ -31,7 +32,7 @@ from ringleader.runtime.membership.planner.requests import (
     Pause,
     Split,
 )
-from ringleader.runtime.membership.report import ClusterStatus
+from ringleader.runtime.membership.report import RECOVERY_INTERRUPTED, ClusterStatus
 from ringleader.runtime.peers import admin
 
 POLL_S: Final = 0.25
@@ -166,11 +167,15 @@ class AdminClient:
 
     def _decide(self, request: AdminRequest, dry_run: bool) -> AdminReply:
         """Send an admin request until a coordinator decides on it, and return its acceptance."""
-        until = time.monotonic() + COORDINATOR_S
+        until, has_told = time.monotonic() + COORDINATOR_S, False
         with working("waiting for a coordinator", seconds=COORDINATOR_S, at_most=True):
             while (
                 reply := self._ask(AdminEnvelope(request, dry_run), AdminReply)
             ).outcome == "later":
+                if reply.reason.startswith(SESSIONS_MAY_LAST):
+                    if not has_told:
+                        click.echo(f"Waiting, because {reply.reason}.", err=True)
+                    until, has_told = time.monotonic() + COORDINATOR_S, True
                 if time.monotonic() > until:
                     raise NotDoneError(f"{reply.reason}. It is safe to run the command again")
                 time.sleep(POLL_S)
@@ -253,6 +258,9 @@ class AdminClient:
                     return self.seen
             else:
                 lines = [Text("waiting for a coordinator")]
+            is_current = self.seen.epoch >= self._epoch
+            if is_current and any(RECOVERY_INTERRUPTED in it for it in self.seen.problems):
+                raise NotDoneError(RECOVERY_INTERRUPTED)
             now = time.monotonic()
             if now - heard > UNREACHABLE_TIMEOUT_S:
                 raise NotDoneError(self._unreachable_reason)

@@ -257,6 +257,14 @@ def _remove(client: AdminClient, node: str, gone: bool) -> str:
     return _removed(client, node, f"{node} is removed")
 
 
+def _recover(client: AdminClient, nodes: tuple[str, ...], accept_loss: bool) -> str:
+    """Force the cluster to go on without lost nodes, and wait until it has its replicas again."""
+    request = requests.Recover(nodes, accepts_loss=accept_loss or client.dry_run)
+    client.warn_of(request)
+    _follow_all(client, client.submit(request).job)
+    return f"the cluster serves without {', '.join(nodes)}" if nodes else "the cluster serves"
+
+
 def _replace(client: AdminClient, old: str, new: str) -> str:
     """Move the replicas of `old` to `new` and wait for that, or invite `new` if it
     is not a member.
@@ -363,4 +371,5 @@ _COMMANDS: dict[str, Callable[..., str]] = {
     "replace": _replace, "rebalance": _rebalance, "plan": _plan, "pause": _pause,
     "resume": _resume, "cancel": _cancel, "split": _split, "rotate-key": _rotate_key,
     "user": user.run,
+    "recover": _recover,
 }  # fmt: skip

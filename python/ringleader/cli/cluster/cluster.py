@@ -195,6 +195,27 @@ def remove() -> None:
 
 
 @_admin_command
+@click.argument("nodes", metavar="[NODE]...", nargs=-1)
+@click.option(
+    "--accept-loss",
+    is_flag=True,
+    help="Go on even if acknowledged writes may be lost. This cannot be undone.",
+)
+@_dry_run
+@_wait
+def recover() -> None:
+    """Go on without nodes that are lost for good, even if they were a majority.
+
+    Each shard or database that has lost its majority continues from its most advanced survivor, and
+    so do the lock service and the cluster map. Writes that this survivor has not received are lost.
+    The command first says which groups that concerns, and changes nothing without --accept-loss.
+
+    Each NODE is removed, and must never be started again. All other nodes must run, even those
+    that have lost their data. If too few nodes remain, the number of replicas is lowered.
+    """
+
+
+@_admin_command
 @click.argument("old")
 @click.argument("new")
 @_dry_run

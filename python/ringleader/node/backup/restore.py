@@ -11,7 +11,6 @@ import hashlib
 import time
 from collections.abc import Collection
 from pathlib import Path
-from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -30,11 +29,7 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership.map.cluster_map import DatabasePolicy
 from ringleader.services.locks import commands
-from ringleader.services.locks.machine import CellStateMachine, RecordedDeadlines
-
-#: This is more than a lock service can write in a second. So the token times this is above every
-#: zxid used until then, even by a lock service that was restored from the same backup before.
-ZXIDS_PER_SECOND: Final = 2**20
+from ringleader.services.locks.machine import ZXIDS_PER_SECOND, CellStateMachine, RecordedDeadlines
 
 
 def restore(

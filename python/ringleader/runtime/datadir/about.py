@@ -29,7 +29,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         refetched: whether the sender's directory was rebuilt by --refetch.
         your_disk: the disk id that the sender has recorded for the receiver's name, or b"".
         new_together: whether both nodes had empty directories when that id was recorded.
-        initial_disks: the disk ids of the members with which the sender bootstrapped the cluster.
+        initial_disks: the disk ids of the members with which the sender bootstrapped the cluster,
+            or is ready to.
         cell: a hash of the lock service's nodes in the sender's cluster file, or b""
             (`services.locks.hosting.membership`).
         has_cell: whether the sender has recorded those nodes durably.

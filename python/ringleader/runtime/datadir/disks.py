@@ -8,28 +8,26 @@ peers tell it so. A node is in one of these *admission states*:
     new          Its directory was empty at the first start. It neither votes nor leads, and waits
                  until its peers confirm that its name never held data.
     member       It votes and leads normally.
-    lost         A peer recorded another disk for its name. It waits until that disk is mounted, or
-                 until it is started with --refetch.
+    lost         A peer recorded another disk for its name, or its log is damaged. It runs no
+                 replica, and begins to refetch as soon as the other replicas can do without it.
     refetching   It returns as a new member of its groups (`runtime.groups.rejoin`).
 
 A peer confirms a new node by reporting that it recorded this disk as the first one of that name. A
 peer cannot confirm if its own records are incomplete: if its directory is older than disk ids, or
-was rebuilt by --refetch. In each shard, a new node needs confirmation by either
+was rebuilt by a refetch. A new node may vote in one of these cases:
 
-  - more than half of the other replicas, all of them members, or
-  - enough replicas to form a majority with this node, all of which had empty directories: the
-    initial members. In this case, every connected replica has to confirm.
+  - All initial members have met each other with empty directories. Each then lists the same disks
+    in its HELLO, and this bootstraps the cluster. None of them can ever record another disk as the
+    first one of a name.
+  - A member lists this node's disk among those with which the cluster was bootstrapped.
+  - In each of its groups, more than half of the other replicas are members and confirm it. Any two
+    such sets overlap, so they cannot confirm two disks of one name.
+  - The operator asserts that the name is new (`--new`), and a majority of each group is up. If none
+    of those nodes is a member, that asserts that the whole cluster has never run.
 
-So every member was recorded by at least half of the other replicas, and any two such sets overlap.
-Therefore a lost disk is mistaken for a new one only if the directories of a majority are empty at
-the same time, which is indistinguishable from a new cluster. An initial member that starts late
-needs the members that are up, but not the initial members that are down. If too few nodes are left
-to confirm, the operator can assert that the name is new (`--new`); then the nodes that are up have
-to agree.
-
-If a cluster is bootstrapped again while members of the first one are down, those members are
-refused when they return: each initial member lists the disks with which it began, and any two lists
-of one cluster overlap.
+So a lost disk is mistaken for a new one only if the directories of all initial members are empty at
+the same time. If a cluster is bootstrapped again while members of the first one are down, those
+members are refused when they return, because any two lists of one cluster overlap.
 """
 
 from __future__ import annotations
@@ -66,12 +64,10 @@ class _Report:
     Attributes:
         disk: the peer's own disk id. If that changes, the report no longer counts.
         your_disk: the disk id that the peer has recorded for this node's name.
-        together: whether the peer's own directory was new when it recorded that id.
     """
 
     disk: bytes
     your_disk: bytes
-    together: bool
 
 
 class Disks:
@@ -87,8 +83,7 @@ class Disks:
         cell: the names of the nodes that hold the lock service.
         has_all_records: whether the node's records of other disks go back to its first start.
         is_new: whether the operator asserts (`--new`) that this name never held data.
-        needs_all: whether a group begins only once all its replicas have met with new directories.
-            Otherwise a majority suffices, which may have lost its disks while the rest is down.
+        nodes: the names of all initial members.
         on_report: is called after each HELLO of a peer, which may change this node's state.
 
     Raises:
@@ -106,7 +101,7 @@ class Disks:
         cell: Sequence[str] = (),
         has_all_records: bool,
         is_new: bool = False,
-        needs_all: bool = False,
+        nodes: Sequence[str] = (),
         on_report: Callable[[], None] = lambda: None,
     ) -> None:
         self.directory = directory
@@ -118,7 +113,7 @@ class Disks:
         self.refetch = refetch
         self.has_all_records = has_all_records
         self.is_new = is_new
-        self.needs_all = needs_all
+        self.nodes = nodes or sorted({name, *(each for replicas in shards for each in replicas)})
         self.on_report = on_report
         fields = identity.read(directory)
         if identity.DISK not in fields:
@@ -147,15 +142,19 @@ class Disks:
         #: Whether this node, lost but sharing no group, acts as a member. `admit` makes that
         #: durable.
         self.is_resuming = False
+        #: Why the node's log cannot be trusted, or "".
+        self.damage = ""
 
     @property
     def state(self) -> str:
         """Whether this node may vote, judged by its data directory: its admission state.
 
         A "member" votes. A "new" node has an empty directory, and waits for its peers to confirm
-        that. A "lost" node has another directory than its peers remember. A "refetching" node is
-        rebuilding its replicas from its peers.
+        that. A "lost" node has another directory than its peers remember, or a damaged log. A
+        "refetching" node is rebuilding its replicas from its peers.
         """
+        if self.damage:
+            return LOST
         if self.refetch.shards:
             return REFETCHING
         return MEMBER if self.refetch.incarnation or self.is_resuming else self._state
@@ -188,10 +187,7 @@ class Disks:
         if report is not None and report.disk != disk:
             report = None
         if about.your_disk:
-            together = about.new_together or about.state == NEW
-            if report is not None and report.your_disk == about.your_disk:
-                together |= report.together
-            report = _Report(disk, about.your_disk, together)
+            report = _Report(disk, about.your_disk)
         if report is not None:
             self._reports[peer] = report
             if report.your_disk != self.id and self._state == NEW and not self.refetch.incarnation:
@@ -276,9 +272,17 @@ class Disks:
     def initial_disks(self) -> tuple[bytes, ...]:
         """The ids of the data directories with which this node bootstrapped the cluster.
 
-        The result is () if the node joined later, or rebuilt its data from peers.
+        A new node lists those with which it would, once it has met all initial members. The result
+        is () if the node joined later, or rebuilt its data from peers.
         """
+        if self.state == NEW and self._together.issuperset(self._other_nodes):
+            return (self.id, *(self.seen[name] for name in self._other_nodes if name in self.seen))
         return () if self.refetch.incarnation else self._initial_disks
+
+    @property
+    def _other_nodes(self) -> list[str]:
+        """The other initial members."""
+        return [name for name in self.nodes if name != self.name]
 
     @property
     def disputing_peers(self) -> list[str]:
@@ -296,43 +300,42 @@ class Disks:
             peers: the `About` of every other node; None for nodes that are not connected.
             tried: returns whether this node has tried to connect to the named node.
         """
-        others = dict.fromkeys(
-            name for replicas in self.groups for name in replicas if name != self.name
-        )
-        vote_blockers = []
-        members, initial, silent = set(), {self.name}, set()
-        for name in others:
+        if self._bootstrapped_with(peers):
+            return []
+        members: set[str] = set()
+        new, silent, away = {self.name}, set(), []
+        for name in self._other_nodes:
             about, report = peers.get(name), self._reports.get(name)
-            if about is None:
-                if not tried(name):
-                    vote_blockers.append(f"{name} has not been reached yet")
-            elif about.state in (LOST, REFETCHING):
-                continue  # it knows no more than a node that is down
+            if about is None and not tried(name):
+                return [f"{name} has not been reached yet"]
+            if about is None or about.state in (LOST, REFETCHING):
+                away.append(name)
             elif report is None or report.your_disk != self.id:
                 silent.add(name)
             else:
-                if report.together:
-                    initial.add(name)
-                if about.state != NEW:
-                    members.add(name)
+                (new if about.state == NEW else members).add(name)
 
         def suffice(replicas: Sequence[str]) -> bool:
-            count = len(replicas)
             if self.is_new:
-                return 2 * len((members | initial | silent).intersection(replicas)) > count
-            founders = initial.intersection(replicas)
-            # A founder that votes already has met all the others.
-            may_begin = not self.needs_all or len(founders) == count or bool(founders & members)
-            if may_begin and silent.isdisjoint(replicas) and 2 * len(founders) > count:
-                return True
-            return 2 * len(members.intersection(replicas)) > count - 1
+                return 2 * len((members | new | silent).intersection(replicas)) > len(replicas)
+            if len(replicas) == 1:  # any member would know of an earlier disk, if one can
+                return any(it and it.state == MEMBER for it in peers.values())
+            return 2 * len(members.intersection(replicas)) > len(replicas) - 1
 
-        if not vote_blockers and not all(map(suffice, self.groups)):
-            vote_blockers = [f"{name} cannot tell" for name in others if name in silent]
-            away = [name for name in others if name not in members | initial | silent]
-            vote_blockers += [f"{name} cannot be asked" for name in away]
-            return vote_blockers or ["too few of its peers had data when this node first started"]
-        return vote_blockers
+        if all(map(suffice, self.groups or [[self.name]])):
+            return []
+        reasons = [f"{name} cannot tell" for name in sorted(silent)]
+        reasons += [f"{name} cannot be asked" for name in away]
+        return reasons or ["the initial members have not all met yet"]
+
+    def _bootstrapped_with(self, peers: Mapping[str, About | None]) -> tuple[bytes, ...]:
+        """Return the disks with which the cluster begins if this node's is among them, or ()."""
+        abouts = [peers.get(name) for name in self._other_nodes]
+        for about in filter(None, abouts):
+            if about.state == MEMBER and self.id in about.initial_disks:
+                return about.initial_disks
+        own = self.initial_disks
+        return own if all(it and {*it.initial_disks} == {*own} for it in abouts) else ()
 
     def explain(
         self, vote_blockers: Sequence[str], remedy: str, *, is_embedded: bool = False
@@ -341,7 +344,7 @@ class Disks:
 
         Args:
             vote_blockers: the result of `vote_blockers()`.
-            remedy: what to do if the disk is lost for good.
+            remedy: how the node gets its data back if the disk is lost for good.
             is_embedded: whether the node runs inside a program, which has no --new.
         """
         remedy = remedy[:1].lower() + remedy[1:]
@@ -349,24 +352,27 @@ class Disks:
             count = len(self.refetch.shards - {SHARDS_MAX})
             what = f"{count} shards" if count else "the cluster map"
             return f"it is fetching {what} from the other replicas"
+        if self.damage:
+            return f"its log cannot be trusted: {self.damage}; {remedy}"
         if self.state == LOST:
             who = " and ".join(self.disputing_peers) or "a peer"
             return (
                 f"it lost its data: {who} saw another disk under the name {self.name}. Mount that "
-                f"disk. Only if the disk is lost for good: {remedy}"
+                f"disk if it still exists. Otherwise {remedy}"
             )
         if_new = (
-            "start those peers"
+            "leave them out of `members`, and let them join later"
             if is_embedded
-            else "and those peers cannot be started: start it with --new"
+            else "start this node once with --new"
         )
         return (
             f"its directory is new, and its peers have not confirmed that {self.name} never held "
-            f"data: {', '.join(vote_blockers)}. If it held data, mount its disk. "
-            f"Only if the disk is lost for good: {remedy}. If it never held data, {if_new}"
+            f"data: {', '.join(vote_blockers)}. If it held data, mount its disk. Otherwise start "
+            f"those peers: a new cluster needs all its initial members. To do without them, "
+            f"and only if the cluster has never run, {if_new}"
         )
 
-    def admit(self) -> None:
+    def admit(self, peers: Mapping[str, About | None]) -> None:
         """Record durably that this node is a voting member, and with which disks it bootstrapped.
 
         Raises:
@@ -374,19 +380,16 @@ class Disks:
         """
         if self._state == MEMBER:
             return
-        together = {
-            n
-            for n, report in self._reports.items()
-            if report.together and report.your_disk == self.id
-        }
-        names = together | {self.name}
-        initial: list[bytes] = []
-        if all(2 * len(names.intersection(replicas)) > len(replicas) for replicas in self.shards):
-            initial = [self.id, *(self._reports[name].disk for name in sorted(together))]
+        initial = self._bootstrapped_with(peers) if self._state == NEW else ()
+        if self.is_new and not any(it and it.state == MEMBER for it in peers.values()):
+            initial = (
+                self.id,
+                *(self.seen[name] for name in sorted(self._together & {*self.seen})),
+            )
         changes = {
             identity.STATE: None,
             identity.INITIAL_DISKS: [id.hex() for id in initial] or None,
         }
         identity.update(self.directory, changes | {identity.PRIOR_CLUSTER: None})
         self._state, self.is_resuming = MEMBER, False
-        self._initial_disks = tuple(initial)
+        self._initial_disks = initial

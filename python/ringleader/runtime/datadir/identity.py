@@ -57,6 +57,8 @@ MAPPED = "mapped"
 JOINED = "joined"
 #: Evidence that the cluster existed before this directory (`runtime.datadir.prior_cluster`).
 PRIOR_CLUSTER = "earlier"
+#: Why the log's replicas must never run again, until a refetch has begun.
+RETIRED = "retired"
 #: The admission state of a node whose directory was empty at its first start.
 NEW = "new"
 #: The incarnation of the newest log; missing until the first log has begun.

@@ -46,6 +46,8 @@ FREEZES: Final = 6
 ONE_TIME: Final = 6
 #: From this level on, the map may have users.
 USERS: Final = 6
+#: From this level on, a group that has lost its majority can go on from one survivor.
+RECOVERY: Final = 6
 
 
 class Level:

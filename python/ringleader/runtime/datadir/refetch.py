@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
@@ -70,6 +71,7 @@ class Refetch:
                 f"{self.path}: {why}; start the node with --refetch again "
                 "(in a program, with a new label as refetch=)"
             )
+        self._has_finished = why is None and not self.shards
         # Logs of all incarnations up to this one may exist.
         self.incarnation = max(self.incarnation, begun)
 
@@ -91,7 +93,7 @@ class Refetch:
         """Record that the node starts over with an empty log, and must fetch `shards` from peers.
 
         The record is durable before the log is touched, so a crash in between cannot make this node
-        vote as before.
+        vote as before. Logs that earlier refetches have kept are deleted, if the last one finished.
 
         Raises:
             StorageError: another process uses the log, or the record cannot be written.
@@ -99,6 +101,8 @@ class Refetch:
         if self._log.exists():
             with self._lock(self._log):
                 pass
+        for kept in self.path.parent.glob("log.replaced-*") if self._has_finished else ():
+            shutil.rmtree(kept, ignore_errors=True)
         self.incarnation += 1
         self.shards = set(shards)
         self.moves_log = True

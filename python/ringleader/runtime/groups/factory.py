@@ -1,14 +1,13 @@
-"""Builds the consensus core and the driver of one replica from the cluster's configuration."""
+"""Builds the consensus core and the transport of one replica from the cluster's configuration."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from ringleader.consensus.driver import Driver, Recovered, StateMachine, Storage, Transport
+from ringleader.consensus.driver import Recovered, Transport
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.message import SnapshotChunk
-from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.paxos.config import Config as PaxosConfig
 from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.paxos.messages import Accept
@@ -110,31 +109,24 @@ class DivergenceFilter:
         self._transport.send(messages)
 
 
-def make_driver(
+def make_core(
     host: Host,
     config: ClusterConfig,
     name: str,
     spec: ShardLayout,
     members: Sequence[str],
-    storage: Storage,
-    transport: Transport,
-    machine: StateMachine,
-    pacer: Pacer | None = None,
-    recovered: Recovered | None = None,
+    recovered: Recovered,
     *,
     eager_commit: bool = False,
-) -> Driver:
-    """Recover a replica from its storage, and return the driver of its Raft or Multi-Paxos core.
+) -> Raft | MultiPaxos:
+    """Return the Raft or Multi-Paxos core of a replica whose storage holds `recovered`.
 
     Args:
         name: the replica's member id.
         members: the members of the group, until its log says otherwise.
-        pacer: spreads long work, such as restoring a snapshot, over turns of the event loop.
-        recovered: the result of `storage.load()`, if the caller has it already.
         eager_commit: whether the leader announces each commit at once. Otherwise followers learn of
             it from the next batch or heartbeat, which saves a message.
     """
-    recovered = recovered or storage.load()
     is_wan = len({node.dc for node in config.nodes}) > 1
     inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
     settings: dict[str, Any] = {
@@ -157,21 +149,7 @@ def make_driver(
         "snapshot": recovered.snapshot,
         "partial": recovered.partial,
     }
-    core: Raft | MultiPaxos
     if config.consensus == "raft":
-        core = Raft(name, members, config=RaftConfig(**settings), **state)
-    else:
-        paxos = PaxosConfig(**settings, window=host.sizes.paxos_window)
-        core = MultiPaxos(name, members, config=paxos, aside=recovered.aside, **state)
-    return host.driver(
-        spec.number,
-        core,
-        storage,
-        transport,
-        machine,
-        forward=False,
-        snapshot_bytes=host.sizes.snapshot_bytes_min,
-        keep_entries=host.sizes.keep_entries_max,
-        patience_ticks=config.patience_ticks,
-        pacer=pacer,
-    )
+        return Raft(name, members, config=RaftConfig(**settings), **state)
+    paxos = PaxosConfig(**settings, window=host.sizes.paxos_window)
+    return MultiPaxos(name, members, config=paxos, aside=recovered.aside, **state)

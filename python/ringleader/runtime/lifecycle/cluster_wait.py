@@ -169,7 +169,10 @@ class ClusterWait:
             why = f"no answer from {absent}" if absent else "they have not formed a cluster yet"
             return f"it joins as soon as one of its peers is in a running cluster: {why}"
         if absent:
-            return f"a new cluster needs all nodes of RINGLEADER_PEERS: no answer from {absent}"
+            return (
+                f"a new cluster needs all nodes of RINGLEADER_PEERS: no answer from {absent}. To "
+                "do without a node, leave it out of that variable until the cluster runs"
+            )
         return self._bootstrap(answers)
 
     def _check_cluster(self, name: str) -> None:

@@ -168,6 +168,12 @@ class RefetchWaiter:
             f"directory without {option}"
         )
 
+    @property
+    def lacks_replicas(self) -> bool:
+        """True if some group has too few replicas with data on the nodes that are up."""
+        lacking = rejoin.groups_without_quorum(self.own.name, self.groups, self.peers.has_data)
+        return bool(lacking) and all(map(self.peers.tried, self.peers.names))
+
     def status(self) -> LocalNodeStatus:
         """Return the status of a node that waits to rebuild its data: not ready, no shards."""
         own, waiting = self.own, self.waiting or "it is about to fetch its shards"
@@ -191,10 +197,13 @@ async def wait(
     services: Sequence[Service],
     stop: asyncio.Event,
     host: Host = SYSTEM,
+    *,
+    is_automatic: bool = False,
 ) -> bool:
     """Wait until the node may discard its log and fetch its data again from its peers.
 
-    Return False if `stop` came first.
+    Return False if `stop` came first. A refetch that the node has decided on by itself is also
+    given up if other nodes fail meanwhile, because the node must follow a forced recovery.
 
     The peer port and the HTTP port are open meanwhile. The errors are those of `Runtime`.
     """
@@ -209,6 +218,8 @@ async def wait(
         await stack.enter_async_context(waiter.ports())
         logged, quiet_until_s = "", host.monotonic_s() + QUIET_WAIT_S
         while not stop.is_set() and (why := waiter.waiting):
+            if is_automatic and waiter.lacks_replicas:
+                return False
             if why != logged and host.monotonic_s() > quiet_until_s:
                 logger.warning("this node votes in no shard", who=name, why=why)
                 logged = why

@@ -7,8 +7,8 @@
 5. Before a refetch, wait until the other replicas can do without this node (`refetch_wait`).
 6. Build the runtime, whose `Admission` decides when it may vote. Start it once the node's name
    resolves (`name_wait`). Serve until the node is stopped, removed or fenced.
-7. If the node learns that its address was changed while it was down, repeat step 6 there. If it is
-   removed and outlives that, repeat from step 2.
+7. Repeat from step 5 if the node has lost its data, takes a group over, or learns that its address
+   was changed while it was down. If it is removed and outlives that, repeat from step 2.
 
 Signal handlers, the logging setup and the garbage collector belong to the process, and are left to
 the caller. So a runner works on the event loop of any thread. Only on the main thread, the runtime
@@ -57,6 +57,7 @@ from ringleader.runtime.start import progress
 _REPLICAS_AGAIN_S = 0.5
 _PLACE_AGAIN_S = 1.0
 _REFUSED_AGAIN_S = 30.0
+_MOVED = "this node restarts at the address that was set while it was down"
 
 
 class Runner:
@@ -194,21 +195,24 @@ class Runner:
         node, services = (config, name, directory, logger), self._make_services
         if not await address_change.wait(*node, services, stop, refetch=self._refetch, host=host):
             return True
-        if self._refetch and not await refetch_wait.wait(*node, services(), stop, host):
-            return True
-        while (is_clean := await self._run_once(config, certificate.end_s, stop)) is None:
-            if stop.is_set():
-                return True
-            logger.info("this node restarts at the address that was set while it was down")
-            self._refetch = False  # a refetch that has begun continues without the option
-        return is_clean
+        is_automatic = False
+        while not stop.is_set():
+            if self._refetch and not await refetch_wait.wait(
+                *node, services(), stop, host, is_automatic=is_automatic
+            ):
+                self._refetch = False
+                continue
+            if (is_clean := await self._run_once(config, certificate.end_s, stop)) is not None:
+                return is_clean
+            is_automatic = True
+        return True
 
     async def _run_once(
         self, config: ClusterConfig, certificate_end_s: float | None, stop: asyncio.Event
     ) -> bool | None:
         """Build, start and stop one runtime, and return whether it ran without a failure.
 
-        Return None if the node must start again at another address.
+        Return None if the node must start again.
         """
         name, directory, logger, host = self.name, self.directory, self.logger, self.host
         tls_files = renewal.fingerprint(self.config.tls)
@@ -217,6 +221,7 @@ class Runner:
                 config, name, directory, logger,
                 refetch=self._refetch, is_new=self._is_new, on_step=on_step, host=host,
             )  # fmt: skip
+        self._refetch = False  # a refetch that has begun continues without the option
         runtime.loaded = self.config  # a node that joins must not inherit the fitted limits
         if self.spec.variables:  # its peers without data ask it about its cluster
             reply = DiscoveryReply(name, runtime.config.name, bootstrap=read_bootstrap(directory))
@@ -232,6 +237,8 @@ class Runner:
             raise
         if not has_started:
             await runtime.stop()
+            if not stop.is_set():
+                logger.info(_MOVED)
             return None
         address_change.record(runtime)
         logger.info(
@@ -249,6 +256,7 @@ class Runner:
             asyncio.create_task(stop.wait(), name="stop"),
             removal,
             asyncio.create_task(runtime.admission.fenced.wait(), name="fence"),
+            asyncio.create_task(runtime.admission.restart.wait(), name="restart"),
         ]
         for task in reasons:
             task.add_done_callback(lambda _: end.set())
@@ -269,7 +277,13 @@ class Runner:
             raise IdentityError(f"{runtime.directory}: {runtime.waiting}")
         if runtime.failed is not None:
             return False
-        return None if has_moved else True
+        if has_moved:
+            logger.info(_MOVED)
+        elif runtime.agent_host.removed.is_set() or not runtime.admission.restart.is_set():
+            return True
+        self._refetch = runtime.admission.must_refetch
+        self._is_new &= not self._refetch
+        return None
 
     async def _until_removed(self, runtime: Runtime, stop: asyncio.Event) -> None:
         """Return once the node has saved a cluster map that no longer contains it."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -12,17 +13,25 @@ import msgspec
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import Steps, finish
+from ringleader.runtime.datadir import level
 from ringleader.runtime.membership import report
-from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.map.editor import SLICES_PER_TURN, map_of
 from ringleader.runtime.membership.moves.coordinator import Coordinator
 from ringleader.runtime.membership.moves.gossip import MapGossip
 from ringleader.runtime.membership.moves.leader import confirm
 from ringleader.runtime.membership.moves.liveness import NodeLiveness
 from ringleader.runtime.membership.moves.messages import AdminAnswer, AdminCall, Send
-from ringleader.runtime.membership.planner import decide
-from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, Drain
+from ringleader.runtime.membership.planner import decide, recovery, validate
+from ringleader.runtime.membership.planner.goal import Observations
+from ringleader.runtime.membership.planner.requests import (
+    AdminEnvelope,
+    AdminReply,
+    AdminRequest,
+    Drain,
+    Recover,
+)
 
 Respond = Callable[[bytes], None]
 
@@ -41,7 +50,7 @@ class _PendingCall:
     """An admin request that awaits the coordinator until `until_s`, and is resent at `again_s`."""
 
     call: AdminCall
-    is_change: bool
+    request: AdminRequest | None
     respond: Respond
     until_s: float
     again_s: float
@@ -50,7 +59,8 @@ class _PendingCall:
 class AdminRelay:
     """Forwards admin requests to the coordinator, the node that leads the cluster map's group.
 
-    If this node is the coordinator, this class also answers the requests.
+    If this node is the coordinator, this class also answers the requests. Without a coordinator,
+    the first of the live nodes by name decides on a forced recovery, and on nothing else.
     """
 
     def __init__(self, gossip: MapGossip, liveness: NodeLiveness, boot: int, send: Send) -> None:
@@ -82,7 +92,7 @@ class AdminRelay:
         until_s = now_s + timeout_s * (len(self._waiting) < CALLS_MAX)
         self._count += 1
         call = AdminCall(self._boot, self._count, data)
-        self._waiting[call.id] = _PendingCall(call, is_change, respond, until_s, now_s)
+        self._waiting[call.id] = _PendingCall(call, envelope.request, respond, until_s, now_s)
 
     def on_answer(self, answer: AdminAnswer) -> None:
         """Pass the coordinator's answer to a forwarded admin request on to its waiting caller."""
@@ -99,7 +109,7 @@ class AdminRelay:
             if now_s >= waiting.until_s:
                 del self._waiting[waiting.call.id]
                 self._give_up(waiting)
-            elif now_s >= waiting.again_s and (node := self._liveness.coordinator()):
+            elif now_s >= waiting.again_s and (node := self._decider(waiting.request)):
                 waiting.again_s = now_s + CALL_AGAIN_S
                 self._send(node, waiting.call)
         for _ in range(SLICES_PER_TURN // 2):
@@ -112,6 +122,41 @@ class AdminRelay:
                 respond(encode(stop.value))
             else:
                 self._statuses.appendleft((steps, respond))
+
+    def _decider(self, request: AdminRequest | None) -> str | None:
+        """Return the node that can decide on a request, or None."""
+        first = min(self._liveness.up(), default=None) if isinstance(request, Recover) else None
+        return self._liveness.coordinator() or first
+
+    def serve_without_coordinator(self, node: str, call: AdminCall) -> None:
+        """Decide on a forced recovery, if the cluster map's own group has lost its majority.
+
+        No group can commit the new map, so this node adopts it, and the others fetch it.
+        """
+
+        def respond(reply: bytes) -> None:
+            self._send(node, AdminAnswer(call.boot, call.id, reply))
+
+        if reply := self._answers.get((0, node, call.boot, call.id)):
+            respond(reply)
+            return
+        map, liveness, envelope = self._gossip.map, self._liveness, _decoded(call.request, respond)
+        if not (map and envelope and isinstance(envelope.request, Recover)):
+            return
+        observed = dataclasses.replace(liveness.observed(map), has_coordinator=False)
+        if (
+            liveness.coordinator()
+            or self._decider(envelope.request) != liveness.host.name
+            or any(it.epoch != map.epoch for it in liveness.up().values())
+            or not recovery.lacks_majority(map.groups[MAP_GROUP], observed)
+        ):
+            return  # the caller repeats the call
+        new, answer = finish(_outcome(map, envelope, observed, liveness))
+        if new is not map:
+            self._gossip.adopt(replace(new, epoch=map.epoch + recovery.EPOCH_GAP))
+            answer = replace(answer, epoch=self._gossip.epoch)
+            self._answers[0, node, call.boot, call.id] = encode(answer)
+        respond(encode(answer))
 
     def serve(self, node: str, call: AdminCall, coordinator: Coordinator) -> None:
         """Answer a node's forwarded admin request, once a quorum has confirmed this coordinator.
@@ -153,12 +198,16 @@ class AdminRelay:
         "later", so that its sender repeats it.
         """
         map = self._gossip.map
-        if not waiting.is_change:
+        if waiting.request is None:
             self._statuses.append((report.status(map, self._liveness), waiting.respond))
             return
         why = "no coordinator has answered" if map else "the cluster has no map yet"
         if map and (down := self._liveness.down(map)):
             why += f" (down: {', '.join(sorted(down))})"
+            observed = self._liveness.observed(map)
+            can_recover = map.head.level >= level.RECOVERY
+            if can_recover and recovery.lacks_majority(map.groups[MAP_GROUP], observed):
+                why += f". {validate.recovery_advice(down.keys() - observed.without_data)}"
         waiting.respond(encode(AdminReply("later", why)))
 
 
@@ -171,6 +220,33 @@ def _decoded(data: bytes, respond: Respond) -> AdminEnvelope | None:
             encode(AdminReply("refused", f"this release does not understand the request: {error}"))
         )
         return None
+
+
+def _outcome(
+    map: ClusterMap, envelope: AdminEnvelope, observed: Observations, liveness: NodeLiveness
+) -> Steps[tuple[ClusterMap, AdminReply]]:
+    """Return the cluster map after an admin request, and the reply to that request."""
+    request = envelope.request
+    assert request is not None
+    if envelope.rotations not in (None, map.head.rotations):
+        return map, AdminReply("later", "the admin key has changed meanwhile")
+    if isinstance(request, Recover) and (why := recovery.obstacle(observed)):
+        return map, AdminReply("later", why)
+    try:
+        decision = yield from decide.decide(map, request, observed)
+    except decide.AdminRequestRefused as error:
+        kind = str(request.__struct_config__.tag).lower()
+        liveness.host.log("refused a request", request=kind, why=str(error))
+        return map, AdminReply("refused", str(error), map.epoch)
+    new = map if envelope.dry_run else decision.map
+    if isinstance(request, Recover) and (why := recovery.wait_for_sessions(map, new, observed)):
+        return map, AdminReply("later", why)
+    plan = decision.plan
+    if isinstance(request, Drain) and request.seconds:
+        # A dry run shows these notes, and the command of an older release decides by them.
+        health = yield from report.assess(map, liveness, 0)
+        plan = replace(plan, notes=(*plan.notes, *health.stop_risks(request.name)))
+    return new, AdminReply("done", "", map.epoch + (new != map), plan)
 
 
 def _decide(
@@ -189,24 +265,7 @@ def _decide(
 
     def edit(map: ClusterMap) -> Steps[ClusterMap]:
         nonlocal reply
-        assert envelope.request is not None
-        if envelope.rotations not in (None, map.head.rotations):
-            reply = AdminReply("later", "the admin key has changed meanwhile")
-            return map
-        try:
-            decision = yield from decide.decide(map, envelope.request, coordinator.observed(map))
-        except decide.AdminRequestRefused as error:
-            kind = str(envelope.request.__struct_config__.tag).lower()
-            coordinator.host.log("refused a request", request=kind, why=str(error))
-            reply = AdminReply("refused", str(error), map.epoch)
-            return map
-        new = map if envelope.dry_run else decision.map
-        plan = decision.plan
-        if isinstance(envelope.request, Drain) and envelope.request.seconds:
-            # A dry run shows these notes, and the command of an older release decides by them.
-            health = yield from report.assess(map, liveness, 0)
-            plan = replace(plan, notes=(*plan.notes, *health.stop_risks(envelope.request.name)))
-        reply = AdminReply("done", "", map.epoch + (new != map), plan)
+        new, reply = yield from _outcome(map, envelope, coordinator.observed(map), liveness)
         return new
 
     def done(is_done: bool) -> None:

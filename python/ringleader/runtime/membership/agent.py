@@ -255,6 +255,8 @@ class Agent:
                 self.gossip.apply_update(message)
             case messages.AdminCall() if self.coordinator:
                 self.admin_relay.serve(node, message, self.coordinator)
+            case messages.AdminCall():
+                self.admin_relay.serve_without_coordinator(node, message)
             case messages.AdminAnswer():
                 self.admin_relay.on_answer(message)
 
@@ -330,6 +332,9 @@ class Agent:
         self.executor.diverged = self.liveness.diverged()
         self.executor.update_leadership(map)
         replicas.send_notices()
+        up = self.liveness.up()
+        replicas.take_over(up)
+        is_hurt = len(up) < len(map.nodes) or any(it.lost for it in up.values())
         drivers = replicas.drivers
         sizes = {number: 0 if number == MAP_GROUP else host.size(number) for number in drivers}
         self._sequence += 1
@@ -350,6 +355,7 @@ class Agent:
             state=replace(state, replicas=self.replica_states(drivers)),
             saved=replicas.saved.map.epoch if replicas.saved.map else 0,
             memory={n: host.memory(n) for n in drivers if n != MAP_GROUP and leads(drivers[n])},
+            positions=replicas.positions() if is_hurt else None,
         )
         self.liveness.record(host.name, own)
         data = messages.encode(own)

@@ -101,11 +101,10 @@ class Inspector:
             return True
         if group is None or group.on(self._name) is None:
             return False
-        # The target of a move votes before the map lists it. One that has lost entries may have
-        # forgotten that it votes. If it hears no leader, only the leader knows whether that
-        # matters, because the move may have been undone.
+        # The target of a move votes before the map lists it. If it hears no leader, only the leader
+        # knows whether that matters, because the move may have been undone.
         votes = core.membership.is_voter(core.id)
-        return fault.kind == state.REPAIRING or (fault.kind == state.LOADING and votes)
+        return fault.kind == state.LOADING and votes
 
 
 def snapshot_file(driver: Driver) -> SnapshotFile | None:
@@ -124,8 +123,6 @@ def _fault(driver: Driver) -> Fault | None:
     if (file := snapshot_file(driver)) is not None and file.damage:
         return Fault(state.DAMAGED, file.damage)
     core: Any = driver.core
-    if core.repairing:
-        return Fault(state.REPAIRING)
     if driver.restoring:
         return Fault(state.LOADING)
     return Fault(state.LEADERLESS) if core.leader is None else None

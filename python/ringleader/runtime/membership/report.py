@@ -38,8 +38,11 @@ WAITING_LISTED: Final = 64
 #: times a second.
 UNHEARD_S: Final = 3.0
 BEYOND_REPAIR: Final = (
-    "lost disks may have had the only copy of acknowledged writes; restore a backup, or make one "
-    "with `ringleader backup --accept-loss`"
+    "lost disks may have had the only copy of acknowledged writes; `ringleader cluster recover` "
+    "goes on with the survivors"
+)
+RECOVERY_INTERRUPTED: Final = (
+    "a survivor restarted before it took over; run `ringleader cluster recover` again"
 )
 _ONE_OF_TWO: Final = "one of two replicas"
 NO_MAP: Final = "the cluster has no map yet"
@@ -236,7 +239,7 @@ def with_coordinator_problems(
     every group has a leader. If not, that explains why no coordinator answers."""
     starts = (NO_MAP, "a move stands still", "moves wait for room", *[NO_COORDINATOR] * is_led)
     own = [it for it in status.problems if it.startswith(starts) or it.endswith(": restart it")]
-    marks = (BEYOND_REPAIR, _ONE_OF_TWO)
+    marks = (BEYOND_REPAIR, RECOVERY_INTERRUPTED, _ONE_OF_TWO)
     remedies = [it[min(at) :] for it in status.problems if (at := {*map(it.find, marks)} - {-1})]
     first = [*found[:1], *remedies]
     return ["; ".join(first)] * bool(first) + [*found[1:], *own]
@@ -467,6 +470,9 @@ class _Tally:
         Return "" if the group only needs time, or the return of the nodes that are down.
         """
         up, nodes, move = self.up, self.map.nodes, group.move
+        heir = up.get(group.replicas[0].node) if len(group.replicas) == 1 else None
+        if heir and group.takeover and heir.lost.get(group.number) == group.takeover.replica_id:
+            return "" if heir.boot == group.takeover.boot else RECOVERY_INTERRUPTED
         sets = [{*group.replicas}]
         # only the group knows which set of voters is current
         if move and move.step > MoveStep.MAKE:

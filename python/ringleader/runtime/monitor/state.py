@@ -19,7 +19,7 @@ DAMAGED: Final = "damaged"
 DIVERGED: Final = "diverged"
 #: The node should have the replica, and does not.
 MISSING: Final = "missing"
-#: The replica has lost the end of its log, and is being repaired.
+#: The replica repairs the lost end of its log. Only a node of commit 0535a34e reports this.
 REPAIRING: Final = "repairing"
 #: The replica is loading a snapshot that it got from another node.
 LOADING: Final = "loading"

@@ -216,7 +216,15 @@ class Prune(ArrayStruct, tag=8):
     delay_ms: Natural = 0
 
 
-Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint | Prune
+class Resume(ArrayStruct, tag=9):
+    """The command that follows a forced recovery, which may have lost any number of commands.
+
+    It raises the zxid beyond every fencing token that was given out, and ends all sessions, because
+    their clients may hold locks that the log no longer shows. It needs feature level 6.
+    """
+
+
+Command: TypeAlias = Open | Attach | Write | Lead | Expire | Reap | Checkpoint | Prune | Resume
 
 # --- messages: they may be lost, repeated or late ------------------------------------------------
 

@@ -30,6 +30,9 @@ from ringleader.services.locks.commands import (
 from ringleader.services.locks.tree import Change, DataTree, Znode
 from ringleader.services.locks.writes import Writes
 
+#: This is more than a lock service can write in a second. So the time in seconds times this is
+#: above every zxid used until then, even after an earlier restore or forced recovery.
+ZXIDS_PER_SECOND: Final = 2**20
 #: A session's id is this plus the zxid that opened it.
 SESSION_BASE: Final = 2**56
 #: The memory of one subtree that one session caches, besides its path.
@@ -252,6 +255,10 @@ class CellStateMachine:
             self._prune(command)
         elif isinstance(command, c.Checkpoint):
             self._checkpoint(command)
+        elif isinstance(command, c.Resume):
+            self.tree.zxid = max(self.tree.zxid, self.tree.now // 1000 * ZXIDS_PER_SECOND)
+            for attachment in sorted(self.attached):
+                self._expire(c.Expire(attachment, self.term))
         elif command.term > self.term:
             self.term, self.writes.bounds = command.term, command.bounds
 

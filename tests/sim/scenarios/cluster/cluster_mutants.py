@@ -47,6 +47,7 @@ from ringleader.runtime.routing.router import Router
 from ringleader.runtime.routing.splits import SplitRouting
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
+from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
@@ -362,8 +363,14 @@ MUTANTS = {
         "5", Admission._may_be_admitted, "is_new and not self._vote_blockers()", "is_new", "none",
         Unmounted),
     "unreached-peers-confirm-a-new-disk": Mutant(
-        "5", Disks.vote_blockers, "if not tried(name):",
-        "members.add(name)\n                if False:", "none", Unmounted),
+        "5", Disks.vote_blockers, "away.append(name)", "members.add(name)", "none", Unmounted),
+    "a-majority-of-empty-volumes-bootstraps": Mutant(
+        "20", Disks.vote_blockers, "if self.is_new:", "if True:", "none", EmptyVolumes),
+    "earlier-replicas-outlive-a-takeover": Mutant(
+        "20", LocalReplicas.use, "self.drivers.pop(number).close()", "pass", "none", LostMajority),
+    "takeover-does-not-wait-for-the-others": Mutant(
+        "20", LocalReplicas.take_over, "it in reports and reports[it].saved >= epoch", "True",
+        "none", LostMajority),
     "lost-replica-returns-before-its-removal": Mutant(
         "5", rejoin.grant, "if name not in membership.members:\n            return DONE",
         "if True:\n            return DONE", "none", FirstRelease),

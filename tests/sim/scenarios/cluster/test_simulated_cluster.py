@@ -116,7 +116,7 @@ def test_a_move_ends_whoever_dies_at_any_step(step: MoveStep, role: str, consens
 
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
 def test_a_node_without_its_directory_waits_and_is_fetched_again(seed: int) -> None:
-    assert sound(settings(seed, faults="none"), Unmounted).coverage["lost directories noticed"] == 1
+    assert sound(settings(seed, faults="none"), Unmounted).coverage["losses noticed"] == 1
 
 
 @pytest.mark.parametrize("seed", seeds(range(4, 6), soak=24))

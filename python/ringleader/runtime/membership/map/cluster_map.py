@@ -276,6 +276,19 @@ class Move(Struct, frozen=True, omit_defaults=True):
     undo: bool = False
 
 
+class Takeover(Struct, frozen=True):
+    """The record of a forced recovery, in which one survivor took a group over.
+
+    Attributes:
+        replica_id: the survivor's new id. Replicas with lower ids never run again.
+        boot: the boot id of the survivor's process. No other process may begin the takeover,
+            because an older image of its disk would begin a second one under the same id.
+    """
+
+    replica_id: Count
+    boot: Count
+
+
 class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
     """The cluster map's record of one consensus group: a shard, the lock service or the map group.
 
@@ -294,6 +307,7 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
             replicas run.
         is_next: this shard will be split next, and its replicas are preparing for that.
         database: the database that this shard holds, or None for the shards of database 0.
+        takeover: the last forced recovery of this group, if there was one.
     """
 
     number: Count
@@ -309,6 +323,7 @@ class GroupDescriptor(Struct, frozen=True, omit_defaults=True):
     parent: Count | None = None
     is_next: bool = False
     database: Database | None = None
+    takeover: Takeover | None = None
 
     @property
     def title(self) -> str:

@@ -21,12 +21,14 @@ class LocalReplica(msgspec.Struct, frozen=True):
         is_discarded: whether a restart drops the replica, because its group has confirmed its
             removal or because its first log is not complete yet.
         children: the shards that were split off it while it was on this disk.
+        takes_over: whether it continues the log of an earlier replica, after a forced recovery.
     """
 
     replica_id: int = msgspec.field(name="life", default=0)
     initial_members: tuple[str, ...] = msgspec.field(name="founders", default=())
     is_discarded: bool = msgspec.field(name="is_out", default=False)
     children: tuple[int, ...] = ()
+    takes_over: bool = False
 
 
 class AgentState(msgspec.Struct, frozen=True):
@@ -87,13 +89,23 @@ class AgentEnvironment(Protocol):
         replica_id: int,
         initial_members: Sequence[str],
         machine: StateMachine | None,
+        takeover_commands: Sequence[bytes] | None = None,
     ) -> Driver:
         """Start a replica from its log, which may be empty, and return its driver.
 
         If the replica runs already, return its driver. The node ticks the driver, and gives it the
         messages for this replica id. The agent sets the election priorities. `machine` is given
-        only for the map group.
+        only for the map group. `takeover_commands` makes it take the group over, once.
         """
+
+    def restart(self) -> None:
+        """Stop the node, and start it again from its disk."""
+
+    def has_lost_data(self, node: str) -> bool:
+        """Return whether a node is connected, and says that it runs no replica of its own."""
+
+    def position(self, group: int) -> tuple[int, int]:
+        """Return the term and the index of the last entry in this node's log of a group."""
 
     def drop_replica(self, group: int, done: Callable[[], None]) -> None:
         """Stop a group's replica if it runs, and durably delete its log and snapshots, if any."""

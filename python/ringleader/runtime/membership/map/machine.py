@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from ringleader.errors import FormatError
 from ringleader.runtime.membership.map.changes import changed, decode_change
@@ -11,6 +11,14 @@ from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap, dec
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
+
+#: Begins a command that carries a whole map. An encoded `MapChange` begins with another byte.
+_WHOLE: Final = b"W"
+
+
+def replacement(map: ClusterMap) -> bytes:
+    """Return the command that replaces the map with a newer one, after a forced recovery."""
+    return _WHOLE + encode(map)
 
 
 class MapMachine:
@@ -24,13 +32,14 @@ class MapMachine:
         return [self.execute(bytes(command)) for command in entries.commands()]
 
     def execute(self, command: bytes) -> bool:
-        """Apply one encoded `MapChange`, and return whether it took effect.
+        """Apply one encoded `MapChange` or `replacement`, and return whether it took effect.
 
         Every replica alike skips a change that is malformed, inconsistent or made for another
         epoch.
         """
         try:
-            new = changed(self.map, decode_change(command))
+            is_whole = command.startswith(_WHOLE)
+            new = decode(command[1:]) if is_whole else changed(self.map, decode_change(command))
         except FormatError:
             return False
         self.map = new or self.map

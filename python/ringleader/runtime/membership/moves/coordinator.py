@@ -12,6 +12,7 @@ coordinator, as the modules `leader` and `local_replicas` explain.
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, Final
@@ -108,16 +109,9 @@ class Coordinator:
 
     def observed(self, map: ClusterMap) -> goal.Observations:
         """Return what planning replica moves needs besides the map: sizes, dead nodes and more."""
-        liveness = self._liveness
-        return goal.Observations(
-            self.host.wall_ms(),
-            liveness.down(map),
-            dict(liveness.sizes),
-            liveness.misplaced(map),
-            liveness.patience_ms(),
-            {number for report in liveness.up().values() for number in report.lost},
-            liveness.capacity(),
-            {
+        return dataclasses.replace(
+            self._liveness.observed(map),
+            deleting_ms={
                 name: 1000 * (self.host.now_s() - it[1])
                 for name, it in self._pending_deletes.items()
             },

@@ -9,6 +9,7 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.messages import NodeReport
 from ringleader.runtime.membership.planner.capacity import Capacity
+from ringleader.runtime.membership.planner.goal import Logs, Observations
 from ringleader.runtime.monitor.state import DIVERGED, MISSING, Fault, NodeState, ReplicaStates
 
 
@@ -103,6 +104,23 @@ class NodeLiveness:
     def patience_ms(self) -> int:
         """Return the shortest command timeout (`patience_ms`) of any node, or 0 if unknown."""
         return min((it.setup.patience_ms for it in self.reports.values() if it.setup), default=0)
+
+    def observed(self, map: ClusterMap) -> Observations:
+        """Return what the planner needs to know of the nodes: sizes, dead nodes and more."""
+        up, down = self.up(), self.down(map)
+        return Observations(
+            self.host.wall_ms(),
+            down,
+            dict(self.sizes),
+            self.misplaced(map),
+            self.patience_ms(),
+            {number for report in up.values() for number in report.lost},
+            self.capacity(),
+            logs={name: Logs(it.boot, it.positions) for name, it in up.items()},
+            without_data={name for name in down if self.host.has_lost_data(name)},
+            led={number for report in up.values() for number in report.leads},
+            session_ms=max((it.setup.session_ms for it in up.values() if it.setup), default=0),
+        )
 
     def coordinator(self) -> str | None:
         """Return the live node that claims to lead the cluster map's group in the highest term.

@@ -15,12 +15,14 @@
 6. A replica of a new database starts empty if the map names this run of the process. If the
    coordinator gives up that start, the replica has served no command, and the map alone has it
    deleted. `planner.opening` has the steps.
+7. After a forced recovery of its group, a replica never runs again. The chosen survivor continues
+   its log under a new id, once all remaining nodes have saved that map (`planner.recovery`).
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -36,9 +38,10 @@ from ringleader.runtime.membership.map.cluster_map import (
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment, AgentState, LocalReplica
-from ringleader.runtime.membership.map.machine import MapMachine
+from ringleader.runtime.membership.map.machine import MapMachine, replacement
 from ringleader.runtime.membership.moves.messages import (
     CreateReplica,
+    NodeReport,
     RemovalConfirmed,
     RemovalQuery,
     ReplicaLost,
@@ -104,6 +107,8 @@ class LocalReplicas:
         self._boot = boot
         self._send = send
         self._on_change = on_change
+        #: The result of `_takeovers`, and the epoch that all nodes must have saved before them.
+        self._awaited: tuple[dict[int, int], int] = {}, 0
         self._is_saving = False
         self._after_save: list[Callable[[], None]] = []
 
@@ -123,6 +128,10 @@ class LocalReplicas:
             if number not in self.held:
                 self.held[number] = replica
                 self._after_save.append(partial(self._begin, number))
+        for number in [n for n in self.drivers if self._is_superseded(n)]:
+            self.drivers.pop(number).close()
+        if (takeovers := self._takeovers()) != self._awaited[0]:
+            self._awaited = takeovers, map.epoch
         if old and len(map.groups) > len(old.groups):
             self._note_children(old, map)
         self._begin_children()
@@ -191,6 +200,60 @@ class LocalReplicas:
             self.held[removal.group] = replace(held, is_discarded=True)
             self._save(partial(self._drop, removal.group))
 
+    def discard_shared(self) -> None:
+        """Delete each replica whose group has others, because this disk has lost entries.
+
+        They are then reported as lost, and rebuilt with new ids.
+        """
+        groups = self._map.groups if self._map else {}
+        for number, held in self.held.items():
+            if number in groups and len(placed(groups[number])) > 1 and not held.is_discarded:
+                if driver := self.drivers.pop(number, None):
+                    driver.close()
+                self.held[number] = LocalReplica(held.replica_id, is_discarded=True)
+                self._save(partial(self._drop, number))
+
+    def take_over(self, reports: Mapping[str, NodeReport]) -> None:
+        """Take over the groups that a forced recovery has given to this node, if that is safe now.
+
+        It is once no remaining node runs an earlier replica, with which a node that was wrongly
+        declared lost could still commit.
+        """
+        takeovers, epoch = self._awaited
+        if not takeovers or self._map is None:
+            return
+        remaining = [name for name, node in self._map.nodes.items() if not node.is_gone]
+        if all(it in reports and reports[it].saved >= epoch for it in remaining):
+            self._awaited = {}, 0
+            for number, id in takeovers.items():
+                if held := self.held.get(number):
+                    self.held[number] = LocalReplica(id, children=held.children, takes_over=True)
+                else:  # no copy of this database has survived
+                    member = ReplicaDescriptor(self.host.name, id).member
+                    self.held[number] = LocalReplica(id, (member,))
+            self._save(self.host.restart)
+
+    def positions(self) -> dict[int, tuple[int, int, int]]:
+        """Return the replica id of each log here, and the term and index of its last entry."""
+        usable = (n for n in self.held if n in self.drivers or self._is_superseded(n))
+        return {n: (self.held[n].replica_id, *self.host.position(n)) for n in usable}
+
+    def _is_superseded(self, number: int) -> bool:
+        """Return whether a replica on this disk is from before a forced recovery of its group."""
+        group, held = self._map.groups.get(number) if self._map else None, self.held[number]
+        first_id = group.takeover.replica_id if group and group.takeover else 0
+        return held.replica_id < first_id and not held.is_discarded
+
+    def _takeovers(self) -> dict[int, int]:
+        """Return the new replica id of each group that this process has yet to take over."""
+        return {
+            number: it.replica_id
+            for number, group in (self._map.groups.items() if self._map else ())
+            if (it := group.takeover) and it.boot == self._boot
+            if group.on(self.host.name) == ReplicaDescriptor(self.host.name, it.replica_id)
+            if (self._is_superseded(number) if number in self.held else group.database)
+        }
+
     def send_notices(self) -> None:
         """Ask leaders whether replicas that the cluster map no longer lists may be deleted here.
 
@@ -220,7 +283,7 @@ class LocalReplicas:
         return {
             n: replica_id
             for n, group in groups
-            if n not in self.held
+            if n not in self.held or self._is_superseded(n)
             for replica_id in self._expected_ids(group)
         }
 
@@ -331,10 +394,14 @@ class LocalReplicas:
 
     def _begin(self, number: int) -> None:
         """Start this node's replica of a group, once its replica id has been saved."""
-        held = self.held[number]
+        if self._is_superseded(number):
+            return
+        held, commands = self.held[number], None
         machine = MapMachine() if number == MAP_GROUP else None
+        if held.takes_over:
+            commands = [replacement(self._map)] if machine and self._map else []
         self.drivers[number] = self.host.start_replica(
-            number, held.replica_id, held.initial_members, machine
+            number, held.replica_id, held.initial_members, machine, commands
         )
         self._on_change()
 

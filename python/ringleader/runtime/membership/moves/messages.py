@@ -67,12 +67,14 @@ class NodeSetup(Struct, frozen=True, omit_defaults=True):
         patience_ms: the node's timeout for commands, or 0 if unknown.
         has_tls: whether the node's clients must use TLS.
         client_host: the host that the node advertises to clients, or "" if that is its `host`.
+        session_ms: the longest timeout that it grants to a session of the lock service, or 0.
     """
 
     address: dict[str, str | int] = {}
     patience_ms: Count = 0
     has_tls: bool = False
     client_host: str = ""
+    session_ms: Count = 0
 
 
 class NodeReport(_Message, frozen=True, tag="Report"):
@@ -96,6 +98,8 @@ class NodeReport(_Message, frozen=True, tag="Report"):
         state: the health of the node and its replicas. An older release sends none.
         saved: the version of the cluster map on the sender's disk.
         memory: the bytes in memory of each group that the sender leads, except the map group.
+        positions: the replica id, and the term and index of the last entry, of each log on the
+            sender. They are None unless a node is down or has lost a replica.
     """
 
     boot: Count
@@ -114,6 +118,7 @@ class NodeReport(_Message, frozen=True, tag="Report"):
     state: NodeState | None = None
     saved: Count = 0
     memory: dict[int, Count] = {}
+    positions: dict[int, tuple[Count, Count, Count]] | None = None
 
 
 class CreateReplica(_Message, frozen=True, tag="Make"):

@@ -41,6 +41,7 @@ from ringleader.runtime.membership.planner import (
     jobs,
     move_order,
     policy_effects,
+    recovery,
     requests,
     users,
     validate,
@@ -89,16 +90,18 @@ def decide(map: ClusterMap, request: AdminRequest, observed: Observations) -> St
         invitation = draft.map.invitations[draft.invited]
         yield from future.admit(invitation.node, invitation.replaces)
     # A node may join even while others are still starting, because its replicas can wait.
-    if not isinstance(request, requests.Add | requests.Join | requests.Describe):
+    is_recovery = isinstance(request, requests.Recover)
+    if not (is_recovery or isinstance(request, requests.Add | requests.Join | requests.Describe)):
         yield from validate.check_majorities(map, future.map, observed)
     # These requests must work in any state of the cluster. Their moves wait where there is no room.
     is_urgent = isinstance(request, requests.Join | requests.Describe | requests.Cancel) or (
-        isinstance(request, requests.Remove) and request.is_gone
+        is_recovery or (isinstance(request, requests.Remove) and request.is_gone)
     )
     capacity_notes = yield from capacity_check.check_plan(
         map, future.map, observed.capacity, may_refuse=not is_urgent and not draft.invited
     )
     plan = yield from forecast(map, future.map, observed)
+    plan = replace(plan, warnings=draft.warnings)
     notes = (*draft.notes, *future.notes, *capacity_notes)
     if not isinstance(request, requests.Drain):  # any note on a drain means that a stop is unsafe
         notes += (
@@ -128,7 +131,8 @@ def _delay_notes(
     map: ClusterMap, plan: ChangePlan, observed: Observations, was_paused: bool
 ) -> Iterator[str]:
     """Yield a note to the operator for each reason why planned replica moves cannot begin now."""
-    if down := sorted({move.target for move in plan.moves} & observed.down.keys()):
+    targets = {move.target for move in plan.moves}.difference(observed.without_data)
+    if down := sorted(targets & observed.down.keys()):
         yield f"some moves wait for nodes that are down: {listed(down)}"
     if plan.moves and was_paused and map.policy.paused:
         yield "moves are paused: nothing moves until you run `ringleader cluster resume`"
@@ -167,6 +171,7 @@ class _Draft:
         job: the id of the job that carries out the request, or 0.
         invited: the name of the node that the request invites, or "".
         notes: advice for the operator.
+        warnings: what the operator must know before the request is applied.
     """
 
     def __init__(self, map: ClusterMap, observed: Observations) -> None:
@@ -175,6 +180,7 @@ class _Draft:
         self.job = 0
         self.invited = ""
         self.notes: list[str] = []
+        self.warnings: tuple[str, ...] = ()
         self._is_store = not service_of(map.head.name)
 
     def apply(self, request: AdminRequest) -> Steps[None]:
@@ -199,6 +205,8 @@ class _Draft:
                 self._drain(request)
             case requests.Remove():
                 yield from self._remove(request.name, request.is_gone)
+            case requests.Recover():
+                yield from self._recover(request)
             case requests.Replace():
                 yield from self._replace(request)
             case requests.Rebalance():
@@ -393,6 +401,23 @@ class _Draft:
             self.job = self._leaving_job(name).id
         else:
             yield from self._balance(self._mark_leaving(node, "remove", f"remove {name}"))
+
+    def _recover(self, request: requests.Recover) -> Steps[None]:
+        """Give each group without a majority to its best survivor, and remove the lost nodes."""
+        gone = recovery.check_nodes(self.map, request.gone, self.observed)
+        self.map, self.warnings = recovery.with_takeovers(self.map, gone, self.observed)
+        if self.warnings and not request.accepts_loss:
+            raise AdminRequestRefused(
+                f"{'; '.join(self.warnings)}. To accept that, run {validate.recover_command(gone)}"
+            )
+        job = self._job("repair", "recover")
+        for name in gone:
+            node = replace(self.map.nodes[name], is_gone=True)
+            self.map = self.map.with_nodes(node)
+            if not node.leaving:
+                job = self._mark_leaving(node, "remove", f"remove {name}")
+        self.map, self.notes = recovery.with_fitting_policies(self.map)
+        yield from self._balance(job)
 
     def _replace(self, request: requests.Replace) -> Steps[None]:
         """Plan that one node takes over all replicas of another.

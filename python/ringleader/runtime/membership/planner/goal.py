@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -42,6 +42,13 @@ _ROUNDS_MAX: Final = 16
 Goals = dict[int, tuple[str, ...]]
 
 
+class Logs(NamedTuple):
+    """The boot id of a node's process, and its `NodeReport.positions`."""
+
+    boot: int
+    positions: Mapping[int, tuple[int, int, int]] | None
+
+
 @dataclass(frozen=True, slots=True)
 class Observations:
     """The state of the nodes that the planning of replica moves needs beside the cluster map.
@@ -58,6 +65,11 @@ class Observations:
             or got another one to delete.
         can_split: whether the service that owns the shards can split them, and have databases.
         round_trips: the expected round trips between datacenters, in ms.
+        logs: what each node that is up has stored.
+        without_data: the nodes that count as down, but run and say that they have lost their data.
+        led: the groups that have a leader.
+        session_ms: the longest timeout that a session of the lock service can have.
+        has_coordinator: whether the cluster map's group has a leader, which is the one that plans.
     """
 
     now_ms: int = 0
@@ -70,6 +82,11 @@ class Observations:
     deleting_ms: Mapping[str, float] = field(default_factory=dict)
     can_split: bool = True
     round_trips: Mapping[frozenset[str], float] = field(default_factory=dict)
+    logs: Mapping[str, Logs] = field(default_factory=dict)
+    without_data: Collection[str] = ()
+    led: Collection[int] = ()
+    session_ms: int = 0
+    has_coordinator: bool = True
 
     def has_majority(self, nodes: Collection[str]) -> bool:
         """Return whether more than half of these nodes are up."""

@@ -154,6 +154,16 @@ class Remove(_AdminRequest, frozen=True, tag="Remove"):
     is_gone: bool = False
 
 
+class Recover(_AdminRequest, frozen=True, tag="Recover"):
+    """An admin request to go on without nodes that are lost for good, even without a majority.
+
+    It is refused if a group would continue from one survivor, unless `accepts_loss` is set.
+    """
+
+    gone: tuple[str, ...] = ()
+    accepts_loss: bool = False
+
+
 class Replace(_AdminRequest, frozen=True, tag="Replace"):
     """An admin request to move all replicas of node `old` to node `new`, and then remove `old`.
 
@@ -229,7 +239,7 @@ class DeleteUsers(_AdminRequest, frozen=True, tag="DeleteUsers"):
 AdminRequest = (
     Add | Join | Describe | SetNode | SetPolicy | Drain | Remove | Replace
     | Rebalance | Pause | Resume | Cancel | Split | RotateKey | OpenDatabase | SetDatabase
-    | SetUser | DeleteUsers
+    | SetUser | DeleteUsers | Recover
 )  # fmt: skip
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from ringleader import limits
@@ -341,6 +341,19 @@ def check_group_policy(map: ClusterMap, number: int) -> None:
             )
 
 
+def recover_command(gone: Iterable[str]) -> str:
+    """Return, in backquotes, the command that forces a cluster to go on without these nodes."""
+    return f"`{' '.join(['ringleader cluster recover', *sorted(gone), '--accept-loss'])}`"
+
+
+def recovery_advice(gone: Iterable[str]) -> str:
+    """Return the sentence that offers a forced recovery without these nodes."""
+    return (
+        f"If the majority is lost for good, {recover_command(gone)} goes on with the survivors, "
+        "and may lose the newest writes"
+    )
+
+
 def check_gone(map: ClusterMap, name: str, observed: Observations) -> None:
     """Refuse to declare a node lost for good (`remove --gone`) if that is unsafe.
 
@@ -417,5 +430,7 @@ def check_majorities(old: ClusterMap, new: ClusterMap, observed: Observations) -
                             f", or run `ringleader cluster remove {down[0]} --gone` if it is lost "
                             "for good"
                         )
+                    elif verb == "has":
+                        remedy += f". {recovery_advice(down)}"
                     raise AdminRequestRefused(f"{group.title} {verb} no majority: {remedy}")
         yield from yield_point(at)

@@ -33,7 +33,7 @@ from ringleader.runtime.monitor.state import describe_error
 from ringleader.runtime.service import ClusterListener, ReservedGroupOwner, ServiceContext, Worker
 from ringleader.runtime.start import listen
 from ringleader.services.locks.cell import Cell
-from ringleader.services.locks.commands import Bounds
+from ringleader.services.locks.commands import Bounds, Resume
 from ringleader.services.locks.group import CellSettings
 from ringleader.services.locks.hosting.bootstrap import NOT_STARTED, CellBootstrap
 from ringleader.services.locks.hosting.group import CellGroup, CellMachine
@@ -173,6 +173,10 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         """Return the transport for the lock service's consensus messages. That is this object,
         which leaves out commit notices to nodes without clients."""
         return self
+
+    def after_loss(self, group: int, now_ms: int) -> list[bytes]:
+        """Return the entry that keeps fencing tokens from repeating after a forced recovery."""
+        return [CellMachine().encode(now_ms, [Resume()])]
 
     def replica_started(self, replica: Replica) -> None:
         """Create the ZooKeeper server on the replica that has just started."""

@@ -16,7 +16,7 @@ from ringleader.consensus.quorum import Majority
 from ringleader.consensus.survivor import is_makeshift, written_off
 from ringleader.errors import InvariantViolation
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.datadir.replica_ids import node_of, replica_id_of
 from ringleader.runtime.membership.map.cluster_map import (
     EMPTY,
     MAP_GROUP,
@@ -25,6 +25,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     Move,
     MoveStep,
 )
+from ringleader.runtime.membership.planner.recovery import EPOCH_GAP
 from ringleader.sim.checker import STORY_EVENTS
 from ringleader.sim.clock import Clock
 
@@ -52,6 +53,7 @@ INVARIANTS: Final = {
     "connection fails",
     18: "transactions are strictly serializable, and each takes effect on all its shards or none",
     19: "the lock service never repeats or lowers a fencing token, and ends each abandoned session",
+    20: "a cluster is bootstrapped once, and a forced recovery leaves one working group of each",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16
@@ -79,12 +81,14 @@ class GroupRecord:
         rolled_back: the members that lost entries when their disk was rolled back.
         confirmed_out: the replicas whose removal a leader has confirmed.
         abandoned: the members of a database's earlier beginnings, which never opened.
+        first_id: replicas with lower ids are from before a forced recovery.
         steps: the steps that the current replica move has reached.
     """
 
     commit: int = 0
     first_epoch: int = 0
     since: int = 0
+    first_id: int = 0
     alone: NodeId | None = None
     membership: Membership = field(default_factory=Membership)
     leaders: dict[int, NodeId] = field(default_factory=dict)
@@ -135,9 +139,11 @@ class ClusterChecker:
         map: the newest committed cluster map.
         suspected_us: when the leader of the cluster map's group last regarded each node as down.
         reported_us: the times at which each process made its status reports, by its boot id.
+        expects_recovery: the operator has asked for a forced recovery.
         on_step: is called when a replica move reaches a step for the first time.
         on_leader: is called with the group and the node of each new leader.
         on_split: is called when the coordinator proposes a change that may split a shard.
+        on_takeover: is called with a group whose survivor starts after a forced recovery.
     """
 
     def __init__(self, clock: Clock, election_us: int) -> None:
@@ -151,9 +157,13 @@ class ClusterChecker:
         self.on_step: Callable[[int, Move, MoveStep], None] = lambda *_: None
         self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.on_split: Callable[[], None] = lambda: None
+        self.on_takeover: Callable[[int], None] = lambda number: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._violation: InvariantViolation | None = None
-        self._maps = [EMPTY]
+        self.expects_recovery = False
+        self._maps = {0: EMPTY}
+        #: The epoch of the last map that a forced recovery has made without a commit, or 0.
+        self._forced_epoch = 0
         self._counted: set[tuple[str, int, int]] = set()
         #: For each proposed change of the map, the nodes that its plan could assume to be down.
         self._suspects: dict[bytes, set[str]] = {}
@@ -224,7 +234,10 @@ class ClusterChecker:
 
     def used(self, node: str, new: ClusterMap) -> None:
         """Check that a cluster map which a node uses is one that was committed."""
-        if new.epoch > self.map.epoch or new != self._maps[new.epoch]:
+        if self.expects_recovery and new.epoch > self.map.epoch + EPOCH_GAP // 2:
+            self._forced_epoch = new.epoch
+            self._commit(new, b"")
+        if new.epoch >= self._forced_epoch and new != self._maps.get(new.epoch):
             self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
 
     def planned(self, command: bytes) -> None:
@@ -241,21 +254,27 @@ class ClusterChecker:
     def applied(self, node: str, new: ClusterMap, command: bytes) -> None:
         """Record and check the cluster map that a node has after applying a command of the
         consensus group that stores this map."""
-        old = self.map
-        if new.epoch != old.epoch + 1:
+        if new.epoch == self.map.epoch + 1:
+            self._commit(new, command)
+        else:
             self.used(node, new)
-            return
-        self.map = new
-        self._maps.append(new)
+
+    def _commit(self, new: ClusterMap, command: bytes) -> None:
+        """Record and check the next cluster map."""
+        old, self.map = self.map, new
+        self._before = old
+        self._maps[new.epoch] = new
         for name in sorted(old.nodes.keys() - new.nodes.keys()):
-            if any(name in each.nodes and each.head.key == new.head.key for each in self._maps):
+            if any(name in it.nodes and it.head.key == new.head.key for it in self._maps.values()):
                 self.violate(9, f"{name} is removed at epoch {new.epoch}, and has the admin key")
         self._check_databases(old)
         for number, group in new.groups.items():
             record = self.groups.setdefault(number, GroupRecord())
             if group.database and self._begins(old.groups.get(number), group):
                 continue
-            if number not in old.groups:
+            if number in old.groups and group.takeover != old.groups[number].takeover:
+                self._taken_over(group)
+            elif number not in old.groups:
                 record.first_epoch = new.epoch
                 record.replica_ids.update(each.replica_id for each in group.replicas)
                 if old.epoch and number < MAP_GROUP:
@@ -266,6 +285,19 @@ class ClusterChecker:
         for id, job in new.jobs.items():
             if job.state != "running" and old.jobs.get(id) != job:
                 self.coverage[f"jobs {job.state}: {job.kind}"] += 1
+
+    def _taken_over(self, group: GroupDescriptor) -> None:
+        """Forget the terms and commits of a group, which goes on from one survivor."""
+        before, (new,) = self.groups[group.number], group.replicas
+        if not self.expects_recovery or new.replica_id in before.replica_ids:
+            self.violate(20, f"{GroupText(group)} is taken over unasked, or with a used id")
+        self.note("epoch", self.map.epoch, "takeover of", GroupText(group))
+        self.coverage["groups taken over"] += 1
+        self.groups[group.number] = GroupRecord(
+            first_epoch=self.map.epoch,
+            first_id=new.replica_id,
+            replica_ids=before.replica_ids | {new.replica_id},
+        )
 
     def _check_databases(self, old: ClusterMap) -> None:
         """Check that each database has one group, and that an open one keeps that group."""
@@ -328,7 +360,7 @@ class ClusterChecker:
             else:
                 self._check_handed_over(new)
                 self._reach(new.number, old.move, MoveStep.DELETE)
-        worst = max(crowding(self._maps[-2], old.goal), crowding(self.map, new.nodes))
+        worst = max(crowding(self._before, old.goal), crowding(self.map, new.nodes))
         if set(new.goal) != set(old.goal) and crowding(self.map, new.goal) > worst:
             for name in with_room(self.map, new.goal):
                 if name not in suspects:
@@ -395,8 +427,10 @@ class ClusterChecker:
         """Record that a replica starts. Check that it has not lost its disk since it became a
         member, and that its group has not given it up as lost and gone on without its vote."""
         record, id = self.groups.setdefault(number, GroupRecord()), core.id
-        if id in record.abandoned:
+        if id in record.abandoned or replica_id_of(id) < record.first_id:
             return
+        if record.first_id == replica_id_of(id) != 0 and id not in record.cores:
+            self.on_takeover(number)
         if id in record.entered and record.disks.get(id, disk) != disk:
             self.violate(5, f"{id} of {self.map.title(number)} begins again on an empty disk")
         node = self.map.nodes.get(node_of(id))
@@ -416,6 +450,8 @@ class ClusterChecker:
                     self.violate(
                         11, f"{core.id} has keys of {self.map.title(number)}, and is abandoned"
                     )
+            elif record.first_id and replica_id_of(core.id) < record.first_id:
+                continue
             elif (
                 core.commit > record.commit
                 or (core.role_number == LEADER and record.leaders.get(core.term) != core.id)

@@ -55,6 +55,7 @@ class Site:
         sizes: small ones, so that a few keys need several snapshot chunks and log segments.
         is_healed: the faults of the run have ended.
         is_calm: nothing fails in this run.
+        is_unattended: no operator starts a node with --refetch.
     """
 
     config: ClusterConfig
@@ -82,7 +83,7 @@ class Site:
         self.nodes: dict[str, Computer] = {}
         self.addresses: dict[str, Computer] = {}
         self.draft = EMPTY
-        self.is_healed = False
+        self.is_healed = self.is_unattended = False
         self.is_calm = {*faults.parts} <= {"membership", "pipelines", "databases"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
@@ -124,6 +125,7 @@ class Computer:
     Attributes:
         key: the secret of the invitation with which the node joins, or b"" for an initial member.
         is_wiped: it has lost data, and has not begun to fetch it again.
+        is_stale: its disk was put back to an older image, and it may have to refetch.
         refetches: the operator starts it with --refetch.
         leap_ms: how far a fault has moved the time that the node agrees on with its peers.
         orders: each encoded message that ordered this node to move a replica, with its sender.
@@ -156,7 +158,7 @@ class Computer:
         self.orders: dict[bytes, str] = {}
         self.process: Any = None
         self.rollback: Any = None
-        self.up = self.lost = self.is_wiped = self.refetches = False
+        self.up = self.lost = self.is_wiped = self.is_stale = self.refetches = False
         self.power = True
         self.boot = self.crash_down_us = 0
         self.crash_countdown = -1
@@ -233,11 +235,24 @@ class Computer:
             checker.violate(14, f"the disk of {self.id} is not damaged, but it exits: {error}")
         elif isinstance(error, LogDamagedError):
             checker.coverage["damaged disks refused"] += 1
-            self._forget()
+            self.forget()
             self.refetches = True
         else:
             checker.coverage["nodes that cannot fetch their data"] += 1
             self.lost = True
+
+    def knows_of_loss(self, why: str, can_refetch: bool) -> None:
+        """Check that a node which runs no replica has lost data. It needs no operator, unless it
+        has the only replica of a group. Sometimes the operator is quicker, though."""
+        checker = self.site.checker
+        if not (self.is_wiped or self.is_stale or self.disk.flipped):
+            checker.violate(10, f"{self.id} has its disk, but {why}")
+        checker.coverage["damaged disks noticed" if self.disk.flipped else "losses noticed"] += 1
+        if not self.is_wiped:
+            self.forget()
+        if not self.site.is_unattended and (not can_refetch or self.random.random() < 0.2):
+            self.refetches, self.power = True, False
+            self.restart_after(self.random.randrange(4 * self.site.election_us))
 
     def restart_after(self, delay_us: int) -> None:
         """Kill the present process after a delay, and start another."""
@@ -260,14 +275,14 @@ class Computer:
 
     def wipe(self, *, keeps_directory: bool = True) -> None:
         """Erase the log, or the whole data directory. The next start does not know of that."""
-        self._forget()
+        self.forget()
         self.disk.wipe()
         if not keeps_directory:
             self.site.checker.coverage["directories lost"] += 1
             for path in [*self.directory.iterdir()]:
                 path.unlink()
 
-    def _forget(self) -> None:
+    def forget(self) -> None:
         """Record that the node has lost its votes and entries."""
         self.site.checker.note(self.id, "loses its disk")
         self.site.checker.coverage["disks lost"] += not self.is_wiped

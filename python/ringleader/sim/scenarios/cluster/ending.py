@@ -80,8 +80,6 @@ def _unequal(site: Site, group: GroupDescriptor) -> Iterator[str]:
             continue
         if core.last_applied != record.commit or core.leader is None:
             yield f"{each.member} of {name} is at {core.last_applied} of {record.commit}, or unled"
-        if core.repairing:
-            yield f"{each.member} of {name} still abstains"
     drained = [node for node in group.nodes if checker.map.nodes[node].drained_until_ms]
     if checker.leader(group.number) in drained and len(drained) < len(group.nodes):
         yield f"a drained node leads {name}"

@@ -68,8 +68,8 @@ def _group_of(order: bytes) -> int:
 
 
 def _is_in_repair(core: Any) -> bool:
-    """Return whether a replica, or one of its followers, is recovering lost entries."""
-    return bool(core.repairing or any(peer.repairing for peer in core.progress.values()))
+    """Return whether a leader has noticed that one of its followers has lost entries."""
+    return any(peer.repairing for peer in core.progress.values())
 
 
 class _AsGroup:
@@ -271,10 +271,11 @@ class ClusterNemesis(Nemesis):
             self._end(self.operator.ask, decision, requests.Remove(node.id))
 
     def _flip(self, decision: Decision, random: Random) -> None:
-        """Stop a random node and corrupt synced data on its disk, if the cluster can spare it."""
+        """Stop a random node and flip a bit or cut the end of its log, if it can be spared."""
         node = random.choice([*self.site.nodes.values()])
         if self._stop(node, decision):
-            node.disk.flip_synced()
+            disk = node.disk
+            random.choice((disk.flip_synced, disk.flip_newest, disk.lose_end))()
 
     def _rollback(self, decision: Decision, random: Random) -> None:
         """Start to roll back the disk of a random node that the cluster can spare."""

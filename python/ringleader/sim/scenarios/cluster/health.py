@@ -93,8 +93,6 @@ class HealthCheck:
             return "is missing", node.boot
         if driver.failed is not None:
             return "has failed", node.boot
-        if driver.core.repairing:
-            return "is being repaired", node.boot
         hangs = node.disk.hangs and driver.core.disk_silent_ticks and not driver.restoring
         return "has a disk that hangs" if hangs else "", node.boot
 

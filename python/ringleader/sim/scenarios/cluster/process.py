@@ -136,15 +136,20 @@ class Process(Worker, ClusterListener):
         computer = self.computer
         logger: Any = _Log(partial(self.checker.note, self.name))
         logs.use(logger)
-        self.store = self.make_store()
-        build = partial(Node, store=self.store, more_services=[self])
-        runner = Runner(computer.spec(), logger, replicated_services, host=self.host, build=build)
+        spec = computer.spec()
+        runner = Runner(spec, logger, replicated_services, host=self.host, build=self._build)
         try:
             await runner.run(asyncio.Event())
         except (RingleaderError, OSError) as error:
             self.site.clock.after(0, computer.on_exit, (computer.boot, error))
         else:
             self.site.clock.after(0, computer.on_exit, (computer.boot, None))
+
+    def _build(self, *arguments: Any, **options: Any) -> Node:
+        """Build the node. A process does that again to refetch, or to take a group over."""
+        self.store, self.drivers, self.map = self.make_store(), {}, EMPTY
+        self._is_lost = False
+        return Node(*arguments, **options, store=self.store, more_services=[self])
 
     def make_store(self) -> StoreService:
         """Return the service that owns the shards."""
@@ -172,6 +177,8 @@ class Process(Worker, ClusterListener):
     def after_iteration(self) -> None:
         """Check the replicas after an iteration of the event loop, and carry out a due crash."""
         self.checker.after(self.drivers)
+        if self.computer.rollback and self.is_serving and self.runtime.admission.restart.is_set():
+            self.computer.rollback.end()
         if self.host.is_crashing:
             self.checker.coverage["crashes inside a turn"] += 1
             self.computer.crash(self.computer.crash_down_us)
@@ -183,7 +190,8 @@ class Process(Worker, ClusterListener):
         super().attach(runtime)
         computer, clock = self.computer, runtime.clock
         computer.refetches = False
-        computer.is_wiped &= not self.runtime.admission.refetch.incarnation
+        if self.runtime.admission.disks.state == disks.REFETCHING:
+            computer.is_wiped = False
         registry: Any = self.runtime.registry
         registry.drop = partial(self._drops, registry.drop)
         wall_ms = clock.wall_ms
@@ -202,6 +210,8 @@ class Process(Worker, ClusterListener):
     async def drain(self) -> None:
         """Note that the node stops."""
         self.is_serving = False
+        if self.runtime.admission.must_refetch:
+            self.poll()
 
     def use_map(self, map: ClusterMap) -> None:
         """Check a new cluster map."""
@@ -216,12 +226,9 @@ class Process(Worker, ClusterListener):
         runtime, computer = self.runtime, self.computer
         if resting := sum(replica.is_quiesced for replica in runtime.shards):
             self.checker.coverage["replicas seen at rest"] += resting
-        if runtime.admission.disks.state == disks.LOST and not computer.refetches:
-            if not computer.is_wiped:
-                self.checker.violate(10, f"{self.name} has its disk, but {runtime.waiting}")
-            self.checker.coverage["lost directories noticed"] += 1
-            computer.refetches, computer.power = True, False  # as the node's log advises
-            computer.restart_after(computer.random.randrange(4 * self.site.election_us))
+        if runtime.admission.disks.state == disks.LOST and not self._is_lost:
+            self._is_lost = True
+            computer.knows_of_loss(str(runtime.waiting), runtime.admission.can_refetch)
         if runtime.failed and not self._has_failed:
             self._has_failed, computer.power = True, False
             self.checker.coverage["nodes stopped by their disk"] += 1

@@ -2,7 +2,7 @@
 
 As in `sim.rollback`, safety is promised only from the moment that the node knows of its loss. An
 image holds many groups, so it is restored only if each group either loses nothing, or has a leader
-that can notice the loss. Until all affected replicas abstain from voting, its agent gets no
+that can notice the loss. Until the node has retired its replicas, its agent gets no
 messages, and its cores only new heartbeats and loss notices from those leaders. If the node stops
 before that, it gets its real disk back.
 """
@@ -23,7 +23,7 @@ from ringleader.sim.disk import SimDisk
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.storage.wal import Wal
 
-#: The node gets its real disk back after this many election timeouts without all notices.
+#: The node gets its real disk back after this many election timeouts without a notice.
 TIMEOUT_ELECTIONS: Final = 4
 
 
@@ -140,17 +140,16 @@ class Rollback:
         self._real = _Image(node)
         if not self._is_noticeable(self._real):
             return
-        self._members = {number: node.process.drivers[number].core.id for number in self._leaders}
-        for number, member in self._members.items():
-            checker.groups[number].rolled_back.add(member)
+        for number in self._leaders:
+            checker.groups[number].rolled_back.add(node.process.drivers[number].core.id)
         checker.note(node.id, "is rolled back in", *map(title, self._leaders))
         node.power = False
         node.crash(0)
         old.revert()
         node.start(node.boot)
-        node.rollback = self
+        node.rollback, node.is_stale = self, True
         node.process.hears = self._shows_loss
-        self._watch(self.site.clock.now_us + TIMEOUT_ELECTIONS * self.site.election_us)
+        self.site.clock.after(TIMEOUT_ELECTIONS * self.site.election_us, self._give_up)
 
     def _shows_loss(self, number: int, message: Any) -> bool:
         """Return whether a message lets a rolled-back replica or its leader detect the loss."""
@@ -162,26 +161,17 @@ class Rollback:
         is_heartbeat = getattr(message, "block", True) is None and hasattr(message, "round")
         return isinstance(message, LossNotice) or (is_heartbeat and message.round > round)
 
-    def _watch(self, until_us: int) -> None:
-        """Resume the normal messages of the rolled-back node once each affected replica
-        knows that it lost entries. If `until_us` passes first, crash the node."""
-        node, site = self.node, self.site
-        if node.rollback is not self:
-            return
-        # A replica sends its nonce only after it has recorded that it abstains.
-        peers = [it[0].progress.get(self._members[number]) for number, it in self._leaders.items()]
-        if all(peer is not None and peer.nonce and peer.repairing for peer in peers) and all(
-            node.is_serving and node.process.drivers[number].core.repairing
-            for number in self._leaders
-        ):
-            site.checker.note(node.id, "knows of its loss")
-            site.checker.coverage["disks rolled back"] += 1
-            node.rollback = None
-            node.process.hears = lambda group, message: True
-        elif site.clock.now_us > until_us:
-            node.crash(0)
-        else:
-            site.clock.after(site.tick_us // 10, self._watch, until_us)
+    def _give_up(self, _: None) -> None:
+        """Crash the node if it still does not know of its loss."""
+        if self.node.rollback is self:
+            self.node.crash(0)
+
+    def end(self) -> None:
+        """Resume the normal messages of the node, which has retired its replicas."""
+        self.site.checker.coverage["disks rolled back"] += 1
+        self.node.rollback = None
+        self.node.process.hears = lambda group, message: True
+        self.node.forget()
 
     def undo(self) -> None:
         """Give the stopped node its real disk back. The node has promised nothing in between."""

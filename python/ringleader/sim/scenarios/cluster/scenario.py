@@ -126,7 +126,7 @@ class ClusterScenario(OperatedCluster):
         self.finish()
         ending.check_placement(site)
 
-    def _unsettled(self) -> Iterator[str]:
+    def unsettled(self) -> Iterator[str]:
         """Yield all unfinished work, unanswered commands and replicas that have not converged."""
         yield from self.unfinished()
         yield from (f"{call} has no answer" for call in self.clients.waiting())
@@ -137,14 +137,14 @@ class ClusterScenario(OperatedCluster):
         """Let the cluster settle, read all keys, and check the clients' history."""
         self.wait(self.unfinished)
         self.clients.is_stopped = self.locks.is_stopped = True
-        self.wait(self._unsettled)
+        self.wait(self.unsettled)
         nodes = [self.site.nodes[name] for name in self.checker.map.nodes]
         keys = [(number, key) for number in (0, *self.clients.databases) for key in keys_of(number)]
         reads = [
             self.clients.send(at, nodes[at % len(nodes)], number, key, [False])[0]
             for at, (number, key) in enumerate(keys)
         ]
-        self.wait(self._unsettled)
+        self.wait(self.unsettled)
         for read in reads:
             if not read.is_ok:
                 self.checker.violate(12, f"a settled cluster refuses {read}")
@@ -247,7 +247,7 @@ class _HungDiskScenario(ClusterScenario):
         self.clock.run(self.clock.now_us + 2 * site.election_us)
         if self.plan.is_idle:
             self.clients.is_stopped = True
-            self.wait(self._unsettled)
+            self.wait(self.unsettled)
             for each in site.running():
                 each.process.agent.executor.log_bytes_max = 0
         node = site.nodes[checker.leader(self.random.choice((0, MAP_GROUP)))]

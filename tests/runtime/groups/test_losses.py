@@ -1,4 +1,4 @@
-"""A node logs a replica's lost entries, reports them to the health model, and obeys the level."""
+"""A leader logs a follower's lost entries, and tells that follower if the level allows it."""
 
 from __future__ import annotations
 
@@ -13,14 +13,13 @@ from structlog.testing import CapturingLogger
 from ringleader.consensus import paxos, raft
 from ringleader.consensus.repair import LossNotice
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups.repair import PERIOD_MS, RepairMonitor
+from ringleader.runtime.groups.losses import PERIOD_MS, LossMonitor
 from ringleader.runtime.membership.inspector import Inspector
 from ringleader.runtime.membership.map import cluster_map
 from ringleader.runtime.monitor import state
 
 pytestmark = pytest.mark.parametrize("family", [raft, paxos], ids=["raft", "paxos"])
 LOST = "a replica lost entries that it had acknowledged"
-BACK = "a replica has its lost entries back"
 
 
 class Watch:
@@ -29,39 +28,26 @@ class Watch:
     def __init__(self, group: Group, name: str, level: int) -> None:
         self.logger: Any = CapturingLogger()
         shards: Any = dict.fromkeys((0, 1), SimpleNamespace(core=group[name]))
-        self.repairs = RepairMonitor(shards, Level(level), self.logger, str, PERIOD_MS)
+        self.losses = LossMonitor(shards, Level(level), self.logger, str, PERIOD_MS)
         assert self.said() == []
 
     def said(self) -> list[tuple[str, str, str]]:
         self.logger.calls.clear()
-        self.repairs.tick()
+        self.losses.tick()
         return [(it.args[0], it.kwargs["who"], it.kwargs["shards"]) for it in self.logger.calls]
 
 
 @pytest.mark.parametrize("level", [4, 5])
-def test_a_replica_is_logged_and_not_up_to_date_until_it_is_repaired(
-    family: Any, level: int
-) -> None:
+def test_a_loss_is_logged_once_and_announced_if_all_can_read_that(family: Any, level: int) -> None:
     group = Group(family, "abcde")
     group.lose_last_write()
-    leader, follower = Watch(group, "a", level), Watch(group, "c", level)
-    group.cuts = {"e"}  # the repair waits for its answer
+    leader = Watch(group, "a", level)
+    group.cuts = {"e"}  # or the cores would repair the loss by themselves
     group.run(3)
     assert leader.said() == [(LOST, "c", "0,1")]
     assert leader.said() == []
     assert "c" in Inspector("a").look({0: group.drivers["a"]}, None, (), 0).behind[0]
-    faults = Inspector("c").look({0: group.drivers["c"]}, None, (), 0).faults
-    if level == 5:
-        assert follower.said() == [(LOST, "c", "0,1")]
-        assert faults == {0: state.Fault(state.REPAIRING)}
-    else:
-        assert not group.kinds()[LossNotice], "an older release cannot read it"
-    group.cuts = set()
-    group.run(5)
-    assert leader.said() == [(BACK, "c", "0,1")]
-    assert follower.said() == ([(BACK, "c", "0,1")] if level == 5 else [])
-    assert not Inspector("a").look({0: group.drivers["a"]}, None, (), 0).behind
-    assert not Inspector("c").look({0: group.drivers["c"]}, None, (), 0).faults
+    assert bool(group.kinds()[LossNotice]) == (level == 5)
 
 
 def faults_of_target(driver: Any) -> dict[int, state.Fault]:
@@ -74,17 +60,6 @@ def faults_of_target(driver: Any) -> dict[int, state.Fault]:
     return Inspector("c").look({0: driver}, moving, (), 0).faults
 
 
-def test_the_target_of_a_move_reports_its_repair(family: Any) -> None:
-    group = Group(family, "abcde")
-    group.lose_last_write()
-    group.cuts = {"e"}  # the repair waits for its answer
-    group.run(3)
-    assert faults_of_target(group.drivers["c"]) == {0: state.Fault(state.REPAIRING)}
-    group.cuts = set()
-    group.run(5)
-    assert not faults_of_target(group.drivers["c"])
-
-
 def test_the_target_of_a_move_reports_a_snapshot_only_once_it_votes(family: Any) -> None:
     def loading(core: Any) -> Any:
         return SimpleNamespace(core=core, machine=None, failed=None, restoring=True)
@@ -92,11 +67,3 @@ def test_the_target_of_a_move_reports_a_snapshot_only_once_it_votes(family: Any)
     voter = Group(family)["c"]
     assert faults_of_target(loading(voter)) == {0: state.Fault(state.LOADING)}
     assert not faults_of_target(loading(type(voter)("c")))
-
-
-def test_a_repair_between_two_looks_is_logged_too(family: Any) -> None:
-    group = Group(family)
-    group.lose_last_write()
-    leader = Watch(group, "a", 5)
-    group.run(5)
-    assert leader.said() == [(LOST, "c", "0,1"), (BACK, "c", "0,1")]
