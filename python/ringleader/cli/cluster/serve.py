@@ -63,15 +63,17 @@ class TransientStartError(click.ClickException):
 @click.option(
     "--refetch",
     is_flag=True,
-    help="Replace a lost or damaged log: move it aside, and fetch all shards from their other "
-    "replicas.",
+    help="Move the log aside, and fetch all data from the other replicas. A node that notices a "
+    "lost or damaged log does so by itself. Use this if it cannot, as after its disk was put back "
+    "to an older image.",
 )
 @click.option(
     "--new",
     "is_new",
     is_flag=True,
-    help="Confirm that this node has never held data. It then starts even if some peers are "
-    "down, or if there are signs of a prior cluster.",
+    help="Confirm that this node has never held data and, unless it reaches a member, that the "
+    "cluster has never run. It then needs only a majority of the nodes, and ignores signs of a "
+    "prior cluster. Never put this into a service's permanent command line.",
 )
 @click.option("--until-eof", is_flag=True, hidden=True, help="Stop when standard input ends.")
 @class_options
