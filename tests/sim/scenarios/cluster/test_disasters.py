@@ -1,0 +1,20 @@
+"""A simulated cluster survives empty volumes, and recovers from the loss of a majority."""
+
+from __future__ import annotations
+
+import pytest
+from sim.scenarios.cluster.cluster_mutants import settings
+from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.scale import seeds
+
+from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
+
+
+@pytest.mark.parametrize("seed", seeds([1], soak=12))
+def test_empty_volumes_bootstrap_no_second_cluster(seed: int) -> None:
+    sound(settings(seed, faults="none"), EmptyVolumes)
+
+
+@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=48))
+def test_the_survivors_take_over(seed: int) -> None:
+    assert sound(settings(seed), LostMajority).coverage["groups taken over"]
