@@ -109,7 +109,15 @@ def test_a_password_is_changed_dropped_and_added_node_by_node(cluster: Locked) -
     for passwords in (("apple", "berry"), ("berry",)):
         for name in ("eu-1", "eu-2"):
             cluster.reload(name, *passwords)
-    cluster.restart("eu-3")
+    cluster.start("eu-3")
+    differs = "eu-3: the passwords of the user default differ"
+    wait_until(
+        lambda: (
+            [differs in it for it in cluster.admin("eu-3", "status", codes=(0, 1))["problems"]]
+            == [True]
+        ),
+        "the admin key admits eu-3, and its password is the only problem",
+    )
     cluster.set_passwords("eu-3", "berry")
     cluster.stop("eu-3")
     shutil.rmtree(cluster.nodes["eu-3"].directory)
