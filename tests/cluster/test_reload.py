@@ -117,10 +117,10 @@ def test_a_rotation_refuses_nobody(cell: CellCluster) -> None:
         ({"node.pem": "new.pem"}, {}, "cannot be used"),
         ({"ca.pem": "new-ca.pem"}, {}, "must be signed by tls.ca"),
         ({"node.pem": "expired.pem", "node.key": "expired.key"}, {}, "has expired"),
-        (RENEWED, {"password_file": "missing"}, "No such file"),
-        (RENEWED, {"password_file": ""}, "only a restart turns the password off"),
-        (RENEWED, {"tls": {**TLS, "peers": False}}, "only a restart turns tls.peers off"),
-        (RENEWED, {"no toml": 1}, "invalid TOML"),
+        ({}, {"password_file": "missing"}, "No such file"),
+        ({}, {"password_file": ""}, "only a restart turns the password off"),
+        ({}, {"tls": {**TLS, "peers": False}}, "only a restart turns tls.peers off"),
+        ({}, {"no toml": 1}, "invalid TOML"),
     ],
 )
 def test_a_bad_file_changes_nothing(
