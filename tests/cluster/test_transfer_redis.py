@@ -235,6 +235,18 @@ def test_a_forbidden_database_and_functions_are_reported(
     assert "functions" in result["warnings"][0]
 
 
+def test_users_without_the_right_to_info(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection
+) -> None:
+    rules = "ACL SETUSER ann on >pw ~* +@all -@dangerous"
+    do(redis, rules, "SET k 1")
+    do(ours, rules)
+    target = f"redis://ann:pw@127.0.0.1:{cluster.nodes['eu-1'].port}"
+    result = transfer("import", f"redis://ann:pw@127.0.0.1:{port}", "--to", target)
+    assert do(ours, "GET k", "ACL DELUSER ann") == [b"1", 1]
+    assert "refuses INFO" in result["warnings"][0]
+
+
 def test_one_database_into_another(
     cluster: Cluster, ours: Connection, port: int, redis: Connection
 ) -> None:

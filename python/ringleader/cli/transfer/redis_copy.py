@@ -74,6 +74,11 @@ async def _plan(
             job.problems.append(Problem(pair[0], "*", reason))
         elif counts[0] is None and pair[0] in used:
             job.problems.append(Problem(pair[0], "*", "the source refuses to select it"))
+    if not (named or infos[0]):
+        job.warnings.append(
+            "The source refuses INFO, so databases above 15, and those that its user may not "
+            "select, are neither copied nor listed."
+        )
     if re.search(r"^number_of_libraries:[1-9]", infos[0], re.MULTILINE):
         job.warnings.append("The source has functions (FUNCTION LIST), which are not copied.")
     await _compare_clocks(sides, job)
@@ -83,8 +88,9 @@ async def _plan(
 
 
 async def _info(client: Client) -> str:
-    reply: bytes = await client.call(b"INFO")
-    return reply.decode(errors="replace")
+    """Return the reply to INFO, or "" if the user may not run it, as after `-@dangerous`."""
+    (reply,) = await client.run([(b"INFO",)])
+    return reply.decode(errors="replace") if isinstance(reply, bytes) else ""
 
 
 async def _size(client: Client, database: int) -> int | None:
