@@ -29,7 +29,7 @@ from bench.cluster.loads import AtMost, Times
 from bench.cluster.machine import cpu_seconds, wait_until_idle
 from bench.support.cases import scaled
 from bench.support.harness import Record
-from ringleader.node.local import SHARDS
+from ringleader.node.local import SHARDS, SHARDS_OF_LARGER
 
 #: The rounds for each number of keys.
 ROUNDS = scaled({100_000: 3, 1_000_000: 1}, {2000: 2})
@@ -57,13 +57,14 @@ def filled_redis(directory: Path, keys: int) -> Iterator[tuple[int, Path]]:
 
 
 @pytest.mark.parametrize("keys", ROUNDS, ids="{}-keys".format)
-def test_import(record: Record, keys: int) -> None:
+@pytest.mark.parametrize("shards", scaled([SHARDS, SHARDS_OF_LARGER], [SHARDS]))
+def test_import(record: Record, shards: int, keys: int) -> None:
     if not shutil.which("redis-server"):
         pytest.skip("redis-server is not on the PATH (Debian's redis-server has it)")
     with (
         folder() as directory,
         filled_redis(directory, keys) as (port, commands),
-        Cluster(directory / "cluster", settings={"shards": SHARDS}) as cluster,
+        Cluster(directory / "cluster", settings={"shards": shards}) as cluster,
     ):
         cluster.start()
         cluster.healthy("eu-1")
@@ -96,7 +97,7 @@ def test_import(record: Record, keys: int) -> None:
             elapsed[at].values.append(time.perf_counter() - began_s)
             used[at].values.append(used_s() - before_s)
             assert cluster.call("eu-1", "DBSIZE") == keys
-    title = f"{keys:,} strings of {VALUE_BYTES} bytes"
+    title = f"{keys:,} strings of {VALUE_BYTES} bytes into {shards} shard{'s' * (shards > 1)}"
     for result in (
         loads.compare_times(title, "s", elapsed, goals=[AtMost(2, PIPE)]),
         loads.compare_times(f"{title}: CPU time", "s", used),
