@@ -252,6 +252,10 @@ def test_one_database_into_another(
 ) -> None:
     do(ours, "SET other 1")
     do(redis, "SET zero 0", "SELECT 17", "RPUSH far a")
+    result = transfer(
+        "import", f"redis://127.0.0.1:{port}/17", cluster, "--db", 1, "--check", code=1
+    )
+    assert reasons(result) == {"far": "it is missing in the target"}
     transfer("import", f"redis://127.0.0.1:{port}/17", cluster, "--db", 1)
     assert do(ours, "KEYS *", "SELECT 1", "KEYS *") == [[b"other"], b"OK", [b"far"]]
     transfer("export", port, cluster, "--db", 1)

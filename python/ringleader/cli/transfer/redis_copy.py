@@ -47,7 +47,8 @@ async def transfer(source: Endpoint, target: Endpoint, job: Job) -> None:
             for client, number in zip(sides, numbers, strict=True):
                 if not await client.select(number):
                     raise RefusedError(f"{client.name} has no database {number}")
-            await _Database(sides, numbers[0], job).transfer()
+            is_empty = not await sides.target.call(b"DBSIZE")
+            await _Database(sides, numbers[0], job, is_empty).transfer()
 
 
 async def _plan(
@@ -111,16 +112,20 @@ async def _compare_clocks(sides: _Sides, job: Job) -> None:
 
 
 class _Database:
-    """The transfer of the database that both sides have selected."""
+    """The transfer of the database that both sides have selected.
 
-    def __init__(self, sides: _Sides, number: int, job: Job) -> None:
+    A target that was empty is not read before it is written. It may not exist yet, and ringleader
+    then asks its coordinator for each read.
+    """
+
+    def __init__(self, sides: _Sides, number: int, job: Job, was_empty: bool) -> None:
         self._source, self._target = self._sides = sides
-        self._number, self._job = number, job
+        self._number, self._job, self._was_empty = number, job, was_empty
         #: The error that the target gave for each key that it did not take.
         self._refused: dict[bytes, str] = {}
         self._problems: dict[bytes, str] = {}
         #: The keys that were written with an expiry, or None if the target had keys before.
-        self._expiring: set[bytes] | None = None if job.resumes or job.only_checks else set()
+        self._expiring: set[bytes] | None = set() if was_empty else None
         #: An expiry that is computed from a time to live is not exact.
         is_exact = all(client.has_expire_time for client in sides)
         self._slack_ms = 0 if is_exact else TRANSFER_CLOCK_MS_MAX
@@ -180,7 +185,7 @@ class _Database:
     async def _copy(self, keys: list[bytes]) -> None:
         for batch in await _batches(self._source, keys):
             records = await read(self._source, batch)
-            if self._job.resumes:
+            if not self._was_empty:
                 found = await read(self._target, batch)
                 records = {key: records[key] for key in self._differences(records, found)}
             await self._write(records)
@@ -214,7 +219,9 @@ class _Database:
         if (expiring := self._expiring) is not None:  # no other key can have got an expiry
             lasting = [key for key in keys if key not in expiring]
             keys = [key for key in keys if key in expiring]
-        differences = self._differences(wanted, await read(self._target, keys, lasting))
+        is_empty = self._was_empty and self._job.only_checks
+        found = {} if is_empty else await read(self._target, keys, lasting)
+        differences = self._differences(wanted, found)
         self._job.verified += len(wanted) - len(differences)
         return differences
 
