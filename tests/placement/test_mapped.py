@@ -180,7 +180,7 @@ def test_a_save_that_fails_changes_nothing(path: Path, monkeypatch: pytest.Monke
     def full(descriptor: int) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(os, "fsync", full)
+    monkeypatch.setattr("ringleader._internal.descriptors.sync", full)
     with pytest.raises(OSError, match=r"No space.*ring\.mapped"):
         save_mapped(HashRing(["b"]), path)
     assert (os.listdir(path.parent), path.read_bytes()) == ([path.name], before)

@@ -144,7 +144,8 @@ def test_a_segment_is_made_before_it_is_used(tmp_path: Path, direct: bool) -> No
         assert (tmp_path / first).read_bytes() == bytes(SMALL)
         assert not (tmp_path / SPARE_NAME).exists()
         disk.create(second)  # before the next one is there
-        assert (tmp_path / second).stat().st_size == SMALL
+        allocated = SMALL if hasattr(os, "posix_fallocate") else 0  # on macOS, the file grows
+        assert (tmp_path / second).stat().st_size == allocated
         disk.append(second, b"x" * (SMALL // 2))
         assert synced(disk, second) is None
         while disk.wait(5):
@@ -721,7 +722,7 @@ def test_a_file_is_replaced_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     def fails(fd: int) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr(os, "fsync", fails)
+    monkeypatch.setattr("ringleader._internal.descriptors.sync", fails)
     with pytest.raises(OSError, match="No space"):
         durable.replace(path, b"three")
     assert path.read_bytes() == b"two"
