@@ -365,7 +365,7 @@ MUTANTS = {
     "unreached-peers-confirm-a-new-disk": Mutant(
         "5", Disks.vote_blockers, "away.append(name)", "members.add(name)", "none", Unmounted),
     "a-majority-of-empty-volumes-bootstraps": Mutant(
-        "20", Disks.vote_blockers, "if self.is_new:", "if True:", "none", EmptyVolumes),
+        "5", Disks.vote_blockers, "if self.is_new:", "if True:", "none", EmptyVolumes),
     "earlier-replicas-outlive-a-takeover": Mutant(
         "20", LocalReplicas.use, "self.drivers.pop(number).close()", "pass", "none", LostMajority),
     "takeover-does-not-wait-for-the-others": Mutant(

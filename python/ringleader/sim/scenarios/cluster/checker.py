@@ -143,6 +143,7 @@ class ClusterChecker:
         on_step: is called when a replica move reaches a step for the first time.
         on_leader: is called with the group and the node of each new leader.
         on_split: is called when the coordinator proposes a change that may split a shard.
+        on_recovery: is called with a group that a forced recovery has given to a survivor.
         on_takeover: is called with a group whose survivor starts after a forced recovery.
     """
 
@@ -157,6 +158,7 @@ class ClusterChecker:
         self.on_step: Callable[[int, Move, MoveStep], None] = lambda *_: None
         self.on_leader: Callable[[int, str], None] = lambda *_: None
         self.on_split: Callable[[], None] = lambda: None
+        self.on_recovery: Callable[[int], None] = lambda number: None
         self.on_takeover: Callable[[int], None] = lambda number: None
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._violation: InvariantViolation | None = None
@@ -298,6 +300,7 @@ class ClusterChecker:
             first_id=new.replica_id,
             replica_ids=before.replica_ids | {new.replica_id},
         )
+        self.on_recovery(group.number)
 
     def _check_databases(self, old: ClusterMap) -> None:
         """Check that each database has one group, and that an open one keeps that group."""
@@ -427,13 +430,15 @@ class ClusterChecker:
         """Record that a replica starts. Check that it has not lost its disk since it became a
         member, and that its group has not given it up as lost and gone on without its vote."""
         record, id = self.groups.setdefault(number, GroupRecord()), core.id
+        node = self.map.nodes.get(node_of(id))
+        if replica_id_of(id) < record.first_id and record.cores and node and not node.is_gone:
+            self.violate(20, f"{id} starts after the takeover of {self.map.title(number)}")
         if id in record.abandoned or replica_id_of(id) < record.first_id:
             return
         if record.first_id == replica_id_of(id) != 0 and id not in record.cores:
             self.on_takeover(number)
         if id in record.entered and record.disks.get(id, disk) != disk:
             self.violate(5, f"{id} of {self.map.title(number)} begins again on an empty disk")
-        node = self.map.nodes.get(node_of(id))
         if id in record.written_off and node and not node.is_gone:
             self.violate(5, f"{id} of {self.map.title(number)} was written off, and begins")
         record.cores[id], record.disks[id] = core, disk

@@ -27,7 +27,7 @@ class _Disaster(ClusterScenario):
         """Bootstrap and use the cluster, have the accident, and check the final state."""
         operator = self.operator
         operator.has_locks = not self.site.has_databases and self.random.random() < 0.5
-        operator.bootstrap(self.count, 3)
+        operator.bootstrap(self.count, self.random.choice((3, 5)) if self.count >= 5 else 3)
         if operator.has_locks:
             self.locks.start()
         self.wait(self.unfinished)
@@ -85,16 +85,19 @@ class LostMajority(_Disaster):
     request = requests.Recover()
 
     def accident(self, nodes: list[Computer]) -> None:
-        """Destroy two replicas of a shard, and ask for a forced recovery until it has worked."""
+        """Destroy a majority of a shard, and ask for a forced recovery until it has worked."""
         site, checker, random = self.site, self.checker, self.random
-        names = random.sample(random.choice(checker.map.shards).nodes, 2)
-        gone = tuple(names[: random.choice((0, 1, 1, 2))])
+        holders = random.choice(checker.map.shards).nodes
+        names = random.sample(holders, len(holders) // 2 + 1)
+        self._survivors = sorted({*holders} - {*names})
+        gone = tuple(names[: random.choice((0, 1, 1, len(names)))])
         for node in (site.nodes[name] for name in names):
             node.lost = node.id in gone
             node.crash(0)
             if not node.lost and not (random.randrange(2) and node.disk.flip_newest()):
                 node.wipe()
-        checker.expects_recovery, checker.on_takeover = True, self._on_takeover
+        checker.expects_recovery = True
+        checker.on_recovery, checker.on_takeover = self._on_recovery, self._on_takeover
         self.request = requests.Recover(gone, accepts_loss=True)
         for _ in range(10):
             self.pass_elections(4)
@@ -118,6 +121,16 @@ class LostMajority(_Disaster):
                     self.operator.ask(self.request)
                     break
         yield from super().unfinished()
+
+    def _on_recovery(self, number: int) -> None:
+        """Sometimes crash a second survivor before it has saved the map that stops its replica."""
+        coverage, heirs = self.checker.coverage, self.checker.map.groups[number].nodes
+        others = [self.site.nodes[it] for it in self._survivors if it not in heirs]
+        is_due = len(self._survivors) > 1 and not coverage["crashes before a takeover"]
+        if is_due and self.random.random() < 0.3:
+            coverage["crashes before a takeover"] += 1
+            others[0].power = True
+            self.clock.after(0, others[0].crash, 3 * self.site.election_us)
 
     def _on_takeover(self, number: int) -> None:
         """Check that no remaining node still runs an earlier replica of the group."""
