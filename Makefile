@@ -3,6 +3,7 @@
 #   make demo     place keys, kill a datacenter, and check that nothing was lost
 #   make test     run the tests
 #   make soak     run the tests with many more seeds, random examples and long runs
+#   make model    check the models of founding and recovery with Spin
 #   make bench    measure the headlines beside their peers; ARGS=--all measures everything
 #   make quick · make build · make lint · make docs · make clean
 #
@@ -55,7 +56,7 @@ PYTEST  := $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-lo
 # Packages are downloaded while the extensions compile.
 SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
 
-.PHONY: help build demo test soak quick kazoo bench compared docs lint clean
+.PHONY: help build demo test soak quick model kazoo bench compared docs lint clean
 
 help:
 	@sed -n '/^$$/q; s/^# \{0,1\}//p' Makefile
@@ -75,6 +76,10 @@ soak: build
 
 quick: build
 	RINGLEADER_QUICK=1 $(PYTEST) -m "not slow" $(ARGS)
+
+model: build
+	RINGLEADER_NEEDS_ALL=1 PYTHONHASHSEED=0 $(VENV)/bin/python -m pytest -q -n 2 --dist worksteal \
+		-m soak tests/model $(ARGS)
 
 kazoo: build
 	$(INSTALL) --group kazoo

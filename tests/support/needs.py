@@ -39,6 +39,7 @@ PACKAGES = {
     "runuser": "util-linux",
     "setpriv": "util-linux",
     "sidekiq": "ruby-sidekiq",
+    "spin": "spin",
     "unshare": "util-linux",
     "useradd": "passwd",
 }

@@ -1,0 +1,77 @@
+"""Spin visits every state of the models within small bounds, and finds each deliberate fault."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from model import spin
+
+pytestmark = [pytest.mark.soak, pytest.mark.needs("spin", "cc")]
+
+# Each search is a model with its bounds.
+RAFT = "raft", "TERMS=3 ENTRIES=3 LOSSES=1 ELECTIONS"
+RAFT_CHANGE = "raft", "TERMS=2 ENTRIES=3 LOSSES=1 CHANGES"
+RAFT_JOINT = "raft", "TERMS=3 ENTRIES=2 LOSSES=0 CHANGES"
+RAFT_RECOVERY = "raft", "TERMS=2 ENTRIES=2 LOSSES=0 RECOVERY"
+PAXOS_BALLOTS = "paxos", "BALLOTS=3 SLOTS=2 WINDOW=1 LOSSES=0"
+PAXOS_WINDOW = "paxos", "BALLOTS=2 SLOTS=3 WINDOW=2 LOSSES=1"
+PAXOS_RECOVERY = "paxos", "BALLOTS=2 SLOTS=2 WINDOW=1 LOSSES=0 RECOVERY"
+FOUNDING = "founding", "LOSSES=2"
+SEARCHES = [
+    RAFT,
+    RAFT_CHANGE,
+    RAFT_JOINT,
+    RAFT_RECOVERY,
+    PAXOS_BALLOTS,
+    PAXOS_WINDOW,
+    PAXOS_RECOVERY,
+    FOUNDING,
+]
+
+#: Each fault, the search that must find it, and the property that it violates.
+FAULTS = [
+    ("AN_ID_IS_REUSED", *RAFT, "committed_entries_survive"),
+    ("DAMAGE_IS_A_TORN_WRITE", *RAFT, "committed_entries_survive"),
+    ("THE_LONGEST_LOG_IS_THE_BEST", *RAFT, "the_best_survivor_has_the_commits_of_the_others"),
+    ("A_CHANGE_IS_NOT_JOINT", *RAFT_CHANGE, "committed_entries_survive"),
+    ("A_CHANGE_IS_NOT_JOINT", *RAFT_JOINT, "committed_entries_survive"),
+    ("THE_SURVIVOR_DOES_NOT_WAIT", *RAFT_RECOVERY, "only_one_group_works"),
+    ("ANY_VALUE_IS_SAFE", *PAXOS_BALLOTS, "one_value_is_chosen"),
+    ("AN_ID_IS_REUSED", *PAXOS_WINDOW, "one_value_is_chosen"),
+    ("DAMAGE_IS_A_TORN_WRITE", *PAXOS_WINDOW, "one_value_is_chosen"),
+    ("A_CHANGE_TAKES_EFFECT_AT_ONCE", *PAXOS_WINDOW, "one_value_is_chosen"),
+    ("THE_SURVIVOR_DOES_NOT_WAIT", *PAXOS_RECOVERY, "only_one_group_works"),
+    ("A_MAJORITY_FOUNDS", *FOUNDING, "first_ids_stay_on_one_disk"),
+    ("THE_LISTS_ARE_NOT_COMPARED", *FOUNDING, "first_ids_stay_on_one_disk"),
+    ("NEW_VOUCHES_ONLY_FOR_ONE_NODE", *FOUNDING, "first_ids_stay_on_one_disk"),
+]
+
+
+@pytest.mark.parametrize(("model", "bounds"), SEARCHES)
+def test_every_state_keeps_the_properties(model: str, bounds: str, tmp_path: Path) -> None:
+    verifier = spin.build(model, bounds, tmp_path, "-O1")
+    result = spin.verify(verifier)
+    assert not result.violated, spin.counterexample(verifier)
+    print(f"{model} {bounds}: {result.states:,} states")
+
+
+@pytest.mark.parametrize(("fault", "model", "bounds", "violated"), FAULTS)
+def test_a_fault_gives_a_counterexample(
+    fault: str, model: str, bounds: str, violated: str, tmp_path: Path
+) -> None:
+    verifier = spin.build(model, f"{bounds} {fault}", tmp_path)
+    assert spin.verify(verifier).violated == violated
+    print(spin.counterexample(verifier))
+
+
+@pytest.mark.xfail(
+    reason="Only a learner may have the best log, and it never campaigns: see README.md.",
+    raises=pytest.fail.Exception,
+)
+def test_an_intact_majority_can_elect_during_a_change(tmp_path: Path) -> None:
+    verifier = spin.build("raft", "TERMS=2 ENTRIES=3 LOSSES=1 CHANGES ELECTIONS", tmp_path)
+    violated = spin.verify(verifier).violated
+    assert violated in ("", "an_intact_majority_can_elect")
+    if violated:
+        pytest.fail(spin.counterexample(verifier))
