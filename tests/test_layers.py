@@ -98,7 +98,13 @@ MAY_IMPORT: dict[str, set[str]] = {
     "sim.host": {"sim", *ALL_RUNTIME},
     "sim.scenarios.store": {"sim", *ALL_RUNTIME, *STORE},
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
-    "sim.scenarios.objects": {"sim", "consensus", "runtime.groups", "services.objects"},
+    "sim.scenarios.objects": {
+        "sim",
+        "consensus",
+        "runtime.base",
+        "runtime.groups",
+        "services.objects",
+    },
     "sim.scenarios.cluster": {"sim", "sim.host", "locks", "node", *ALL_RUNTIME, *STORE},
     "sim.scenarios.frontend": {"sim", "sim.scenarios.cluster", *ALL_RUNTIME, *STORE},
     **{

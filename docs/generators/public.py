@@ -315,6 +315,8 @@ PAGES = (
                     Entry("ringleader.replicated.query"),
                     Entry("ringleader.replicated.now"),
                     Entry("ringleader.replicated.random"),
+                    Entry("ringleader.replicated.object_name"),
+                    Entry("ringleader.replicated.StoredAs"),
                     Entry("ringleader.replicated.Member", ALL, constructor=False),
                     Entry("ringleader.replicated.Watch", "close", constructor=False),
                     Entry("ringleader.replicated.Lead", "get", constructor=False),

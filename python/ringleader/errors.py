@@ -312,6 +312,14 @@ class RemoteError(RingleaderError, RuntimeError):
     """A method ran, but its exception or its result cannot be given to the caller as it is."""
 
 
+class StateError(RemoteError):
+    """A command left a value that cannot be saved, or returned one. Nothing has changed."""
+
+
+class DeadlineExceeded(RemoteError):
+    """A command or query ran for longer than its deadline, and was stopped. Nothing has changed."""
+
+
 class LeadershipLost(RingleaderError, RuntimeError):
     """A command of a leader task was not applied, because a newer leader task has begun."""
 

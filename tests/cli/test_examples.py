@@ -10,7 +10,7 @@ import pytest
 
 EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.py"))
 NEEDS = {"columns": ["pyarrow", "polars"]}
-MARKS = {"simulated_machine": pytest.mark.soak}
+MARKS = dict.fromkeys(("simulated_machine", "replicated_ring"), pytest.mark.soak)
 #: The counter needs three processes, which test_durable_counter.py starts.
 ALONE = [path for path in EXAMPLES if path.stem != "durable_counter"]
 

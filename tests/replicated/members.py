@@ -63,6 +63,11 @@ class Counter:
 
 
 @dataclass
+class ReplayedCounter(Counter):
+    __replay__ = True
+
+
+@dataclass
 class Counter2(Counter):
     limit: int = 100
 
@@ -89,8 +94,10 @@ class Counter2Alone(Counter):
 class Cluster:
     """Members with one secret on loopback. The letters a to e have addresses."""
 
-    def __init__(self, root: Path, initial: str = "abc", **common: Any) -> None:
-        self.root, self.initial = root, initial
+    def __init__(
+        self, root: Path, initial: str = "abc", cls: type = Counter, **common: Any
+    ) -> None:
+        self.root, self.initial, self.cls = root, initial, cls
         self.common = {"secret": new_secret(), **common}
         ports = zip("abcde", free_ports(5), strict=True)
         self.addresses = {name: f"127.0.0.1:{port}" for name, port in ports}
@@ -99,15 +106,19 @@ class Cluster:
     def __getitem__(self, name: str) -> Member[Any]:
         return self.members[name]
 
-    def make(self, name: str, cls: type = Counter, listed: str = "", **more: Any) -> Member[Any]:
+    def make(
+        self, name: str, cls: type | None = None, listed: str = "", **more: Any
+    ) -> Member[Any]:
         members = {each: self.addresses[each] for each in listed or self.initial}
         given = {"me": name, "members": members, "directory": self.root / name}
         if name in self.members:
             self.stop(name)
-        self.members[name] = replicate(cls, **given | self.common | more)
+        self.members[name] = replicate(cls or self.cls, **given | self.common | more)
         return self.members[name]
 
-    def start(self, name: str, cls: type = Counter, listed: str = "", **more: Any) -> Member[Any]:
+    def start(
+        self, name: str, cls: type | None = None, listed: str = "", **more: Any
+    ) -> Member[Any]:
         member = self.make(name, cls, listed, **more).start()
         member._service.checkpoints.period_s = self.checkpoint_s
         return member

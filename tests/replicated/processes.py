@@ -146,7 +146,9 @@ def local_history(member: Member[Ledger]) -> list[str]:
 def local_notes(member: Member[Ledger]) -> int:
     """Return the number of notes in the member's own replica, without asking the leader."""
     machine = member._calls.machines.get(0)
-    return len(machine.objects[""].notes) if machine is not None and machine.objects else 0
+    sizes = member._service.catalog.newest.methods["sizes"]
+    result = machine and machine.query(sizes.fingerprint, "", sizes.pack((), {}))
+    return int(sizes.unpack(result)[1]) if result else 0
 
 
 def names(member: Member[Ledger]) -> list[str]:

@@ -47,7 +47,7 @@ from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.services.objects import snapshots
 from ringleader.services.objects.hosting import backup_gateway as gateway
 from ringleader.services.objects.hosting import backups as messages
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 VECTORS = Path(__file__).parents[1] / "vectors"
 #: Two shards, in which the tallies "a" and "b" have the totals 1 and 2.
@@ -81,6 +81,11 @@ class Tally:
     @query
     def size(self) -> int:
         return len(self.notes)
+
+
+@dataclass
+class ReplayedTally(Tally):
+    __replay__ = True
 
 
 @dataclass
@@ -118,7 +123,7 @@ class Members:
             if name in self.all:
                 self.all[name].stop()
             given = {"me": name, "directory": self.root / name} | self.common | more
-            self.all[name] = replicate(Tally, **given).start()
+            self.all[name] = replicate(given.pop("cls", Tally), **given).start()
 
     def wait_ready(self) -> None:
         for member in self.all.values():
@@ -249,7 +254,7 @@ def test_a_snapshot_with_a_doubled_piece_is_not_verified(
     add = BackupWriter.add
 
     def add_twice(writer: BackupWriter, piece: bytes) -> None:
-        add(writer, 2 * piece if piece.startswith(snapshots.MAGIC) else piece)
+        add(writer, 2 * piece if piece.startswith(snapshots.ROWS_MAGIC) else piece)
 
     monkeypatch.setattr(BackupWriter, "add", add_twice)
     with replicate(Tally) as member, pytest.raises(FormatError, match="bytes after its end"):
@@ -403,7 +408,7 @@ def test_fencing_tokens_rise_through_two_restores_of_one_file(tmp_path: Path) ->
 
 @both
 def test_a_replica_that_differs_is_not_the_source(tmp_path: Path, consensus: str) -> None:
-    with cluster(tmp_path, "abc", consensus=consensus) as members:
+    with cluster(tmp_path, "abc", cls=ReplayedTally, consensus=consensus) as members:
         member = members["a"]
         member.get().add(5)
         assert member.get().value.local() == 5
@@ -415,7 +420,7 @@ def test_a_replica_that_differs_is_not_the_source(tmp_path: Path, consensus: str
 
 def test_no_backup_is_made_without_a_majority_that_agrees(tmp_path: Path) -> None:
     (folder := tmp_path / "backups").mkdir()
-    with cluster(tmp_path, "ab") as members:
+    with cluster(tmp_path, "ab", cls=ReplayedTally) as members:
         member = members["a"]
         member.get().add(5)
         assert member.get().value.local() == 5
@@ -429,7 +434,7 @@ def test_no_backup_is_made_without_a_majority_that_agrees(tmp_path: Path) -> Non
 
 
 def test_a_state_that_cannot_be_restored_is_not_saved(tmp_path: Path) -> None:
-    with replicate(Tally) as member:
+    with replicate(ReplayedTally) as member:
         member.get("odd").halve()
         with pytest.raises(SnapshotRefused, match=r"'odd'.*total"):
             member.backup(tmp_path / "backup")
@@ -561,7 +566,7 @@ def test_a_file_that_does_not_fit_changes_nothing(tmp_path: Path) -> None:
 
 
 def test_every_changed_byte_and_every_cut_is_found(tmp_path: Path) -> None:
-    data, schema, path = FROZEN.read_bytes(), Schema(Tally), tmp_path / "damaged"
+    data, schema, path = FROZEN.read_bytes(), Catalog(Tally), tmp_path / "damaged"
     for at, byte in enumerate(data):
         for rest in (b"", bytes([byte ^ 1 << at % 8]) + data[at + 1 :]):
             path.write_bytes(data[:at] + rest)

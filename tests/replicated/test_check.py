@@ -89,8 +89,14 @@ def use_jobs(jobs: Jobs, random: Random) -> None:
     assert jobs.finish(token).name in WORDS
 
 
-def test_a_correct_class_passes(two_processes: None) -> None:
-    check(Jobs, use_jobs, invariant=lambda jobs: len(jobs.running) <= 1, seeds=[1], steps=30)
+@dataclass
+class ReplayedJobs(Jobs):
+    __replay__ = True
+
+
+@pytest.mark.parametrize("cls", [Jobs, ReplayedJobs])
+def test_a_correct_class_passes(cls: type[Jobs], two_processes: None) -> None:
+    check(cls, use_jobs, invariant=lambda jobs: len(jobs.running) <= 1, seeds=[1], steps=30)
 
 
 @pytest.mark.soak
@@ -102,6 +108,8 @@ def test_a_correct_class_passes_with_many_seeds(consensus: str) -> None:
 @dataclass
 class Faulty:
     """Each command has one mistake."""
+
+    __replay__ = True
 
     number: int = 0
     seconds: float = 0.0
@@ -221,6 +229,28 @@ def test_another_process_finds_a_mistake(
     assert remedy in text
 
 
+@dataclass
+class NotReplayed(Faulty):
+    __replay__ = False
+
+    @command
+    def bypass(self, words: list[str]) -> None:
+        if self.groups:
+            dict.__getitem__(self.groups, "all").extend(words)
+        else:
+            self.groups["all"] = []
+
+
+def test_without_replay_only_a_value_that_would_be_lost_is_a_mistake() -> None:
+    harmless = calling("store_clock", "return_random", "use_set_order", "int_as_float", "count")
+    with pytest.warns(CheckWarning, match=r"query NotReplayed\.count.* changes the field `number`"):
+        check(NotReplayed, harmless, **QUICK)
+    assert "NotReplayed.groups['all'] is the same list" in failure(
+        NotReplayed, calling("share_list")
+    )
+    assert "changes the field `groups` unnoticed" in failure(NotReplayed, calling("bypass"))
+
+
 def test_a_query_that_writes_is_found() -> None:
     text = failure(Faulty, calling("count", "raise_late", "count"))
     assert "the query Faulty.count([" in text
@@ -230,7 +260,7 @@ def test_a_query_that_writes_is_found() -> None:
 
 def test_a_query_that_no_step_calls_is_checked() -> None:
     @dataclass
-    class Sorting(Jobs):
+    class Sorting(ReplayedJobs):
         @query
         def first(self) -> str:
             self.waiting.reverse()
@@ -242,6 +272,7 @@ def test_a_query_that_no_step_calls_is_checked() -> None:
 
 def test_state_that_a_snapshot_omits_is_found() -> None:
     class Forgetful:
+        __replay__ = True
         total = calls = 0
 
         def snapshot(self) -> int:
@@ -297,6 +328,8 @@ def test_a_class_that_cannot_be_sent_gives_a_warning() -> None:
 
     @dataclass
     class Locking:
+        __replay__ = True
+
         @command
         def touch(self) -> bool:
             return lock.locked()
@@ -339,6 +372,7 @@ Tags = list[Tag]
 
 @dataclass
 class Board:
+    __replay__ = True
     tags: Tags = field(default_factory=list)
 
     @command

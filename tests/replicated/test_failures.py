@@ -13,7 +13,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from replicated.members import SKEW, Cluster, Counter2, Counter2Alone, adding, running
+from replicated.members import (
+    SKEW,
+    Cluster,
+    Counter,
+    Counter2,
+    Counter2Alone,
+    ReplayedCounter,
+    adding,
+    running,
+)
 from runtime.counter import TIMEOUT_S, wait_for
 
 from ringleader.errors import RefusedError
@@ -171,7 +180,7 @@ def test_the_first_call_waits_for_the_others_and_says_so(
 def test_a_leader_with_altered_code_is_the_one_reported(
     tmp_path: Path, consensus: str, skew: dict[str, int]
 ) -> None:
-    with running(tmp_path, consensus=consensus) as cluster:
+    with running(tmp_path, cls=ReplayedCounter, consensus=consensus) as cluster:
         wrong, others = cluster.leader(), cluster.followers()
         skew[wrong] = 1000
         cluster[wrong].get().add(1)
@@ -192,7 +201,7 @@ def test_a_leader_with_altered_code_is_the_one_reported(
 def test_accept_when_all_replicas_differ(
     tmp_path: Path, consensus: str, skew: dict[str, int]
 ) -> None:
-    with running(tmp_path, consensus=consensus) as cluster:
+    with running(tmp_path, cls=ReplayedCounter, consensus=consensus) as cluster:
         assert cluster["b"].accept() == []
         skew.update(a=10, b=20, c=30)
         cluster["a"].get().add(1)
@@ -249,7 +258,7 @@ def test_a_member_with_another_secret_says_so(tmp_path: Path) -> None:
 def test_a_member_with_another_class_stops(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with running(tmp_path, "a") as cluster:
+    with running(tmp_path, "a", cls=ReplayedCounter) as cluster:
         cluster["a"].get().add(1)
         with pytest.raises(VersionError, match="limit"):
             cluster.start("a", Counter2Alone).get().add(1)
@@ -280,10 +289,11 @@ def test_a_lost_disk_and_a_replacement_under_load(tmp_path: Path, consensus: str
     assert sorted(results) == [*range(1, len(results) + 1)]
 
 
+@pytest.mark.parametrize("cls", [pytest.param(Counter, marks=pytest.mark.soak), ReplayedCounter])
 def test_members_without_a_replica_and_with_another_python(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cls: type
 ) -> None:
-    with running(tmp_path, shards=3, replicas=1) as cluster:
+    with running(tmp_path, cls=cls, shards=3, replicas=1) as cluster:
         member = cluster["a"]
         counters = [member.get(f"user:{n}") for n in range(8)]
         assert len(member.status()["objects"]["shards"]) == 1
@@ -292,6 +302,8 @@ def test_members_without_a_replica_and_with_another_python(
         for n in range(8):
             cluster["b"].get(f"user:{n}").add(n + 1)
         assert [*map(next, watches)] == [it.value.local() for it in counters] == [*range(1, 9)]
+        if cls is Counter:  # only the leader's Python runs a command
+            return
 
         own_info = cluster["c"]._service._own_info
         other = service.MemberInfo("CPython 3.99", "z80", own_info().fingerprint, False, False)

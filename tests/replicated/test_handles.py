@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from replicated.members import HANDLES, UNBLOCKED, Counter
+from replicated.members import HANDLES, UNBLOCKED, Counter, ReplayedCounter
 from runtime.counter import wait_for
 from support.waiting import until
 
@@ -342,7 +342,7 @@ def test_a_newer_claim_fences_a_task(member: Member[Counter]) -> None:
     assert leads[1].get().add(1) == 1
 
 
-def test_a_command_that_never_returns(
+def test_a_replayed_command_that_never_returns(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(watchdog, "OBJECT_HANG_S", 0.2)
@@ -350,7 +350,7 @@ def test_a_command_that_never_returns(
         monkeypatch.setattr(module, "OBJECT_CALL_GRACE_S", 0.05)
     UNBLOCKED.clear()
     try:
-        with replicate(Counter) as member:
+        with replicate(ReplayedCounter) as member:
             member.get().add(1)
             counter = member.get(timeout=0.3)
             with pytest.raises(OutcomeUnknown):

@@ -22,9 +22,14 @@ class Slow(Counter):
         signal.default_int_handler(signal.SIGINT, None)
 
 
-@pytest.fixture
-def member() -> Iterator[Member[Slow]]:
-    with replicate(Slow) as started:
+@dataclass
+class Replayed(Slow):
+    __replay__ = True
+
+
+@pytest.fixture(params=[Slow, Replayed])
+def member(request: pytest.FixtureRequest) -> Iterator[Member[Slow]]:
+    with replicate(request.param) as started:
         started.get().add(1)
         yield started
 
@@ -50,10 +55,11 @@ def test_inside_a_local_query(member: Member[Slow]) -> None:
 
 
 def test_as_a_local_query_gets_the_lock(member: Member[Slow]) -> None:
-    interrupt_after("acquire", "read_local", member.get().value.local)
+    holder = "read_local" if member._service.catalog.wants_replay else "query"
+    interrupt_after("acquire", holder, member.get().value.local)
     with pytest.raises(RuntimeError, match="un-acquired"):
         member._calls.machines[0].lock.release()
-    assert member.get().add(1) == 2
+    assert (member.get().add(1), member.get().value.local()) == (2, 2)
 
 
 def test_a_command_does_not_wait_for_the_next_call(member: Member[Slow]) -> None:

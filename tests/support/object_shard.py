@@ -13,7 +13,7 @@ from ringleader.services.objects.context import now, random
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.entries import Args
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 
 @dataclass
@@ -89,10 +89,10 @@ class Shop2(Shop):
 
 
 class Shard:
-    """Applies each entry to all machines at once. The first machine leads."""
+    """Replays each entry on all machines at once. The first machine leads."""
 
     def __init__(self, *classes: type, **settings: Any) -> None:
-        self.machines = [ObjectMachine(Schema(cls), **settings) for cls in classes]
+        self.machines = [ObjectMachine(Catalog(cls), **settings) for cls in classes]
         self.leader = self.machines[0]
         self.leader.answering = True
         self.session = ClientSession(count(7).__next__, retry_s=0)
@@ -133,7 +133,7 @@ class Shard:
 
 def restored(machine: ObjectMachine, data: bytes | None = None) -> ObjectMachine:
     """Return a new machine with this one's schema, restored from `data` or from its snapshot."""
-    other = ObjectMachine(machine.schema)
+    other = ObjectMachine(machine.catalog)
     other.restore(BytesSource(machine.snapshot() if data is None else data))
     return other
 

@@ -30,6 +30,8 @@ from ringleader.runtime.peers import admin, codec
 from ringleader.services.locks import commands as cell_commands
 from ringleader.services.locks import machine as cell_machine
 from ringleader.services.locks import tree as cell_tree
+from ringleader.services.objects import entries as object_entries
+from ringleader.services.objects import models as object_models
 from ringleader.services.objects import snapshots as object_snapshots
 from ringleader.services.objects.hosting import backup_gateway
 from ringleader.services.objects.hosting import backups as object_backups
@@ -71,6 +73,9 @@ MSGPACK: dict[str, Any] = {
     "lock message": cell_commands.Message,
     "lock session": cell_machine.CellSession,
     "lock znode": cell_tree.Znode,
+    "object batch": object_entries.Batch,
+    "object switch": object_entries.Switch,
+    "object outline": object_models.Outline,
     "object snapshot header": object_snapshots.Header,
     "lock listing": console_locks.Message,
 }

@@ -281,7 +281,7 @@ def replicated(members: dict[str, str], secret: str) -> None:
         tally.add()  # type: ignore[call-arg]
         tally.add.local(5)  # type: ignore[attr-defined]
         tally.subtract(5)  # type: ignore[attr-defined]
-        member.get(5)  # type: ignore[arg-type]
+        member.get(5)  # type: ignore[call-overload]
         member.remove(5)  # type: ignore[arg-type]
 
 

@@ -1,6 +1,7 @@
-"""Writes objects.json: a log of replicated objects, and the snapshot at its end.
+"""Writes a log of replicated objects, and the snapshot at its end.
 
-The file records format 1. Run this only to record a new format under a new name.
+objects.json records format 1, and objects_changes.json format 2. A file that exists stays as it is,
+so give a new format a new name.
 
     PYTHONPATH=tests python tests/vectors/make_objects.py
 """
@@ -10,17 +11,19 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from services.objects.test_rows import recorded
 from support.object_shard import every_verb
 
 
 def main() -> None:
     shard = every_verb()
-    vectors = {
+    replayed = {
         "entries": [entry.hex() for entry in shard.log],
         "snapshot": shard.leader.snapshot().hex(),
     }
-    with Path(__file__).with_name("objects.json").open("x", encoding="utf-8") as file:
-        file.write(json.dumps(vectors, indent=1) + "\n")
+    for name, vectors in (("objects.json", replayed), ("objects_changes.json", recorded())):
+        if not (path := Path(__file__).with_name(name)).exists():
+            path.write_text(json.dumps(vectors, indent=1) + "\n", "utf-8")
 
 
 if __name__ == "__main__":

@@ -29,6 +29,8 @@ OBJECT_DESCRIPTION_BYTES_MAX: Final = 2**20
 #: The message and the traceback of an exception are cut to these lengths.
 OBJECT_ERROR_CHARACTERS_MAX: Final = 4096
 OBJECT_TRACEBACK_FRAMES_MAX: Final = 8
+#: An exception's attribute with a longer encoding is left out.
+OBJECT_ATTRIBUTE_BYTES_MAX: Final = 2**14
 #: Encoded state that one step of a snapshot, a restore or a checkpoint handles.
 OBJECT_SLICE_BYTES: Final = 2**15
 #: The leader logs a checkpoint this often, if anything has changed.
@@ -36,6 +38,47 @@ OBJECT_CHECKPOINT_S: Final = 60.0
 #: A caller's pause after a failed request, and how often it doubles while failures continue.
 OBJECT_RETRY_S: Final = 0.005
 OBJECT_RETRY_DOUBLINGS_MAX: Final = 4
+
+# --- replicated changes ---------------------------------------------------------------------
+
+#: A page of a list, set or dict has at most this many items, and several only up to this size.
+OBJECT_PAGE_ITEMS: Final = 32
+OBJECT_PAGE_BYTES: Final = 2**11
+#: The containers within each other in a value of the type `Any`.
+OBJECT_NESTING_MAX: Final = 50
+#: The rows that one command changes.
+OBJECT_CHANGE_BYTES_MAX: Final = 2**26
+#: The leader proposes the commands that it has run once they have this size, or took this long.
+OBJECT_BATCH_BYTES: Final = 2**21
+OBJECT_BATCH_S: Final = 0.1
+#: A method is stopped after this time, unless it has a deadline of its own.
+OBJECT_DEADLINE_S: Final = 5.0
+#: A longer deadline is cut to this, which is a day.
+OBJECT_DEADLINE_S_MAX: Final = 86_400.0
+#: The deadline for the conversion of one object in an upgrade.
+OBJECT_CONVERSION_S: Final = 600.0
+#: The event loop waits this long for a thread's methods, before it turns to other work.
+OBJECT_INLINE_S: Final = 0.002
+#: The threads that run a member's queries. Further queries wait.
+OBJECT_QUERY_THREADS_MAX: Final = 32
+#: A query waits this long for another one that uses the object's live copy, and longer for each
+#: row, before it loads a copy of its own.
+OBJECT_COPY_WAIT_S: Final = 0.02
+OBJECT_ROW_LOAD_S: Final = 0.0001
+#: The live copies that a replica keeps for commands, and again for queries. Copies with more than
+#: the second number of rows stay, because they take long to load.
+OBJECT_COPIES_MAX: Final = 4096
+OBJECT_SMALL_ROWS_MAX: Final = 256
+#: An idempotency key, and how long its result is kept. The time is a part of the format.
+OBJECT_KEY_BYTES_MAX: Final = 256
+OBJECT_KEY_MS: Final = 24 * 3600 * 1000
+#: The names in one reply of a listing.
+OBJECT_NAMES_MAX: Final = 4096
+#: A replayed shard goes on with replay if an object has more bytes than this in fields that each
+#: call would have to compare. It is a part of the format.
+OBJECT_COMPARED_BYTES_MAX: Final = 2**18
+#: After a leader has not known a method's newer form, a caller uses the older one for this long.
+OBJECT_FALLBACK_S: Final = 1.0
 
 # --- calls of replicated objects, and their hosting ---------------------------------------------
 

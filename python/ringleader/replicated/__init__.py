@@ -24,11 +24,13 @@ require("replicated", "ringleader.replicated")
 
 from ringleader.errors import (
     ArgumentError,
+    DeadlineExceeded,
     HandleError,
     LeadershipLost,
     OutcomeUnknown,
     RemoteError,
     SchemaError,
+    StateError,
     Unavailable,
     VersionError,
 )
@@ -37,14 +39,16 @@ from ringleader.replicated.leading import AsyncLead, Lead
 from ringleader.replicated.member import Member, replicate
 from ringleader.replicated.settings import TlsFiles
 from ringleader.runtime.config.cluster_secret import new_secret
-from ringleader.services.objects.context import now, random
+from ringleader.services.objects.context import now, object_name, random
 from ringleader.services.objects.decorators import Watch, command, query
 from ringleader.services.objects.hosting.client_tls import client_token
+from ringleader.services.objects.records import StoredAs
 
 __all__ = [
     "ArgumentError",
     "AsyncLead",
     "Client",
+    "DeadlineExceeded",
     "HandleError",
     "Lead",
     "LeadershipLost",
@@ -52,6 +56,8 @@ __all__ = [
     "OutcomeUnknown",
     "RemoteError",
     "SchemaError",
+    "StateError",
+    "StoredAs",
     "TlsFiles",
     "Unavailable",
     "VersionError",
@@ -61,6 +67,7 @@ __all__ = [
     "connect",
     "new_secret",
     "now",
+    "object_name",
     "query",
     "random",
     "replicate",

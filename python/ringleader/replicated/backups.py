@@ -15,6 +15,7 @@ from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import (
     FormatError,
     SettingError,
+    VersionError,
 )
 from ringleader.replicated.embedded import LOGGER
 from ringleader.replicated.settings import SERVICE
@@ -25,22 +26,22 @@ from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir import identity
 from ringleader.services.objects import snapshots
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 
 class ObjectBackup(BackupFile):
-    """A backup file of replicated objects, which is open for reading with the classes of `schema`.
+    """A backup file of replicated objects, which is open for reading with the classes of `catalog`.
 
-    Without a schema, `load` checks only a snapshot's frames, and counts its objects.
+    Without a catalog, `load` checks only a snapshot's frames, and counts its objects.
 
     Raises:
         FormatError: the file is no backup of objects, or its manifest is damaged.
         StorageError: the file cannot be read.
     """
 
-    def __init__(self, path: Path, schema: Schema | None = None) -> None:
+    def __init__(self, path: Path, catalog: Catalog | None = None) -> None:
         super().__init__(path)
-        self._schema = schema
+        self._catalog = catalog
         if self.service != SERVICE:
             raise FormatError(
                 f"{path}: a backup of {identity.describe_service(self.service)}, not of replicated "
@@ -49,14 +50,18 @@ class ObjectBackup(BackupFile):
 
     def load(self, group: int) -> int:
         """Load a shard's snapshot as a member would, and return its number of objects."""
-        if self._schema is None:
+        if self._catalog is None:
             return snapshots.count_objects(self.sources[group])
-        machine = ObjectMachine(self._schema)
+        machine = ObjectMachine(self._catalog)
         machine.restore(self.sources[group])
+        if machine.rows is not None and machine.binding.problem:
+            raise VersionError(machine.binding.problem)
         return machine.count
 
 
-def restore(path: Path, schema: Schema, config: ClusterConfig, name: str, directory: Path) -> None:
+def restore(
+    path: Path, catalog: Catalog, config: ClusterConfig, name: str, directory: Path
+) -> None:
     """Fill a new directory from a backup. If the directory has a member's data, change nothing.
 
     Raises:
@@ -67,7 +72,7 @@ def restore(path: Path, schema: Schema, config: ClusterConfig, name: str, direct
     if (directory / identity.FILE_NAME).exists():
         _warn_if_unused(path, name, directory)
         return
-    backup = ObjectBackup(path, schema)
+    backup = ObjectBackup(path, catalog)
     manifest = backup.manifest
     if config.shards != manifest.shards:
         raise SettingError(

@@ -5,19 +5,26 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 from asyncio import _get_running_loop
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
 from ringleader.errors import LeadershipLost, MisuseError, OutcomeUnknown, Unavailable
-from ringleader.limits import OBJECT_CALL_GRACE_S, OBJECT_CALL_TIMEOUT_S, OBJECT_PENDING_CALLS_MAX
+from ringleader.limits import (
+    OBJECT_CALL_GRACE_S,
+    OBJECT_CALL_TIMEOUT_S,
+    OBJECT_FALLBACK_S,
+    OBJECT_PENDING_CALLS_MAX,
+)
 from ringleader.replicated.channel import Channel
 from ringleader.replicated.loop_calls import loop_calls
 from ringleader.services.objects.caller import Call
-from ringleader.services.objects.context import in_command
+from ringleader.services.objects.context import current, in_command
+from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.hosting.dispatcher import release
-from ringleader.services.objects.schema import Method
+from ringleader.services.objects.methods import KeyedMethod
+from ringleader.services.objects.results import NO_METHOD
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +48,7 @@ class BoundMethod:
     def __init__(
         self,
         channel: Channel,
-        method: Method,
+        method: Signature,
         name: str,
         timeout_s: float | None,
         claim: Claim | None,
@@ -59,7 +66,7 @@ class BoundMethod:
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call the method on the replicated object, and return its result or raise its error."""
-        if _get_running_loop() in self.channel.loops:
+        if current.is_worker or _get_running_loop() in self.channel.loops:
             self.refuse_blocking(f"`await handle.{self.method.name}.aio(...)`")
         return self.method.unpack(self.reply(self.method.pack(args, kwargs)))
 
@@ -68,6 +75,16 @@ class BoundMethod:
         arguments = self.method.pack(args, kwargs)
         del args, kwargs  # the garbage collector would visit them while the call is pending
         return self.method.unpack(await self.reply_aio(arguments))
+
+    def with_key(self, key: str, /) -> BoundMethod:
+        """Return this command with an idempotency key, such as the id of an order.
+
+        For 24 hours after the command has run, each call of this object with that key gets the same
+        result and changes nothing, whichever process makes it.
+        """
+        method: Any = KeyedMethod(self.method, key)
+        timeout_s = self._timeout_s if self._has_timeout else None
+        return BoundMethod(self.channel, method, self.name, timeout_s, self._claim)
 
     def refuse_blocking(self, remedy: str) -> None:
         """Raise the MisuseError for a blocking call on an event loop that must not block."""
@@ -78,15 +95,37 @@ class BoundMethod:
         )
 
     def refuse_in_command(self) -> None:
-        """Raise MisuseError if the calling thread is applying a command."""
-        if in_command():
+        """Raise MisuseError if the calling thread runs a command, or a leader's query."""
+        if in_command() or current.is_worker:
             raise MisuseError(
-                f"a command called {self.method.name}() on a handle, which each replica would "
-                "repeat: call methods on `self`, and other objects from the caller"
+                f"a {'command' if in_command() else 'query'} called {self.method.name}() on a "
+                "handle, which would wait for itself or be repeated: call methods on `self`, and "
+                "other objects from the caller"
             )
+
+    def older_form(self, arguments: bytes) -> tuple[BoundMethod, bytes]:
+        """Return this method in the form that a replaying shard knows, and its arguments."""
+        method, timeout_s = self.method, self._timeout_s if self._has_timeout else None
+        assert method.fallback is not None
+        older = BoundMethod(self.channel, method.fallback, self.name, timeout_s, self._claim)
+        return older, method.fallback.pack_all(tuple(method.arguments(arguments)))
+
+    def _note_fallback(self, reply: bytes) -> bytes:
+        """Use the older form at once for a while, if the leader has known only that."""
+        if reply != NO_METHOD and self.method.fallback_until_s < monotonic():
+            self.method.fallback_until_s = monotonic() + OBJECT_FALLBACK_S
+        return reply
 
     def reply(self, arguments: bytes) -> bytes:
         """Send packed arguments, block until the call has an outcome, and return its raw result."""
+        if self.method.fallback is None:
+            return self._reply(arguments)
+        is_known = self.method.fallback_until_s < monotonic()
+        if is_known and (reply := self._reply(arguments)) != NO_METHOD:
+            return reply
+        return self._note_fallback(BoundMethod._reply(*self.older_form(arguments)))
+
+    def _reply(self, arguments: bytes) -> bytes:
         channel, timeout_s = self.channel, self._timeout_s
         if not channel.is_open:
             opened, wait_s, begun_s = self._opening()
@@ -99,8 +138,17 @@ class BoundMethod:
             return call.reply
         raise self._error(call, is_finished)
 
-    async def reply_aio(self, arguments: bytes) -> bytes:
+    def reply_aio(self, arguments: bytes) -> Awaitable[bytes]:
         """Send packed arguments, await the call's outcome, and return its raw result."""
+        return (self._reply_aio if self.method.fallback is None else self._in_any_form)(arguments)
+
+    async def _in_any_form(self, arguments: bytes) -> bytes:
+        is_known = self.method.fallback_until_s < monotonic()
+        if is_known and (reply := await self._reply_aio(arguments)) != NO_METHOD:
+            return reply
+        return self._note_fallback(await BoundMethod._reply_aio(*self.older_form(arguments)))
+
+    async def _reply_aio(self, arguments: bytes) -> bytes:
         channel, timeout_s = self.channel, self._timeout_s
         if not channel.is_open:
             opened, wait_s, begun_s = self._opening()

@@ -30,6 +30,15 @@ class Channel(Protocol):
         """The event loops that a call must not block."""
         ...
 
+    @property
+    def shard_count(self) -> int:
+        """The number of shards. It is known once a call has been answered."""
+        ...
+
+    def shard_of(self, name: str) -> int:
+        """Return the shard of the object with this name, once a call has been answered."""
+        ...
+
     def opening(self) -> tuple[Future[None], float]:
         """Return a future that is done once the channel is open or closed, and a deadline.
 

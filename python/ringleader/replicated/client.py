@@ -7,20 +7,22 @@ import atexit
 import os
 import weakref
 from collections.abc import Sequence
-from typing import Generic, Self, TypeVar, cast
+from typing import Any, Generic, Self, TypeVar, cast, overload
 
 from ringleader.errors import SettingError
 from ringleader.limits import OBJECT_CLIENT_CLOSE_S
-from ringleader.replicated.blocking import in_thread
+from ringleader.replicated import listing
+from ringleader.replicated.blocking import in_thread, with_aio
 from ringleader.replicated.channel import Channel
 from ringleader.replicated.handles import Handle
 from ringleader.replicated.settings import TlsFiles, own_tls, parse_address
 from ringleader.runtime.config.names import is_loopback
 from ringleader.services.objects.hosting import client_tls
 from ringleader.services.objects.hosting.remote import RemoteDispatcher
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 T = TypeVar("T")
+U = TypeVar("U")
 
 #: The dispatchers of this process's clients, which a fork resets and the exit closes.
 _DISPATCHERS: weakref.WeakSet[RemoteDispatcher] = weakref.WeakSet()
@@ -30,6 +32,7 @@ def connect(
     cls: type[T],
     addresses: str | Sequence[str],
     *,
+    others: Sequence[type] = (),
     token: str | None = None,
     tls: TlsFiles | None = None,
 ) -> Client[T]:
@@ -43,6 +46,7 @@ def connect(
         addresses: the "host:port" of the members' client ports, which `replicate` opens with
             `port=`. One string may hold several, separated by commas. Calls go to the leader if it
             is among them, and go on as long as one of them reaches it.
+        others: those of the members' further classes that this client calls.
         token: the result of `client_token` or of `ringleader token`, for members with a secret.
         tls: for members with their own authority: that authority, and this client's certificate
             from their `client_ca`. Without `token` or `tls`, only loopback addresses are accepted.
@@ -51,7 +55,7 @@ def connect(
         SchemaError: the class cannot be replicated.
         SettingError: another argument is invalid.
     """
-    schema, parsed = Schema(cls), _addresses(addresses)
+    catalog, parsed = Catalog(cls, others), _addresses(addresses)
     if token is not None and tls is not None:
         raise SettingError("pass only one of token= and tls=")
     credentials = None
@@ -64,7 +68,7 @@ def connect(
             f"token is missing: without it, anybody could pose as the member at {remote[0]}. Make "
             "it with `ringleader token`, and pass it as token="
         )
-    return Client(schema, RemoteDispatcher(parsed, credentials))
+    return Client(catalog, RemoteDispatcher(parsed, credentials))
 
 
 def _addresses(addresses: object) -> dict[str, tuple[str, int]]:
@@ -89,6 +93,7 @@ class _SharedChannel:
         self._dispatcher = dispatcher
         self.opening, self.trouble = dispatcher.opening, dispatcher.trouble
         self.submit, self.wait, self.cancel = dispatcher.submit, dispatcher.wait, dispatcher.cancel
+        self.shard_of = dispatcher.shard_of
         self.read_local, self.subscribe = dispatcher.read_local, dispatcher.subscribe
         weakref.finalize(self, dispatcher.shut_down, 0.0).atexit = False
 
@@ -103,6 +108,11 @@ class _SharedChannel:
         return self._dispatcher.is_closed
 
     @property
+    def shard_count(self) -> int:
+        """The number of shards."""
+        return self._dispatcher.shard_count
+
+    @property
     def loops(self) -> set[asyncio.AbstractEventLoop]:
         """The event loops that a call must not block."""
         return self._dispatcher.loops
@@ -115,25 +125,49 @@ class Client(Generic[T]):
     the process exits, or when neither it nor a handle is in use any more.
     """
 
-    def __init__(self, schema: Schema, dispatcher: RemoteDispatcher) -> None:
-        self._schema = schema
+    def __init__(self, catalog: Catalog, dispatcher: RemoteDispatcher) -> None:
+        self._catalog = catalog
         self._dispatcher = dispatcher
         self._channel = cast(Channel, _SharedChannel(dispatcher))
         _DISPATCHERS.add(dispatcher)
 
     def __repr__(self) -> str:
         addresses = ", ".join(self._dispatcher.addresses)
-        return f"<client of the replicated {self._schema.newest.name} at {addresses}>"
+        return f"<client of the replicated {self._catalog.newest.name} at {addresses}>"
 
-    def get(self, name: str = "", *, timeout: float | None = None) -> T:
+    @overload
+    def get(self, name: str = "", *, timeout: float | None = None) -> T: ...
+    @overload
+    def get(self, name: str = "", *, cls: type[U], timeout: float | None = None) -> U: ...
+    def get(self, name: str = "", *, cls: type | None = None, timeout: float | None = None) -> Any:
         """Return a handle through which you call the commands and queries of the named object.
 
         A client has no replica of its own, so even the `local` form of a query asks the leader.
 
         Args:
+            cls: one of the classes in `others`, in place of the first class.
             timeout: the seconds that each call waits for a majority. The default is 10 s.
         """
-        return cast(T, Handle(self._channel, self._schema, name, timeout))
+        return Handle(self._channel, self._catalog.find(cls), name, timeout)
+
+    @with_aio
+    def names(
+        self, prefix: str = "", *, cls: type | None = None, timeout: float | None = None
+    ) -> list[str]:
+        """Return the sorted names of the objects that exist and begin with `prefix`.
+
+        An object exists from its first command until it is deleted. One that is created or deleted
+        during this call may be in the list or not. `cls` and `timeout` are those of `get`.
+        """
+        return listing.names(self._channel, self._catalog.find(cls), prefix, timeout)
+
+    @with_aio
+    def delete(self, name: str, *, cls: type | None = None, timeout: float | None = None) -> bool:
+        """Delete an object, and return whether it existed. This is a command like any other.
+
+        A later call with that name finds the defaults. `cls` and `timeout` are those of `get`.
+        """
+        return listing.delete(self._channel, self._catalog.find(cls), name, timeout)
 
     def close(self) -> None:
         """End this client's sessions, watches and connections. Pending and later calls fail."""

@@ -26,7 +26,7 @@ from ringleader.runtime.config.environment import Environment, variable_of
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.lifecycle.environment import EnvironmentNode, OpenedBackup
 from ringleader.runtime.lifecycle.spec import NodeSpec
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 T = TypeVar("T")
 
@@ -53,11 +53,11 @@ def member_of(
         ClusterFileError, SettingError: a variable or an argument is invalid.
         IdentityError, OSError: the directory is damaged, or is not this member's.
     """
-    schema, directory = Schema(cls), env.directory
+    catalog, directory = Catalog(cls), env.directory
     check_refetch_label(refetch)
     fields = identity.read(directory) if (directory / identity.FILE_NAME).exists() else {}
     is_due = refetch is not None and refetch not in fields.get(identity.REFETCH_LABELS, [])
-    node = EnvironmentNode(_for_objects(env), partial(_open_backup, schema), refetch=is_due)
+    node = EnvironmentNode(_for_objects(env), partial(_open_backup, catalog), refetch=is_due)
     config = node.provisional
     with_own_tls = replace(config, tls=Tls()) if env.secrets else config
     settings = Settings(
@@ -69,7 +69,7 @@ def member_of(
         join=True,  # so the member never waits for initial members when it stops
         spec=NodeSpec.of_variables(node, label=refetch or ""),
     )
-    return Member(schema, settings), node
+    return Member(catalog, settings), node
 
 
 def _for_objects(env: Environment) -> Environment:
@@ -94,11 +94,11 @@ def _for_objects(env: Environment) -> Environment:
     )
 
 
-def _open_backup(schema: Schema, path: Path) -> OpenedBackup:
+def _open_backup(catalog: Catalog, path: Path) -> OpenedBackup:
     """Open the backup of objects in a file, for a cluster that begins with it."""
-    backup = backups.ObjectBackup(path, schema)
+    backup = backups.ObjectBackup(path, catalog)
 
     def fill(config: ClusterConfig, name: str, directory: Path, token: int) -> None:
-        backups.restore(path, schema, config, name, directory)
+        backups.restore(path, catalog, config, name, directory)
 
     return OpenedBackup(backup.id, backup.manifest.shards, fill)

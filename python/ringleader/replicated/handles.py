@@ -9,8 +9,9 @@ from ringleader.limits import OBJECT_TIMEOUT_S_MAX
 from ringleader.replicated.calls import BoundMethod, Claim
 from ringleader.replicated.channel import Channel
 from ringleader.replicated.watches import QueryWatch
-from ringleader.services.objects.context import in_command
-from ringleader.services.objects.schema import Schema, check_name
+from ringleader.services.objects.context import current
+from ringleader.services.objects.declarations import Declaration, check_name
+from ringleader.services.objects.results import NO_METHOD
 
 
 class BoundQuery(BoundMethod):
@@ -24,12 +25,15 @@ class BoundQuery(BoundMethod):
         The result may be stale, but it reflects every command that was answered to this process.
         After a result from the leader, the next one may be older: a watch never goes back.
         """
-        if in_command():
+        if current.context is not None or current.is_worker:
             self.refuse_in_command()
         method, channel = self.method, self.channel
         arguments = method.pack(args, kwargs)
         if not channel.is_closed:
             reply = channel.read_local(method.fingerprint, self.name, arguments, self._timeout_s)
+            if reply == NO_METHOD and method.fallback is not None:
+                older, packed = method.fallback.fingerprint, self.older_form(arguments)[1]
+                reply = channel.read_local(older, self.name, packed, self._timeout_s)
             if reply:
                 return method.unpack(reply)
         return method.unpack(self.reply(arguments))
@@ -62,26 +66,26 @@ class Handle:
 
     # Its only slot has a mangled name, so that it hides no method of the user's class.
     __slots__ = ("__dict__", "__target")
-    __target: tuple[Channel, Schema, str, float | None, Claim | None]
+    __target: tuple[Channel, Declaration, str, float | None, Claim | None]
 
     def __init__(
         self,
         channel: Channel,
-        schema: Schema,
+        version: Declaration,
         name: str,
         timeout: float | None,
         claim: Claim | None = None,
     ) -> None:
         check_name(name)
-        target = channel, schema, name, checked_timeout(timeout), claim
+        target = channel, version, name, checked_timeout(timeout), claim
         object.__setattr__(self, "_Handle__target", target)
 
     def __repr__(self) -> str:
-        _, schema, name, _, _ = self.__target
-        return f"<handle of the replicated {schema.newest.name} {name!r}>"
+        _, version, name, _, _ = self.__target
+        return f"<handle of the replicated {version.name} {name!r}>"
 
     def __dir__(self) -> list[str]:
-        return list(self.__target[1].newest.methods)
+        return list(self.__target[1].methods)
 
     def __reduce__(self) -> NoReturn:
         raise HandleError(
@@ -90,8 +94,7 @@ class Handle:
         )
 
     def __getattr__(self, attribute: str) -> BoundMethod:
-        channel, schema, name, timeout_s, claim = self.__target
-        version = schema.newest
+        channel, version, name, timeout_s, claim = self.__target
         if (method := version.methods.get(attribute)) is not None:
             kind = BoundMethod if method.is_command else BoundQuery
             bound = self.__dict__[attribute] = kind(channel, method, name, timeout_s, claim)
@@ -116,6 +119,6 @@ class Handle:
 
     def __delattr__(self, attribute: str) -> NoReturn:
         raise HandleError(
-            f"a handle cannot change {self.__target[1].newest.name}.{attribute}, because no "
+            f"a handle cannot change {self.__target[1].name}.{attribute}, because no "
             "replica would see that: add a method with @command that changes it"
         )

@@ -8,7 +8,7 @@ import inspect
 import logging
 import threading
 from collections.abc import Awaitable, Callable
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar, overload
 
 from ringleader.errors import ArgumentError, LeadershipLost, OutcomeUnknown, Unavailable
 from ringleader.limits import OBJECT_TASK_RESTART_S
@@ -17,6 +17,7 @@ from ringleader.replicated.handles import Handle
 from ringleader.services.objects.hosting.service import ObjectService
 
 T = TypeVar("T")
+U = TypeVar("U")
 
 _log = logging.getLogger("ringleader.replicated")
 
@@ -29,7 +30,11 @@ class _Leadership(Generic[T]):
         self._service = service
         self._claim = Claim(generation, ended.is_set)
 
-    def get(self, name: str = "", *, timeout: float | None = None) -> T:
+    @overload
+    def get(self, name: str = "", *, timeout: float | None = None) -> T: ...
+    @overload
+    def get(self, name: str = "", *, cls: type[U], timeout: float | None = None) -> U: ...
+    def get(self, name: str = "", *, cls: type | None = None, timeout: float | None = None) -> Any:
         """Return a handle whose commands apply only while no later leader has begun its tasks.
 
         Once a later leader has begun, the commands raise `LeadershipLost` and change nothing.
@@ -38,14 +43,14 @@ class _Leadership(Generic[T]):
             ArgumentError: the object is in another shard than that of `get()`.
         """
         calls = self._service.calls
-        handle = Handle(calls, self._service.schema, name, timeout, self._claim)
+        handle = Handle(calls, self._service.catalog.find(cls), name, timeout, self._claim)
         if calls.shard_of(name) != calls.shard_of(""):
             raise ArgumentError(
                 f"the object {name!r} is in shard {calls.shard_of(name)}, but this task leads "
                 f"shard {calls.shard_of('')}: use member.get(), and pass it lead.generation as a "
                 "fencing token"
             )
-        return cast(T, handle)
+        return handle
 
 
 class Lead(_Leadership[T]):

@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
 from time import monotonic
-from typing import Any, Generic, Self, TypeVar, cast, overload
+from typing import Any, Generic, Self, TypeVar, overload
 
 import msgspec
 
@@ -29,7 +29,7 @@ from ringleader.limits import (
     POLL_PERIOD_S,
 )
 from ringleader.node.console.service import ConsoleService
-from ringleader.replicated import backups, operations, saving
+from ringleader.replicated import backups, listing, operations, saving
 from ringleader.replicated.blocking import in_thread, with_aio
 from ringleader.replicated.embedded import EmbeddedNode
 from ringleader.replicated.handles import Handle, checked_timeout
@@ -49,9 +49,10 @@ from ringleader.services.objects.hosting.backup_gateway import BackupGateway
 from ringleader.services.objects.hosting.backups import BackupService
 from ringleader.services.objects.hosting.client_port import ClientPort
 from ringleader.services.objects.hosting.service import ObjectService
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 T = TypeVar("T")
+U = TypeVar("U")
 
 _log = logging.getLogger("ringleader.replicated")
 #: The members that were started in this process or in its parent.
@@ -61,6 +62,7 @@ _STARTED: weakref.WeakSet[Member[Any]] = weakref.WeakSet()
 def replicate(
     cls: type[T],
     *,
+    others: Sequence[type] = (),
     me: str | None = None,
     members: Mapping[str, str] | None = None,
     directory: str | os.PathLike[str] | None = None,
@@ -85,6 +87,7 @@ def replicate(
 
     Args:
         cls: a dataclass whose methods are marked with `command` and `query`.
+        others: further such classes. Each has objects of its own, which `get(cls=...)` reaches.
         me: this member's name in `members`.
         members: the "host:port" of each member, by name. Give the same mapping to all members of a
             new cluster. The cluster begins only once all of them have started. A member that is
@@ -120,7 +123,7 @@ def replicate(
         SchemaError: the class cannot be replicated safely. The message names the field.
         SettingError: the other arguments are invalid, or do not fit together.
     """
-    schema = Schema(cls)
+    catalog = Catalog(cls, others)
     settings = resolve(
         me=me,
         members=members,
@@ -140,7 +143,7 @@ def replicate(
         refetch=refetch,
         restore=restore,
     )
-    return Member(schema, settings)
+    return Member(catalog, settings)
 
 
 class Member(Generic[T]):
@@ -158,18 +161,18 @@ class Member(Generic[T]):
         name: this member's name in the cluster.
     """
 
-    def __init__(self, schema: Schema, settings: Settings) -> None:
+    def __init__(self, catalog: Catalog, settings: Settings) -> None:
         if sys.platform == "win32" and (len(settings.config.nodes) > 1 or settings.join):
             raise SettingError(
                 "on Windows, a member can only be a cluster of one, for development: leave out "
                 "the other members, or run this one on Linux or macOS, in WSL or in a container"
             )
         self.name = settings.name
-        self._service = ObjectService(schema, self._on_fatal)
+        self._service = ObjectService(catalog, self._on_fatal)
         self._calls = self._service.calls
         self._backups = BackupService()
         self._gateway = BackupGateway(self._service, self._backups)
-        restore = partial(backups.restore, settings.restore, schema) if settings.restore else None
+        restore = partial(backups.restore, settings.restore, catalog) if settings.restore else None
         self._node = EmbeddedNode(settings, self._make_services, restore)
         self._service.asks_for_replicas = self._node.asks_for_replicas
         self._was_started = False
@@ -181,7 +184,7 @@ class Member(Generic[T]):
         self._loop_tasks: list[LoopTask] = []
 
     def __repr__(self) -> str:
-        return f"<member {self.name!r} that replicates {self._service.schema.newest.name}>"
+        return f"<member {self.name!r} that replicates {self._service.catalog.newest.name}>"
 
     def _make_services(self) -> Sequence[Service]:
         settings = self._node.settings
@@ -202,7 +205,8 @@ class Member(Generic[T]):
         Raises:
             MisuseError: the member was started before.
             IdentityError, StorageError: the directory is another member's, in use, or damaged.
-            VersionError: the directory or the backup has objects of a class that this member lacks.
+            VersionError: the backup has objects that do not fit the class. If those of the cluster
+                do not, the member stops once it has caught up, and its calls raise this error.
             FormatError, SettingError: the file in `restore` is damaged, is not a backup of
                 replicated objects, or has another number of shards. Nothing was written.
             OSError: a port is not available.
@@ -357,18 +361,44 @@ class Member(Generic[T]):
 
     # --- objects --------------------------------------------------------------------------------
 
-    def get(self, name: str = "", *, timeout: float | None = None) -> T:
+    @overload
+    def get(self, name: str = "", *, timeout: float | None = None) -> T: ...
+    @overload
+    def get(self, name: str = "", *, cls: type[U], timeout: float | None = None) -> U: ...
+    def get(self, name: str = "", *, cls: type | None = None, timeout: float | None = None) -> Any:
         """Return a handle through which you call the commands and queries of the named object.
 
         Every name is an independent instance, which begins with the defaults of the class.
 
         Args:
+            cls: one of the classes in `others`, in place of the first class.
             timeout: the seconds that each call waits for a majority. The default is 10 s, except
                 while this member has never reached a majority. Calls then wait until ten minutes
                 after the member's start, so that you have time to start the others by hand.
         """
         self._check_started()
-        return cast(T, Handle(self._calls, self._service.schema, name, timeout))
+        return Handle(self._calls, self._service.catalog.find(cls), name, timeout)
+
+    @with_aio
+    def names(
+        self, prefix: str = "", *, cls: type | None = None, timeout: float | None = None
+    ) -> list[str]:
+        """Return the sorted names of the objects that exist and begin with `prefix`.
+
+        An object exists from its first command until it is deleted. One that is created or deleted
+        during this call may be in the list or not. `cls` and `timeout` are those of `get`.
+        """
+        self._check_may_block("names")
+        return listing.names(self._calls, self._service.catalog.find(cls), prefix, timeout)
+
+    @with_aio
+    def delete(self, name: str, *, cls: type | None = None, timeout: float | None = None) -> bool:
+        """Delete an object, and return whether it existed. This is a command like any other.
+
+        A later call with that name finds the defaults. `cls` and `timeout` are those of `get`.
+        """
+        self._check_may_block("delete")
+        return listing.delete(self._calls, self._service.catalog.find(cls), name, timeout)
 
     @overload
     def while_leader(self, task: Callable[[AsyncLead[T]], Awaitable[object]]) -> None: ...
@@ -519,7 +549,7 @@ class Member(Generic[T]):
         Raises:
             OutputExists: the path exists already. A backup never overwrites a file.
             Unavailable: a shard has no majority of replicas that run and agree.
-            SnapshotRefused: a field holds a value that is not of its annotated type.
+            SnapshotRefused: under replay, a field holds a value that is not of its annotated type.
             OSError: the file cannot be written.
         """
         self._check_may_block("backup")

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, product
 from typing import Any
 
 from ringleader.errors import OutcomeUnknown, RefusedError, RemoteError, VersionError
@@ -23,21 +23,22 @@ from ringleader.services.objects.hosting.service import ObjectService
 
 def upgrade(node: EmbeddedNode, service: ObjectService) -> None:
     """Convert the objects of all shards to the newest class, once every member has that class."""
-    versions = service.schema.versions
-    if len(versions) == 1:
+    catalog = service.catalog
+    if not catalog.has_old_classes:
         return
     _check_members(node, service)
     failures = []
-    for shard in range(node.runtime.router.shard_count):
-        for old, new in pairwise(versions):
-            args = entries.upgrade_args(old.fingerprint, new.fingerprint)
+    for shard, kind in product(range(node.runtime.router.shard_count), catalog.kinds):
+        fingerprints = catalog.fingerprints(kind)
+        for at, (old, new) in enumerate(pairwise(fingerprints)):
             try:
-                log_entry(node, service, shard, args, "upgrade()")
+                log_entry(node, service, shard, entries.upgrade_args(old, new), "upgrade()")
             except VersionError:
-                if new is versions[-1]:  # before that, the shard may be past this step already
+                if new == fingerprints[-1]:  # before that, the shard may be past this step already
                     raise
             except RemoteError as error:
-                failures.append(f"shard {shard} stays at {old.name}: {error}")
+                name = (catalog.versions.get(kind) or catalog.schema.versions)[at].name
+                failures.append(f"shard {shard} stays at {name}: {error}")
                 _drop_failed_upgrade(node, service, shard)
                 break
     if failures:
@@ -53,7 +54,7 @@ def _drop_failed_upgrade(node: EmbeddedNode, service: ObjectService, shard: int)
     A member that replayed that entry with a corrected or a deleted class would leave the others.
     """
     machine = service.calls.machines.get(shard)
-    if machine is None:
+    if machine is None or machine.rows is not None:
         return
     with contextlib.suppress(OutcomeUnknown):  # the failed conversion is the error to report
         index = log_entry(node, service, shard, entries.checkpoint_args(), "upgrade()")
@@ -66,7 +67,7 @@ def _drop_failed_upgrade(node: EmbeddedNode, service: ObjectService, shard: int)
 
 def _check_members(node: EmbeddedNode, service: ObjectService) -> None:
     """Raise RefusedError unless every member says from now on that it has the newest class."""
-    newest, asked_s = service.schema.newest, time.monotonic()
+    newest, asked_s = service.catalog.newest, time.monotonic()
     while True:
         infos = node.call(partial(service.members.heard_since, asked_s))
         silent = [name for name, info in infos.items() if info is None]
@@ -76,7 +77,7 @@ def _check_members(node: EmbeddedNode, service: ObjectService) -> None:
     obstacles = [f"{name} does not answer, so start or remove it" for name in silent] + [
         f"{name} runs another class, so restart it with replicate({newest.name})"
         for name, info in infos.items()
-        if info is not None and info.fingerprint != newest.fingerprint
+        if info is not None and info.fingerprint != service.catalog.fingerprint
     ]
     if obstacles:
         raise RefusedError(

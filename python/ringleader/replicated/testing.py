@@ -34,9 +34,10 @@ from ringleader.replicated import new_secret
 from ringleader.replicated.handles import Handle
 from ringleader.replicated.member import Member, replicate
 from ringleader.services.objects.caller import Call
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.methods import KEYED
+from ringleader.services.objects.models import Catalog
 from ringleader.sim.scenarios.objects.replay import compare_processes
-from ringleader.sim.scenarios.objects.user import ClassRun, Stopped
+from ringleader.sim.scenarios.objects.user import ChangesRun, ClassRun, ReplayRun, Stopped
 
 __all__ = ["CheckFailed", "CheckWarning", "check", "local_members"]
 
@@ -58,8 +59,10 @@ def check(
     """Run a class on three simulated members with faults, and raise if it is unsafe to replicate.
 
     The members run the production machine and sessions through crashes, partitions, snapshots and
-    jumps of their clocks. After every command, the replicas must agree, the state must have exactly
-    its annotated types and no value in two places, and the invariant must hold. No query may change
+    jumps of their clocks. No command may raise `StateError`. After each one, the invariant must
+    hold, and the leader's whole object must equal what the replicas have stored.
+
+    With `__replay__ = True`, the replicas must agree after every command, and no query may change
     the object. At the end, new processes with other hash seeds and clocks apply the same log.
 
     Only the commands that `step` calls are checked. Queries without arguments always are.
@@ -80,14 +83,15 @@ def check(
         SettingError, SettingTypeError: another argument is invalid.
 
     Warns:
-        CheckWarning: a command raises after a change, every command raised, or the class could not
-            be sent to another process.
+        CheckWarning: a command raises after a change, a query changes the object, every command
+            raised, or a replayed class could not be sent to another process.
     """
     __tracebackhide__ = True
-    schema = Schema(cls)
-    runs = {}
+    catalog = Catalog(cls)
+    kind = ReplayRun if catalog.wants_replay else ChangesRun
+    runs: dict[int, ClassRun] = {}
     for seed in _checked_seeds(step, invariant, seeds, steps):
-        run = runs[seed] = ClassRun(schema, invariant, seed, steps=steps, consensus=consensus)
+        run = runs[seed] = kind(catalog, invariant, seed, steps=steps, consensus=consensus)
         _run_steps(run, step, Random(seed), steps)
         if run.finding:
             raise _failure(cls, run.finding, seed) from run.cause
@@ -96,10 +100,13 @@ def check(
             f"the steps called no command of {cls.__name__}, so nothing was checked. Call one on "
             "the handle, as in `lambda counter, random: counter.add(1)`."
         )
-    compared = compare_processes(cls, {seed: run.log for seed, run in runs.items()})
-    if compared.difference:
-        raise _failure(cls, compared.difference, compared.seed)
-    for text in _warnings(cls, runs, compared.unchecked):
+    unchecked = ""
+    if catalog.wants_replay:
+        compared = compare_processes(cls, {seed: run.log for seed, run in runs.items()})
+        if compared.difference:
+            raise _failure(cls, compared.difference, compared.seed)
+        unchecked = compared.unchecked
+    for text in _warnings(cls, runs, unchecked):
         warnings.warn(text, CheckWarning, stacklevel=2)
 
 
@@ -122,7 +129,7 @@ def _run_steps(
     run: ClassRun, step: Callable[[T, Random], object], random: Random, steps: int
 ) -> None:
     """Call `step` repeatedly with a handle of the simulated object, until a problem is found."""
-    handle = cast(T, Handle(_SimulatedChannel(run), run.schema, "", None))
+    handle = cast(T, Handle(_SimulatedChannel(run), run.catalog.newest, "", None))
     try:
         for number in range(1, steps + 1):
             run.pause()
@@ -152,12 +159,11 @@ def _failure(cls: type, finding: str, seed: int) -> CheckFailed:
 
 def _warnings(cls: type, runs: dict[int, ClassRun], unchecked: str) -> Iterator[str]:
     """Yield what is worth knowing about runs that found no problem."""
-    late_raises: dict[str, str] = {}
+    by_method: dict[str, str] = {}
     for seed, run in runs.items():
-        for name, text in run.late_raises.items():
-            late_raises.setdefault(name, f"with seed {seed}, {text}")
-    for text in late_raises.values():
-        yield f"{text}. The change remains, so check the arguments before you change anything."
+        for name, text in run.warnings.items():
+            by_method.setdefault(name, f"with seed {seed}, {text}")
+    yield from by_method.values()
     if all(run.failures == run.commands for run in runs.values()):
         yield (
             f"every command of {cls.__name__} raised an exception, so little was checked. Let the "
@@ -177,10 +183,15 @@ class _SimulatedChannel:
     is_open = True
     is_closed = False
     not_open_text = ""
+    shard_count = 1
     loops: frozenset[asyncio.AbstractEventLoop] = frozenset()
 
     def __init__(self, run: ClassRun) -> None:
         self._run = run
+
+    def shard_of(self, name: str) -> int:
+        """Return the only shard."""
+        return 0
 
     def opening(self) -> NoReturn:
         """Raise, because this channel is always open."""
@@ -193,6 +204,8 @@ class _SimulatedChannel:
 
     def wait(self, call: Call, timeout_s: float) -> bool:
         """Execute a call on the simulated group, where it never times out."""
+        if call.method.fingerprint == KEYED:
+            raise MisuseError("a step cannot use an idempotency key: test it with `local_members`")
         call.reply = self._run.execute(call.method, call.arguments)
         return True
 

@@ -16,6 +16,7 @@ from typing import Any, Self
 
 from ringleader.errors import Unavailable
 from ringleader.replicated.calls import BoundMethod
+from ringleader.services.objects.context import current
 
 
 class _Signal:
@@ -78,7 +79,7 @@ class QueryWatch:
 
     def __next__(self) -> Any:
         query = self._query
-        if _get_running_loop() in query.channel.loops:
+        if current.is_worker or _get_running_loop() in query.channel.loops:
             query.refuse_blocking("`async for`")
         while not self._is_closed:
             try:

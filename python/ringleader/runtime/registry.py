@@ -155,7 +155,7 @@ class ReplicaRegistry:
             keep_entries=sizes.keep_entries_max, patience_ticks=self.config.patience_ticks,
             pacer=self._pacer,
         )  # fmt: skip
-        replica = self.running[number] = Replica(
+        replica = self.running[number] = (owner.make_replica if owner else Replica)(
             number,
             driver,
             machine,

@@ -251,10 +251,12 @@ class GroupOwner(Service, ABC):
         eager_commit: whether a leader announces each commit at once. Otherwise followers learn of
             it from the next batch or heartbeat, which saves a message but delays their reads.
         may_diverge: whether the machines may set `divergence`, which holds back snapshots.
+        make_replica: builds a replica of one of its groups, from the arguments of `Replica`.
     """
 
     eager_commit = False
     may_diverge = False
+    make_replica: Callable[..., Replica] = Replica
 
     @abstractmethod
     def machine(self, group: int) -> ReplicaMachine:

@@ -25,6 +25,7 @@ from ringleader.services.objects.checksums import verdict
 from ringleader.services.objects.decorators import command
 from ringleader.services.objects.entries import Checkpoint
 from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.models import Catalog
 from ringleader.services.objects.schema import Schema
 
 
@@ -203,7 +204,7 @@ def test_replay_exposes_an_edited_method_until_its_state_is_accepted() -> None:
     shard = Shard(Shop, Shop, Shop)
     shard.call("reset")
     index = vote(shard)
-    edited = ObjectMachine(Schema(Altered))
+    edited = ObjectMachine(Catalog(Altered))
     log: Any = list(enumerate(shard.log, 1))
     edited.apply(log)
     assert edited.diverged == index
@@ -253,7 +254,7 @@ def restarted_with_shop2(totals: dict[str, int]) -> tuple[Shard, list[bytes]]:
     for name, total in totals.items():
         shard.call("add", total, on=name)
     data = shard.leader.snapshot()
-    shard.leader = restored(ObjectMachine(Schema(Shop2)), data)
+    shard.leader = restored(ObjectMachine(Catalog(Shop2)), data)
     shard.leader.answering = True
     shard.machines = [shard.leader]
     old, new = shard.leader.schema.versions
@@ -280,7 +281,7 @@ def test_a_failed_conversion_changes_no_object() -> None:
 
 def test_an_unknown_version_stops_a_replica_and_shows_the_difference() -> None:
     shard, upgrade = restarted_with_shop2({"": 4})
-    old = restored(ObjectMachine(Schema(Shop)), shard.leader.snapshot())
+    old = restored(ObjectMachine(Catalog(Shop)), shard.leader.snapshot())
     shard.machines.append(old)
     with pytest.raises(VersionError, match="-field limit: int = 100"):
         shard.control(upgrade)

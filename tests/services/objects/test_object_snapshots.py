@@ -26,7 +26,7 @@ from ringleader.limits import OBJECT_SLICE_BYTES
 from ringleader.services.objects import entries, snapshots
 from ringleader.services.objects.decorators import command
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 from ringleader.services.objects.values import encode
 
 VECTORS = Path(__file__).parents[2] / "vectors" / "objects.json"
@@ -86,7 +86,7 @@ def test_a_cut_shows_its_own_index_whenever_commands_follow(reads: int) -> None:
 def test_large_fields_are_restored_and_summed_in_steps_and_keep_their_order() -> None:
     shard = Shard(Shop)
     shard.call("fill", 20_000)
-    other = ObjectMachine(shard.leader.schema)
+    other = ObjectMachine(shard.leader.catalog)
     steps = [len(other.objects) for _ in other.restoring(BytesSource(shard.leader.snapshot()))]
     assert steps[:5] == [0] * 5
     assert [*other.objects[""].stock.items()] == [*shard.leader.objects[""].stock.items()]
@@ -149,10 +149,10 @@ def test_entries_and_snapshots_keep_their_bytes() -> None:
 
 
 def test_newer_formats_are_refused() -> None:
-    with pytest.raises(VersionError, match="format 2"):
-        entries.decode_entry(encode((2, "anything")))
-    with pytest.raises(VersionError, match="format 2"):
-        snapshots.read_header(BytesSource(b"RLOBJ\x02"))
+    with pytest.raises(VersionError, match="format 3"):
+        entries.decode_entry(encode((3, "anything")))
+    with pytest.raises(VersionError, match="format 3"):
+        snapshots.read_header(BytesSource(b"RLOBJ\x03"))
 
 
 # --- fuzzing -----------------------------------------------------------------------------------
@@ -195,12 +195,12 @@ def test_arguments_with_missing_or_unknown_fields_are_refused(ticket: Any) -> No
 
 
 def test_a_damaged_entry_is_applied_or_refused_as_a_format_error() -> None:
-    random, log, schema = Random(2), every_verb().log, Schema(Shop2)
+    random, log, catalog = Random(2), every_verb().log, Catalog(Shop2)
     refused = 0
     for _ in range(1000):
         damaged: Any = [(1, log[0]), (2, mutated(random.choice(log), random))]
         try:
-            ObjectMachine(schema).apply(damaged)
+            ObjectMachine(catalog).apply(damaged)
         except FormatError:
             refused += 1
     assert 100 < refused < 900
@@ -210,7 +210,7 @@ def test_a_damaged_snapshot_is_restored_or_refused_without_a_change() -> None:
     random, shard = Random(3), every_verb()
     large = shard.leader.snapshot()
     shard.call("fill", 1)
-    small, machine = shard.leader.snapshot(), ObjectMachine(shard.leader.schema)
+    small, machine = shard.leader.snapshot(), ObjectMachine(shard.leader.catalog)
     refused = 0
     for _ in range(1500):
         source = BytesSource(mutated(random.choice([small, small, large]), random))

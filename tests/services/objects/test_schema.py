@@ -18,8 +18,9 @@ from support.object_shard import Item, Shop, Shop2
 from ringleader.errors import ArgumentError, LimitError, MisuseError, SchemaError
 from ringleader.limits import OBJECT_ARGUMENTS_BYTES_MAX
 from ringleader.services.objects.context import Random, now, random
+from ringleader.services.objects.declarations import check_name
 from ringleader.services.objects.decorators import command, query
-from ringleader.services.objects.schema import Schema, Version, check_name
+from ringleader.services.objects.schema import Schema, Version
 
 
 class Base:

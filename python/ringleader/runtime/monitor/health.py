@@ -121,6 +121,7 @@ class ObjectShardStatus(TypedDict):
     Attributes:
         id: the shard's number.
         version: the name of the active class, or None before the first log entry.
+        replays: whether the replica still needs to run the commands in its log.
         objects, sessions: the numbers of objects in memory, and of client sessions.
         checkpoint: the log index of the newest checkpoint, or None.
         diverged: the checkpoint since which this replica differs from the majority, or None.
@@ -129,6 +130,7 @@ class ObjectShardStatus(TypedDict):
 
     id: int
     version: str | None
+    replays: bool
     objects: int
     sessions: int
     checkpoint: int | None

@@ -143,6 +143,8 @@ class Router:
         self.commands = commands
         self.clock = clock
         self.timeout_s = timeout_s
+        #: How long a leader may work on a read. A forwarded one is not repeated meanwhile.
+        self.read_ms_max = 0
         self.scheduler = scheduler or Scheduler()
         self.relay = StreamRelay(
             peers.call, peers.connected, clock.now_s, self.scheduler, level, random_bytes
@@ -513,6 +515,8 @@ class Router:
         origin.remote[number] = in_flight + 1, leader, current
         mode: Mode = "write" if pending.command.is_write else "ordered" if in_flight else "read"
         budget_ms = max(1, int((pending.deadline_s - self.clock.now_s()) * 1000))
+        if mode == "read":
+            budget_ms += self.read_ms_max
         pending.peer, pending.epoch = leader, current
         pending.attempt += 1
         self.in_flight.setdefault(leader, {})[pending.order] = pending

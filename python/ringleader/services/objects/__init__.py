@@ -1,13 +1,30 @@
 """Replicates the instances of a user's class. The modules of this folder do no I/O.
 
 decorators    `@command` and `@query`
-context       `now()` and `random()` inside a command
-values        the types that can be replicated
+context       `now()`, `random()` and `object_name()` inside a method
+declarations  the fields, methods and versions that a class declares
 results       return values and exceptions as bytes
-schema        a class's fields, methods, versions and fingerprints
 entries       the commands in the log, and their replies
-snapshots     the format of snapshots
-checksums     the vote on the replicas' checksums
-machine       the state machine
 caller        the caller's side of a session
+machine       the state machine
+snapshots     the formats of snapshots
+checksums     the vote on the replicas' checksums
+
+The leader runs the methods, and the log holds what they have changed:
+
+codec         checks values and encodes them, with `records` for classes that have fields
+shapes        whether one version of a type can read what another has stored
+methods       the arguments and results of methods
+models        a member's classes, and which of them fit a shard
+rows          the stored objects
+fields        finds the changes of a field, with `pages` and `tracking`
+copies        runs a method on a live copy of an object
+readers       the copies of queries
+jobs          the work that runs on other threads, under the deadlines of `guard`
+leader        the replica that runs jobs, and proposes their changes
+
+Under replay, every replica runs the commands:
+
+values        the types that replay supports
+schema        the encoding and the fingerprints of a replayed class
 """

@@ -27,8 +27,8 @@ from ringleader.limits import (
 )
 from ringleader.runtime.groups.sessions import SessionId
 from ringleader.services.objects import entries
+from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.entries import OMITTED, Args, RunCall, Verb
-from ringleader.services.objects.schema import Method
 from ringleader.services.objects.values import DECODE_ERRORS
 
 
@@ -70,7 +70,7 @@ class Call:
 
     def __init__(
         self,
-        method: Method,
+        method: Signature,
         name: str,
         arguments: bytes,
         deadline_s: float,

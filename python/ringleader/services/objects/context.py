@@ -1,4 +1,4 @@
-"""Gives a command the time and random numbers that are the same on every replica."""
+"""Gives a method its object's name, and a time and random numbers that are safe for replay."""
 
 from __future__ import annotations
 
@@ -129,24 +129,40 @@ class CommandContext:
 
 
 class _Current(threading.local):
-    """Holds the context of the log entry that this thread is applying, or None."""
+    """Says which method of a replicated object this thread runs.
+
+    Attributes:
+        context: that of the commands that run, or None.
+        name: the name of the object whose method runs, or None.
+        is_worker: whether the thread exists to run methods, and so must not wait for any.
+    """
 
     context: CommandContext | None = None
+    name: str | None = None
+    is_worker = False
 
 
 current = _Current()
 
 
 def in_command() -> bool:
-    """Return whether this thread is applying a log entry."""
+    """Return whether this thread runs a command."""
     return current.context is not None
+
+
+def object_name() -> str:
+    """Return the name of the object whose command or query is running.
+
+    Outside a replicated method, as in a unit test, it is the empty string.
+    """
+    return current.name or ""
 
 
 def now() -> float:
     """Return the time of the current command, in seconds since 1970.
 
-    It is the leader's time from the log entry, so every replica sees the same, and it never goes
-    back. Outside a replicated command, as in a query or a unit test, it is `time.time()`.
+    It is the leader's time, and it never goes back, even when the leader changes. Outside a
+    replicated command, as in a query or a unit test, it is `time.time()`.
     """
     context = current.context
     return time.time() if context is None else context.now_ms / 1000

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from functools import update_wrapper
+from functools import partial, update_wrapper
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
 from ringleader.errors import MisuseError, SchemaError
+from ringleader.limits import OBJECT_DEADLINE_S, OBJECT_DEADLINE_S_MAX
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -28,8 +29,8 @@ class Watch(Protocol[R_co]):
         """End the iteration."""
 
 
-class BoundCommand(Protocol[P, R_co]):
-    """A command of one object, such as `counter.add`."""
+class BoundCall(Protocol[P, R_co]):
+    """A command or query of one object."""
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Call the method, and wait for its result."""
@@ -38,7 +39,14 @@ class BoundCommand(Protocol[P, R_co]):
         """Call the method from asyncio."""
 
 
-class BoundQuery(BoundCommand[P, R_co], Protocol[P, R_co]):
+class BoundCommand(BoundCall[P, R_co], Protocol[P, R_co]):
+    """A command of one object, such as `counter.add`."""
+
+    def with_key(self, key: str, /) -> BoundCall[P, R_co]:
+        """Return this command with an idempotency key, under which it applies only once."""
+
+
+class BoundQuery(BoundCall[P, R_co], Protocol[P, R_co]):
     """A query of one object, such as `counter.value`."""
 
     def local(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
@@ -62,6 +70,10 @@ class _PlainMethod:
 
     local = __call__
 
+    def with_key(self, key: str, /) -> Self:
+        """Return this method, because an ordinary object keeps no keys."""
+        return self
+
     async def aio(self, /, *args: Any, **kwargs: Any) -> Any:
         """Run the function."""
         return self(*args, **kwargs)
@@ -77,13 +89,18 @@ class _PlainMethod:
 class Marked(Generic[P, R]):
     """The base class of the descriptors that `@command` and `@query` return."""
 
-    def __init__(self, function: Callable[Concatenate[Any, P], R]) -> None:
+    def __init__(
+        self, function: Callable[Concatenate[Any, P], R], deadline: float = OBJECT_DEADLINE_S
+    ) -> None:
+        if type(deadline) not in (int, float) or not deadline > 0:
+            raise SchemaError(f"deadline must be a number of seconds above 0, not {deadline!r}")
         if isinstance(function, Marked | staticmethod | classmethod | property):
             raise SchemaError(
                 f"@{type(self).__name__.lower()} cannot be combined with "
                 f"@{type(function).__name__.lower()}: put it on an ordinary method"
             )
         update_wrapper(self, function)
+        self.deadline_s = min(deadline, OBJECT_DEADLINE_S_MAX)
         self.function: Callable[Concatenate[Any, P], R] = function
 
     def __call__(self, instance: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -117,20 +134,33 @@ class Query(Marked[P, R]):
         return self if instance is None else _PlainMethod(self.function, instance)
 
 
-def command(function: Callable[Concatenate[Any, P], R]) -> Command[P, R]:
-    """Mark a method that changes the object, so that every replica runs each call exactly once.
+@overload
+def command(function: Callable[Concatenate[Any, P], R]) -> Command[P, R]: ...
+@overload
+def command(*, deadline: float) -> Callable[[Callable[Concatenate[Any, P], R]], Command[P, R]]: ...
+def command(function: Any = None, *, deadline: float = OBJECT_DEADLINE_S) -> Any:
+    """Mark a method that changes the object, so that each call takes effect exactly once.
 
-    The method must depend only on the object and its arguments. It takes the time from `now()` and
-    random numbers from `random()`, and it must not wait, do I/O or call a handle. Its parameters
-    and its result need annotations. An exception reaches the caller, and the changes made before
-    it remain.
+    The leader runs the method, and replicates what it has changed. After a failure, the next leader
+    may run it again, so it should change nothing but its object. Its parameters and its result need
+    annotations. An exception reaches the caller, and the changes made before it remain.
+
+    Args:
+        deadline: the seconds after which the method is stopped, as in `@command(deadline=30)`.
     """
-    return Command(function)
+    return partial(Command, deadline=deadline) if function is None else Command(function, deadline)
 
 
-def query(function: Callable[Concatenate[Any, P], R]) -> Query[P, R]:
+@overload
+def query(function: Callable[Concatenate[Any, P], R]) -> Query[P, R]: ...
+@overload
+def query(*, deadline: float) -> Callable[[Callable[Concatenate[Any, P], R]], Query[P, R]]: ...
+def query(function: Any = None, *, deadline: float = OBJECT_DEADLINE_S) -> Any:
     """Mark a method that only reads the object, so that one replica answers it without the log.
 
-    The method must change nothing. Its parameters and its result need annotations.
+    Whatever the method changes is discarded. Its parameters and its result need annotations.
+
+    Args:
+        deadline: the seconds after which the method is stopped, as in `@query(deadline=30)`.
     """
-    return Query(function)
+    return partial(Query, deadline=deadline) if function is None else Query(function, deadline)

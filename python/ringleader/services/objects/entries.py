@@ -9,17 +9,20 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Final, NamedTuple, TypeAlias
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from ringleader.errors import FormatError, MisuseError, VersionError
-from ringleader.limits import OBJECT_NAME_BYTES_MAX, OBJECT_RUN_CALLS_MAX
+from ringleader.limits import OBJECT_NAME_BYTES_MAX, OBJECT_REPLY_BYTES_MAX, OBJECT_RUN_CALLS_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
 Args: TypeAlias = list[bytes]
 
-#: The first number of every log entry. A new verb needs a new format.
-FORMAT: Final = 1
+#: The first number of a log entry says whether replicas replay commands, or apply their changes.
+REPLAYED: Final = 1
+CHANGES: Final = 2
+#: The feature level from which entries may have the second format.
+CHANGES_LEVEL: Final = 6
 
 
 class Verb(NamedTuple):
@@ -45,6 +48,8 @@ CHECKPOINT: Final = Verb(b"CHECKPOINT")
 VERDICT: Final = Verb(b"VERDICT")
 ACCEPT: Final = Verb(b"ACCEPT")
 UPGRADE: Final = Verb(b"UPGRADE")
+#: Only a leader makes this command, so it is not in the table of routed ones.
+BATCH: Final = Verb(b"BATCH")
 
 _VERBS: Final = {
     verb.name: verb
@@ -65,6 +70,56 @@ Name: TypeAlias = Annotated[str, Meta(max_length=OBJECT_NAME_BYTES_MAX)]
 RunCall: TypeAlias = tuple[int, Name, int, int, bytes]
 _Calls: TypeAlias = Annotated[list[RunCall], Meta(max_length=OBJECT_RUN_CALLS_MAX)]
 
+#: The term of the leader that has made a batch, and the number of the batch on that leader.
+BatchId: TypeAlias = tuple[int, int]
+#: The kind and the name of an object, whether its old rows go, and its new rows. A row of None is
+#: deleted, and None in place of the rows deletes the object.
+Change: TypeAlias = tuple[str, str, bool, dict[tuple[str, int], bytes | None] | None]
+
+NOT_UPGRADED: Final = (
+    "the shard was not upgraded, because it runs another version or its leader lacks the new one: "
+    "restart every member with the new class, and try again"
+)
+
+
+class Batch(Struct, array_like=True, frozen=True):
+    """The results and the changes of commands that a leader has run.
+
+    Attributes:
+        previous: the batch takes effect only if this one was the last to do so.
+        claim: unless it is None, the batch takes effect only while this is the newest generation.
+        sessions: the id, the watermark and the new results of each request. The batch takes effect
+            only if all these sessions exist.
+        outlines: the new outlines of classes, by kind.
+        stage: the number of this batch among those of an upgrade, or 0.
+        promoted: the kind whose objects are replaced by the staged ones, or None.
+    """
+
+    previous: BatchId
+    id: BatchId
+    now_ms: Number
+    claim: int | None = None
+    sessions: list[tuple[tuple[int, int], Number, dict[int, bytes]]] = []
+    changes: list[Change] = []
+    outlines: dict[str, bytes] = {}
+    stage: int = 0
+    promoted: str | None = None
+
+
+class Switch(Struct, array_like=True, frozen=True):
+    """What a shard needs to stop replaying commands.
+
+    Attributes:
+        outlines: those of the leader's classes, which a shard without a version begins with.
+        is_forced: whether to switch even if that makes the calls of large objects slow.
+    """
+
+    outlines: dict[str, bytes]
+    is_forced: bool
+
+
+decode_batch: Final = decoder(Batch)
+
 #: The decoder of each verb's body.
 BODIES: Final[dict[bytes, Callable[[bytes], Any]]] = {
     OPEN.name: decoder(tuple[int]),
@@ -82,7 +137,7 @@ decode_run_reply: Final = decoder(tuple[int, list[bytes] | None])
 #: Decodes the reply to OPEN, which is the session's id.
 decode_session: Final = decoder(tuple[int, int])
 
-_decode_entry: Final = decoder(tuple[int, Number, str, list[list[bytes]]])
+_decode_entry: Final = decoder(tuple[int, Number, str | Switch | None, list[list[bytes]]])
 _decode_outcome: Final = decoder(int | bool | None)
 
 
@@ -174,6 +229,17 @@ def parse(args: Args) -> Any:
         return None
 
 
+def run_reply(index: int, replies: list[bytes] | None) -> bytes:
+    """Return the reply to CALL. Results that make it too long are left out, and asked for again."""
+    if replies is not None and len(replies) > 1 and sum(map(len, replies)) > OBJECT_REPLY_BYTES_MAX:
+        size = 0
+        for at, result in enumerate(replies):
+            size += len(result)
+            if size > OBJECT_REPLY_BYTES_MAX and result:
+                replies[at] = OMITTED
+    return encode((index, replies))
+
+
 def outcome(reply: bytes) -> Any:
     """Return the outcome of a claim, checkpoint, verdict, acceptance or upgrade.
 
@@ -193,27 +259,32 @@ def outcome(reply: bytes) -> Any:
 # --- log entries -------------------------------------------------------------------------------
 
 
-def encode_entry(time_ms: int, description: str, commands: list[Args]) -> bytes:
-    """Return a log entry. `description` is that of a version which it may activate, or empty."""
-    return encode((FORMAT, time_ms, description, commands))
+def encode_entry(time_ms: int, header: str | Switch | None, commands: list[Args]) -> bytes:
+    """Return a log entry.
+
+    Args:
+        header: for replay, the description of a version that the entry may activate, or "".
+            Otherwise a `Switch`, or None once the shard has switched.
+    """
+    return encode((REPLAYED if isinstance(header, str) else CHANGES, time_ms, header, commands))
 
 
-def decode_entry(payload: bytes) -> tuple[int, str, list[Args]]:
-    """Return the time, the description and the commands of a log entry.
+def decode_entry(payload: bytes) -> tuple[int, str | Switch | None, list[Args]]:
+    """Return the time, the header and the commands of a log entry.
 
     Raises:
         VersionError: the entry has a newer format.
         FormatError: the bytes are not an entry. No command of a caller can cause this.
     """
-    if len(payload) > 1 and payload[0] >> 4 == 9 and FORMAT < payload[1] < 128:
+    if len(payload) > 1 and payload[0] >> 4 == 9 and CHANGES < payload[1] < 128:
         raise VersionError(
-            f"a log entry has the format {payload[1]}, but this release reads only {FORMAT}: "
-            "install a newer ringleader"
+            f"a log entry has the format {payload[1]}, but this release reads only up to "
+            f"{CHANGES}: install a newer ringleader"
         )
     try:
-        number, time_ms, description, commands = _decode_entry(payload)
+        number, time_ms, header, commands = _decode_entry(payload)
     except DECODE_ERRORS as error:
         raise FormatError(f"a log entry is not one of replicated objects: {error}") from None
-    if number != FORMAT:
+    if number != (REPLAYED if isinstance(header, str) else CHANGES):
         raise FormatError(f"a log entry has the unknown format {number}")
-    return time_ms, description, commands
+    return time_ms, header, commands

@@ -1,4 +1,9 @@
-"""The state machine that applies one shard's log to the instances of a user's class.
+"""The state machine that applies one shard's log to its objects, sessions, claim and checksum.
+
+A shard has one of two modes. Normally its log holds the batches of changes that its leader has made
+(`leader.py`), and its objects are `Rows`. Under *replay*, the log holds the calls, and each replica
+runs them on instances. A shard replays until feature level 6, and then switches for good with one
+log entry, unless the class asks for replay.
 
 Whatever a caller sends, and whatever a method raises, becomes a reply. A replica stops only for
 `MemoryError`, and for an entry or a snapshot whose format or version it does not know.
@@ -8,32 +13,37 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Collection, Generator, Iterator
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from ringleader.errors import (
     ArgumentError,
     FormatError,
-    LeadershipLost,
     RemoteError,
     SnapshotRefused,
     VersionError,
 )
 from ringleader.kernels import hashing
 from ringleader.limits import (
-    OBJECT_REPLY_BYTES_MAX,
+    OBJECT_COMPARED_BYTES_MAX,
     OBJECT_RESULT_BYTES_MAX,
     OBJECT_RUN_CALLS_MAX,
     OBJECT_SLICE_BYTES,
 )
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.machine import ReplicaMachine
 from ringleader.runtime.groups.sessions import SessionId, SessionTable
 from ringleader.services.objects import entries, results, snapshots
 from ringleader.services.objects.context import CommandContext, current
-from ringleader.services.objects.entries import AGAIN, OMITTED, Args, Checkpoint, RunCall
-from ringleader.services.objects.schema import Method, Schema, Version, fingerprint_of
-from ringleader.services.objects.values import encode
+from ringleader.services.objects.copies import may_be_signal
+from ringleader.services.objects.declarations import Signature, fingerprint_of
+from ringleader.services.objects.entries import AGAIN, Args, Batch, Checkpoint, RunCall, Switch
+from ringleader.services.objects.guard import Guard, MethodCounters
+from ringleader.services.objects.models import Binding, Catalog, Model
+from ringleader.services.objects.readers import Readers
+from ringleader.services.objects.rows import STAGED, Rows, is_class
+from ringleader.services.objects.schema import Method, Schema, Version
+from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
@@ -44,38 +54,21 @@ T = TypeVar("T")
 _Steps: TypeAlias = Generator[None, None, T]
 
 _CALL: Final = entries.CALL.name
+_BATCH: Final = entries.BATCH.name
 #: What an object counts for in a step, in addition to its bytes.
 _OBJECT_BYTES: Final = 64
 
 _MALFORMED: Final = results.refusal(
     ArgumentError, "the request is malformed: use the same release of ringleader as the members"
 )
-_INVALID_ARGUMENTS: Final = results.refusal(
-    ArgumentError, "the arguments do not have the annotated types: call the method through a handle"
-)
-_NO_METHOD: Final = results.refusal(
-    VersionError,
-    "the active version of the class has no method with that signature: call it through the "
-    "active class, or finish the upgrade with `member.upgrade()`",
-)
-_SUPERSEDED: Final = results.refusal(
-    LeadershipLost,
-    "a newer leader task has begun, so this command was not applied: end this task",
-)
+_SWITCHED: Final = ReplyError("TRYAGAIN the shard has just stopped replaying commands")
+#: In place of the result of a routed query: it is linearizable now, and the leader must run it.
+READY: Final = object()
 _DIVERGENCE: Final = (
     "its objects differ from those of the majority since the checkpoint at log index {index}: "
     'correct the code, and start this member with refetch="a new label". If all replicas differ, '
     "call accept() on the one whose state is right"
 )
-
-
-@dataclass(slots=True)
-class MethodCounters:
-    """Counts how often one replica has run a method, how often it failed, and how long it took."""
-
-    calls: int = 0
-    errors: int = 0
-    seconds: float = 0.0
 
 
 class ObjectMachine(ReplicaMachine):
@@ -84,14 +77,18 @@ class ObjectMachine(ReplicaMachine):
     One thread applies the log. Any thread may call `query`.
 
     Args:
-        schema: the class and its earlier versions.
+        catalog: the classes and their earlier versions.
+        may_switch: returns whether the feature level allows entries with changes.
         timer: returns seconds, with which methods are timed. It has no effect on the state.
         sessions: an empty table, if other limits than the defaults are wanted.
 
     Attributes:
         lock: is held while objects are changed or read.
-        objects: the instances that commands have used, by name. Any other one is like a new one.
-        version: the active version. The first entry sets it to the leader's newest.
+        rows: the stored objects, or None while the shard replays.
+        objects: under replay, the instances that commands have used, by name.
+        version: under replay, the active version. The first entry sets it to the leader's newest.
+        why_replayed: why the shard has not switched when it was asked to, or "".
+        is_admitted: whether this member's classes have fitted the shard while it was current.
         index: the last applied entry that holds a batch.
         upgraded_index: the entry of the last upgrade, or 0.
         converted_index: the last entry that ran conversions here, even if they failed, or 0. A
@@ -103,22 +100,26 @@ class ObjectMachine(ReplicaMachine):
         disputed: the checkpoint at which no checksum had a majority, until a later one has.
         snapshot_problem: why the last snapshot was refused, or None.
         counters: the counters of each method since this machine was made, by name.
-        running: the method and the log index, while commands run.
+        running: the method and the log index, while commands are replayed.
         on_applied: is called after each entry, outside the lock, with the names of the objects on
             which commands ran. It gets None if any query may have another result.
     """
 
-    #: A method may take long, however small its entry is.
-    has_costly_entries = True
-
     def __init__(
         self,
-        schema: Schema,
+        catalog: Catalog,
         *,
+        may_switch: Callable[[], bool] = bool,
         timer: Callable[[], float] | None = None,
         sessions: SessionTable[bytes] | None = None,
     ) -> None:
-        self.schema = schema
+        self.catalog = catalog
+        self.rows: Rows | None = None
+        self.why_replayed = ""
+        self.is_admitted = False
+        self._may_switch = may_switch
+        self._readers: Readers | None = None
+        self._may_retry_switch = False
         self.lock = threading.RLock()
         self.objects: dict[str, Any] = {}
         self.sessions: SessionTable[bytes] = SessionTable() if sessions is None else sessions
@@ -132,9 +133,7 @@ class ObjectMachine(ReplicaMachine):
         self.diverged: int | None = None
         self.disputed: int | None = None
         self.snapshot_problem: str | None = None
-        self.counters = {
-            name: MethodCounters() for version in schema.versions for name in version.methods
-        }
+        self.counters = {name: MethodCounters() for name in catalog.method_names()}
         self.running: tuple[str, int] | None = None
         self.on_applied: Callable[[Collection[str] | None], None] | None = None
         self._timer: Callable[[], float] = timer or float
@@ -156,12 +155,37 @@ class ObjectMachine(ReplicaMachine):
     @property
     def count(self) -> int:
         """Return the number of objects."""
-        return len(self.objects)
+        return len(self.objects) if self.rows is None else self.rows.count
+
+    @property
+    def schema(self) -> Schema:
+        """Return the versions of the class for replay, or raise `VersionError` if it has none."""
+        return self.catalog.schema
+
+    @property
+    def has_costly_entries(self) -> bool:
+        """Return whether an entry may take long however small it is, as it may under replay."""
+        return self.rows is None
+
+    @property
+    def wants_switch(self) -> bool:
+        """Return whether this replica, as the leader, would end replay with its next entry."""
+        is_wanted = self.rows is None and not (self.catalog.wants_replay or self.why_replayed)
+        return is_wanted and self._may_switch()
+
+    @property
+    def can_begin(self) -> bool:
+        """Return False while the class allows no replay, and the feature level nothing else."""
+        return self.catalog.can_replay or self._may_switch()
+
+    def counters_of(self, model: Model, method: Signature) -> MethodCounters:
+        """Return the counters of a method of any class."""
+        return self.counters[f"{model.kind}.{method.name}" if model.kind else method.name]
 
     @property
     def size(self) -> int:
-        """Return the bytes of the last snapshot that was written or restored."""
-        return self._size
+        """Return the bytes of the rows, or of the last snapshot that was written or restored."""
+        return self._size if self.rows is None else self.rows.size
 
     @property
     def now(self) -> int:
@@ -170,11 +194,14 @@ class ObjectMachine(ReplicaMachine):
 
     @property
     def next_due_ms(self) -> int | None:
-        """Ask for an empty entry until one has recorded the version.
+        """Ask for an empty entry until one has recorded the version, or has ended replay.
 
         Otherwise an unused shard would adopt a new class as soon as its leader has it.
         """
-        return 0 if self.version is None else None
+        if self.rows is not None:
+            return None
+        is_new = self.version is None and self.catalog.can_replay
+        return 0 if is_new or self.wants_switch else None
 
     @property
     def needs_checkpoint(self) -> bool:
@@ -196,20 +223,52 @@ class ObjectMachine(ReplicaMachine):
 
     # --- queries -------------------------------------------------------------------------------
 
-    def query(self, fingerprint: int, name: str, arguments: bytes) -> bytes:
-        """Run a query on this replica, and return its result.
+    def _current_readers(self) -> Readers:
+        with self.lock:
+            if self._readers is None:
+                assert self.rows is not None
+                binding = self.catalog.bind(self.rows.outlines, may_lag=self.is_admitted)
+                self._readers = Readers(self.rows, self.lock, binding, self.counters_of)
+            return self._readers
+
+    @property
+    def binding(self) -> Binding:
+        """Return this member's models for the stored rows. The shard must have switched."""
+        return (self._readers or self._current_readers()).binding
+
+    def admit(self) -> Binding:
+        """Return `binding` for a replica that is current, and note if the classes fit."""
+        binding = self.binding
+        self.is_admitted |= not binding.problem
+        return binding
+
+    def query(
+        self, fingerprint: int, name: str, arguments: bytes, guard: Guard | None = None
+    ) -> bytes:
+        """Run a query on this replica and this thread, and return its result.
 
         The result is `AGAIN` if the replica has diverged, or has not applied any entry yet.
         """
-        with self.lock:
-            version = self.version
-            return AGAIN if version is None else self._query(version, fingerprint, name, arguments)
+        if self.rows is None:
+            with self.lock:
+                if (version := self.version) is not None:
+                    return self._query(version, fingerprint, name, arguments)
+        if self.rows is None or self.diverged is not None:
+            return AGAIN
+        readers = self._readers or self._current_readers()
+        return readers.query(
+            fingerprint, name, arguments, guard or Guard(self._timer, is_local=True)
+        )
 
-    def read(self, args: Args, *, hide_due_ms: int | None = None) -> bytes:
-        """Return the result of a routed query, or `AGAIN` if this replica has diverged."""
+    def read(self, args: Args, *, hide_due_ms: int | None = None) -> Any:
+        """Return `READY`, or under replay the result of a routed query, which may be `AGAIN`."""
         fields = entries.parse(args)
         if fields is None or args[0] != entries.QUERY.name:
             return _MALFORMED
+        if self.rows is not None:
+            return READY
+        if self.version is None and (self.wants_switch or not self.catalog.can_replay):
+            return AGAIN
         with self.lock:
             return self._query(self.version or self.schema.newest, *fields)
 
@@ -218,7 +277,7 @@ class ObjectMachine(ReplicaMachine):
             return AGAIN
         method = version.queries.get(fingerprint)
         if method is None:
-            return _NO_METHOD
+            return results.NO_METHOD
         counters = self.counters[method.name]
         counters.calls += 1
         started_s = self._timer()
@@ -237,20 +296,23 @@ class ObjectMachine(ReplicaMachine):
         except MemoryError:
             raise
         except Exception:  # decoding may run the user's code, such as a default factory
-            return _INVALID_ARGUMENTS, "ArgumentError"
+            return results.INVALID_ARGUMENTS, "ArgumentError"
         try:
             instance = self.objects.get(name)
             if instance is None:
                 instance = version.new()
                 if method.is_command:
                     self.objects[name] = instance
+            current.name = name
             value = method.invoke(instance, *args)
         except BaseException as error:
             if isinstance(error, MemoryError) and method.is_command:
                 raise
-            if not method.is_command and _may_be_signal(error):
+            if not method.is_command and may_be_signal(error):
                 raise
             return results.failure(error, method.exceptions), type(error).__name__
+        finally:
+            current.name = None
         try:
             result = method.encode_result(value)
         except MemoryError:
@@ -268,8 +330,16 @@ class ObjectMachine(ReplicaMachine):
 
     def encode(self, time_ms: int, commands: list[Args], /) -> bytes:
         """Return the log entry for a batch, with the description of a version that it activates."""
+        if self.rows is not None:
+            return entries.encode_entry(time_ms, None, commands)
+        if self.wants_switch:
+            outlines = {kind: models[-1].stored for kind, models in self.catalog.versions.items()}
+            return entries.encode_entry(
+                time_ms, Switch(outlines, self.catalog.choice is False), commands
+            )
         if self.version is None:
-            return entries.encode_entry(time_ms, self.schema.newest.description, commands)
+            description = self.schema.newest.description if self.catalog.can_replay else ""
+            return entries.encode_entry(time_ms, description, commands)
         for args in commands:
             if args and args[0] == entries.UPGRADE.name and (fields := entries.parse(args)):
                 old, new = map(self.schema.find, fields)
@@ -277,11 +347,11 @@ class ObjectMachine(ReplicaMachine):
                     return entries.encode_entry(time_ms, new.description, commands)
         return entries.encode_entry(time_ms, "", commands)
 
-    def apply(self, entries: Entries) -> list[list[bytes]]:
+    def apply(self, entries: Entries) -> list[list[Any]]:
         """Apply committed entries, and return for each the replies of its commands."""
         return [finish(self.applying(index, payload)) for index, payload in entries]
 
-    def applying(self, index: int, payload: bytes) -> _Steps[list[bytes]]:
+    def applying(self, index: int, payload: bytes) -> _Steps[list[Any]]:
         """Apply one entry in short steps, and return the replies of its commands.
 
         Raises:
@@ -289,16 +359,16 @@ class ObjectMachine(ReplicaMachine):
             FormatError: the bytes are not an entry.
         """
         payload = bytes(payload)
-        time_ms, description, commands = entries.decode_entry(payload)
+        time_ms, header, commands = entries.decode_entry(payload)
         context = CommandContext(max(self._now_ms, time_ms), index, payload)
-        steps = self._apply_batch(context, description, commands)
+        steps = self._apply_entry(context, header, commands)
         while True:
             with self.lock:
                 current.context = context
                 try:
                     next(steps)
                 except StopIteration as stop:
-                    replies: list[bytes] = stop.value
+                    replies: list[Any] = stop.value
                     break
                 finally:
                     current.context = None
@@ -309,10 +379,18 @@ class ObjectMachine(ReplicaMachine):
             self.on_applied(None if touches_all else touched)
         return replies
 
-    def _apply_batch(
-        self, context: CommandContext, description: str, commands: list[Args]
-    ) -> _Steps[list[bytes]]:
-        if self.version is None:
+    def _apply_entry(
+        self, context: CommandContext, header: str | Switch | None, commands: list[Args]
+    ) -> _Steps[list[Any]]:
+        description = header if isinstance(header, str) else ""
+        if self.rows is None and isinstance(header, Switch):
+            yield from self._switch(context.index, header)
+        elif self.rows is None and header is None:
+            raise FormatError(
+                f"the log entry {context.index} has changes, but this replica could not convert "
+                f"its objects ({self.why_replayed}): start this member with refetch="
+            )
+        elif self.rows is None and self.version is None and (description or commands):
             if not description:
                 raise FormatError(f"the log entry {context.index} comes before any version")
             self.version = self.schema.require(description)
@@ -323,15 +401,18 @@ class ObjectMachine(ReplicaMachine):
             self._claim_base = max(self._claim_base, context.now_ms * 1000)
         self._now_ms = context.now_ms
         self.sessions.expire(context.now_ms)
-        replies = []
+        replies: list[Any] = []
         calls = 0
         for args in commands:
             if calls >= OBJECT_RUN_CALLS_MAX:
                 calls = 0
                 yield
-            fields = entries.parse(args)
-            if fields is None:
+            if header is None and len(args) == 2 and args[0] == _BATCH:
+                replies.append(self._apply_batch(context.index, args[1]))
+            elif (fields := entries.parse(args)) is None:
                 replies.append(_MALFORMED)
+            elif args[0] == _CALL and self.rows is not None:  # it was queued before the switch
+                replies.append(entries.run_reply(context.index, [AGAIN] * len(fields[2])))
             elif args[0] == _CALL:
                 replies.append(self._apply_run(context, *fields))
                 calls += len(fields[2])
@@ -343,7 +424,7 @@ class ObjectMachine(ReplicaMachine):
 
     def _apply_other(
         self, context: CommandContext, description: str, args: Args, fields: Any
-    ) -> _Steps[bytes]:
+    ) -> _Steps[Any]:
         """Apply a command other than CALL, and return its reply."""
         verb, index = entries.find(args[0]), context.index
         if verb is entries.QUERY:
@@ -365,8 +446,44 @@ class ObjectMachine(ReplicaMachine):
             yield from self._take_checkpoint(index)
             return encode(index)
         if verb is entries.UPGRADE:
+            if self.rows is not None:
+                return _SWITCHED
             return (yield from self._upgrade(context, description, *fields))
         return encode(self._judge(*fields, overrules=verb is entries.ACCEPT))
+
+    def _apply_batch(self, index: int, body: bytes) -> int | None:
+        """Apply the changes that a leader has made. Return the index, or None if they are void."""
+        try:
+            batch: Batch = entries.decode_batch(body)
+        except DECODE_ERRORS as error:
+            raise FormatError(f"the log entry {index} has an invalid batch: {error}") from None
+        rows, sessions = self.rows, self.sessions
+        assert rows is not None
+        if batch.previous != rows.last or batch.claim not in (None, self.claim):
+            return None
+        for id, _, _ in batch.sessions:
+            if sessions.peek(id) is None:
+                return None
+        rows.last, self._now_ms = batch.id, max(self._now_ms, batch.now_ms)
+        for id, watermark, new in batch.sessions:
+            session = sessions.find(id, self._now_ms)
+            assert session is not None
+            session.advance(watermark)
+            session.results.update(new)
+        if batch.stage <= 1 and STAGED in rows.tables:
+            rows.drop(STAGED)
+        rows.expire_keys(self._now_ms, len(batch.changes) + OBJECT_RUN_CALLS_MAX)
+        rows.apply(batch.changes)
+        for kind, name, _, _ in batch.changes:
+            if is_class(kind):
+                self._touched[name] = None
+        if batch.promoted is not None:
+            rows.promote(batch.promoted)
+            self.upgraded_index = index
+        if batch.outlines:
+            rows.outlines, self._readers = rows.outlines | batch.outlines, None
+            self._touches_all = True
+        return index
 
     def _apply_run(
         self, context: CommandContext, id: SessionId, watermark: int, calls: list[RunCall]
@@ -390,9 +507,9 @@ class ObjectMachine(ReplicaMachine):
                     continue
                 method = version.commands.get(fingerprint)
                 if method is None:
-                    result, kind = _NO_METHOD, "VersionError"
+                    result, kind = results.NO_METHOD, "VersionError"
                 elif claim and claim != self.claim:
-                    result, kind = _SUPERSEDED, "LeadershipLost"
+                    result, kind = results.SUPERSEDED, "LeadershipLost"
                 else:
                     if method is not timed:
                         counters = self._time(timed, method, context.index)
@@ -413,9 +530,7 @@ class ObjectMachine(ReplicaMachine):
             self._time(timed, None, 0)
         if summed:
             self.checksum = hashing.xxh3_64(b"".join(summed), self.checksum)
-        if len(replies) > 1 and sum(map(len, replies)) > OBJECT_REPLY_BYTES_MAX:
-            _omit_excess(replies)
-        return encode((context.index, replies))
+        return entries.run_reply(context.index, replies)
 
     def _time(self, ended: Method | None, begun: Method | None, index: int) -> Any:
         """Note that the calls of one method end and those of another begin. Return its counters."""
@@ -441,10 +556,11 @@ class ObjectMachine(ReplicaMachine):
         if self.checkpoint is not None and self.checkpoint.index == index:
             return
         version = self.version
-        assert version is not None
         checksum, work = self.checksum, 0
+        if self._may_retry_switch:
+            self.why_replayed = ""
         for name in self._changed:
-            if name not in self.objects:
+            if version is None or name not in self.objects:
                 continue
             before = checksum
             checksum = hashing.xxh3_64(name.encode(), checksum)
@@ -493,11 +609,7 @@ class ObjectMachine(ReplicaMachine):
         if active.fingerprint == new:
             return encode(self.upgraded_index)
         if active.fingerprint != old or not description or fingerprint_of(description) != new:
-            return results.refusal(
-                VersionError,
-                "the shard was not upgraded, because it runs another version or its leader lacks "
-                "the new one: restart every member with the new class, and try again",
-            )
+            return results.refusal(VersionError, entries.NOT_UPGRADED)
         target = self.schema.require(description)
         path = self.schema.upgrades(active, target)
         if not path:
@@ -544,10 +656,56 @@ class ObjectMachine(ReplicaMachine):
             yield
         return version.build(state)
 
+    # --- the end of replay ---------------------------------------------------------------------
+
+    def _switch(self, index: int, switch: Switch) -> _Steps[None]:
+        """Turn the instances into rows, unless one cannot be saved or would become slow.
+
+        Each instance is first copied as a restore would, so all replicas come to the same decision.
+        """
+        version, rows, checksum = self.version, Rows(switch.outlines), self.checksum
+        if version is not None:
+            if not self.catalog.versions:
+                raise VersionError(f"the shard stops replaying, but {self.catalog.why_replayed}")
+            model = self.catalog.versions[""][self.schema.versions.index(version)]
+            rows.outlines = {"": model.stored}
+            self.converted_index = index
+            for name in sorted(self.objects):
+                stored: dict[tuple[str, int], Any] = {}
+                try:
+                    instance = yield from self._copy(version, self.objects[name])
+                    for part in model.rows_of(instance, {}):
+                        stored.update(part)
+                        checksum = hashing.xxh3_64(encode((name, [*part.values()])), checksum)
+                        yield
+                except MemoryError:
+                    raise
+                except Exception as error:
+                    self.why_replayed = f"in the object {name!r}, {results.message_of(error)}"
+                    self._may_retry_switch = True
+                    return
+                if (
+                    not switch.is_forced
+                    and model.compared_bytes(stored) > OBJECT_COMPARED_BYTES_MAX
+                ):
+                    self.why_replayed = (
+                        f"the object {name!r} has large fields that are not dicts, which each call "
+                        "would have to compare. Choose with `__replay__ = True` or `False`"
+                    )
+                    self._may_retry_switch = False
+                    return
+                rows.apply([("", name, True, stored)])
+        self._changed = dict.fromkeys(
+            [""] if self.objects else []
+        )  # a checkpoint compares the rows
+        self.rows, self.version, self.objects, self.checksum = rows, None, {}, checksum
+        self.why_replayed, self.snapshot_problem, self._awaits_checkpoint = "", None, False
+        self._touches_all = True
+
     # --- snapshots -----------------------------------------------------------------------------
 
-    def cut(self) -> snapshots.ObjectCut:
-        """Return the state as of now. Each object is encoded before a command changes it."""
+    def cut(self) -> snapshots.ObjectCut | snapshots.RowsCut:
+        """Return the state as of now, which later entries do not change."""
         with self.lock:
             header = snapshots.Header(
                 "" if self.version is None else self.version.description,
@@ -561,11 +719,13 @@ class ObjectMachine(ReplicaMachine):
                 self.checkpoint,
                 self._is_judged,
                 self.disputed,
-                len(self.objects),
+                self.count,
             )
             contents = snapshots.Contents(
                 header, self.version, self.sessions.rows(), [*self._changed], self.objects.copy()
             )
+            if self.rows is not None:
+                return snapshots.RowsCut(contents, self.rows, self.lock)
             cut = snapshots.ObjectCut(contents, self.lock, self._on_cut_end)
             self._cuts = [*(other for other in self._cuts if not other.is_closed), cut]
             return cut
@@ -601,8 +761,10 @@ class ObjectMachine(ReplicaMachine):
             VersionError: the schema lacks the snapshot's version. Nothing is changed.
             FormatError: the snapshot is damaged. Nothing is changed.
         """
-        header, version, sessions, changed, objects = yield from snapshots.load(self.schema, source)
+        contents = yield from snapshots.load(self.catalog, source)
+        header, version, sessions, changed, objects, rows = contents
         with self.lock:
+            self.rows, self._readers = rows, None
             self.version, self.objects, self._changed = version, objects, dict.fromkeys(changed)
             self.sessions.restore(sessions)
             self.index, self._now_ms = header.index, header.now_ms
@@ -617,21 +779,3 @@ class ObjectMachine(ReplicaMachine):
             self._size = source.total_bytes
         if self.on_applied is not None:
             self.on_applied(None)
-
-
-def _may_be_signal(error: BaseException) -> bool:
-    """Return whether an exception may come from a signal handler, as that of Ctrl-C does.
-
-    Handlers run on the main thread, where local queries may run too, but never a member.
-    """
-    is_main = threading.current_thread() is threading.main_thread()
-    return is_main and isinstance(error, KeyboardInterrupt | SystemExit)
-
-
-def _omit_excess(replies: list[bytes]) -> None:
-    """Replace the results that make a reply too long. The caller asks for them again."""
-    size = 0
-    for at, result in enumerate(replies):
-        size += len(result)
-        if size > OBJECT_REPLY_BYTES_MAX and result:
-            replies[at] = OMITTED

@@ -7,18 +7,29 @@ exception. An exception's type is looked up in a table. Nothing is imported by a
 from __future__ import annotations
 
 import builtins
+import contextlib
+import functools
 import sys
 import traceback
+import typing
 from typing import Any, Final, TypeAlias
 
 from ringleader.errors import (
     ArgumentError,
+    DeadlineExceeded,
     FormatError,
     LeadershipLost,
     RemoteError,
+    SchemaError,
+    StateError,
     VersionError,
 )
-from ringleader.limits import OBJECT_ERROR_CHARACTERS_MAX, OBJECT_TRACEBACK_FRAMES_MAX
+from ringleader.limits import (
+    OBJECT_ATTRIBUTE_BYTES_MAX,
+    OBJECT_ERROR_CHARACTERS_MAX,
+    OBJECT_TRACEBACK_FRAMES_MAX,
+)
+from ringleader.services.objects.codec import ANY, Codec, codec_of
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
 #: MessagePack never uses this byte, so no return value begins with it.
@@ -32,10 +43,16 @@ _decode_details: Final = decoder(tuple[list[Any], dict[str, Any]])
 
 _OWN: Final[Exceptions] = {
     f"ringleader.{kind.__name__}": kind
-    for kind in (ArgumentError, LeadershipLost, RemoteError, VersionError)
+    for kind in (
+        *(ArgumentError, DeadlineExceeded, LeadershipLost),
+        *(RemoteError, StateError, VersionError),
+    )
 }
 #: The arguments of an exception, even if its class has another attribute called `args`.
 _ARGS: Final = vars(BaseException)["args"]
+#: The attribute in the details that holds the values which are not plain.
+_CODED: Final = "__ringleader__"
+_decode_coded: Final = decoder(tuple[list[Any] | None, dict[str, tuple[bool, Any]]])
 _PLAIN: Final = (type(None), bool, int, float, str, bytes)
 #: These would end a loop of the caller, or they need other exceptions as arguments.
 _NOT_KEPT: Final = (StopIteration, StopAsyncIteration, BaseExceptionGroup)
@@ -90,19 +107,66 @@ def message_of(error: BaseException) -> str:
         return "the exception has no readable message"
 
 
+@functools.lru_cache(256)
+def _codecs_of(kind: type) -> dict[str, Codec]:
+    """Return the codecs of the attributes that an exception's class or `__init__` annotates."""
+    codecs = {}
+    for annotated in (vars(kind).get("__init__"), kind):
+        with contextlib.suppress(NameError, TypeError):
+            for name, annotation in typing.get_type_hints(annotated).items():
+                with contextlib.suppress(SchemaError):
+                    codecs[name] = codec_of(annotation, name)
+    return codecs
+
+
+def _dumped(value: Any, annotated: Codec | None) -> tuple[bool, Any] | None:
+    """Return whether a value needs its annotation, and its plain form. None if it has none."""
+    for codec in (ANY,) if annotated is None else (ANY, annotated):
+        with contextlib.suppress(*DECODE_ERRORS):
+            plain = codec.dump(value, None)
+            if len(encode(plain)) <= OBJECT_ATTRIBUTE_BYTES_MAX:
+                return codec is annotated, plain
+    return None
+
+
+def _is_plain(value: Any) -> bool:
+    return type(value) in _PLAIN and _dumped(value, None) is not None
+
+
 def _details(error: BaseException) -> bytes:
-    """Encode an exception's arguments and plain attributes, or else its message alone."""
-    args = _ARGS.__get__(error)
-    attributes = {key: value for key, value in vars(error).items() if type(value) in _PLAIN}
-    if all(type(value) in _PLAIN for value in args):
-        try:
-            data = encode((args, attributes))
-        except DECODE_ERRORS:
-            pass
-        else:
-            if len(data) <= OBJECT_ERROR_CHARACTERS_MAX:
-                return data
-    return encode(([_bounded(message_of(error))], {}))
+    """Encode an exception's arguments or else its message, and each attribute that can be sent."""
+    args, codecs = _ARGS.__get__(error), _codecs_of(type(error))  # type: ignore[arg-type]
+    slots = {name: getattr(error, name) for name in codecs if _is_slot(error, name)}
+    attributes, coded, coded_args = {}, {}, None
+    for name, value in (slots | vars(error)).items():
+        if _is_plain(value):
+            attributes[name] = value
+        elif name != "__notes__" and (dumped := _dumped(value, codecs.get(name))):
+            coded[name] = dumped
+    if not all(map(_is_plain, args)):
+        if dumped := _dumped(list(args), None):
+            coded_args = dumped[1]
+        args = [_bounded(message_of(error))]
+    if coded or coded_args:
+        attributes[_CODED] = encode((coded_args, coded))
+    data = encode((args, attributes))
+    if len(data) > 4 * OBJECT_ATTRIBUTE_BYTES_MAX:
+        return encode(([_bounded(message_of(error))], {}))
+    return data
+
+
+def _is_slot(error: BaseException, name: str) -> bool:
+    slots = [slot for base in type(error).__mro__ for slot in vars(base).get("__slots__", ())]
+    return name in slots and hasattr(error, name)
+
+
+def _load_coded(kind: type, args: list[Any], attributes: dict[str, Any]) -> Any:
+    """Put the values that are not plain into `attributes`, and return the real arguments."""
+    coded_args, coded = _decode_coded(attributes.pop(_CODED))
+    for name, (is_annotated, plain) in coded.items():
+        with contextlib.suppress(Exception):  # this process may have another class
+            attributes[name] = (_codecs_of(kind)[name] if is_annotated else ANY).load(plain)
+    return args if coded_args is None else ANY.load(coded_args)
 
 
 def _bounded(text: str) -> str:
@@ -121,10 +185,13 @@ def exception(result: bytes, known: Exceptions) -> Exception:
     error: Exception = RemoteError(f"{name}: {message}")
     if kind is not None:
         try:
+            if _CODED in attributes:
+                args = _load_coded(kind, args, attributes)
             # A subclass's `__init__` may take other arguments than those that it passes on.
             rebuilt = kind(*args) if kind.__module__ == "builtins" else kind.__new__(kind, *args)
             _ARGS.__set__(rebuilt, tuple(args))
-            vars(rebuilt).update(attributes)
+            for attribute, value in attributes.items():
+                object.__setattr__(rebuilt, attribute, value)
             str(rebuilt)
             error = rebuilt
         except Exception:
@@ -134,3 +201,18 @@ def exception(result: bytes, known: Exceptions) -> Exception:
         cause = RemoteError(f"the traceback on the replica was:{trace}")
         BaseException.__setattr__(error, "__cause__", cause)  # the class may be a frozen dataclass
     return error
+
+
+INVALID_ARGUMENTS: Final = refusal(
+    ArgumentError, "the arguments do not have the annotated types: call the method through a handle"
+)
+#: Callers compare a result with this, which earlier releases send too. So its text must stay.
+NO_METHOD: Final = refusal(
+    VersionError,
+    "the active version of the class has no method with that signature: call it through the "
+    "active class, or finish the upgrade with `member.upgrade()`",
+)
+SUPERSEDED: Final = refusal(
+    LeadershipLost,
+    "a newer leader task has begun, so this command was not applied: end this task",
+)

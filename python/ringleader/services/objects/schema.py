@@ -1,4 +1,6 @@
-"""Reads the fields, methods and versions of a class, and refuses one that is not safe to replicate.
+"""Describes and encodes a class whose commands every replica runs, and refuses an unsafe one.
+
+This is *replay*, which shards use below feature level 6, and for a class with `__replay__ = True`.
 
 A *fingerprint* is a hash of a description without class names. That of a version covers its fields,
 their defaults and its commands' signatures. That of a method covers its own signature.
@@ -6,10 +8,7 @@ their defaults and its commands' signatures. That of a method covers its own sig
 
 from __future__ import annotations
 
-import dataclasses
 import difflib
-import inspect
-import typing
 from collections.abc import Callable, Iterator
 from itertools import islice
 from typing import Any, Final, NamedTuple
@@ -18,21 +17,22 @@ import msgspec
 
 from ringleader.errors import (
     ArgumentError,
-    LimitError,
-    RemoteError,
     SchemaError,
     SnapshotRefused,
     VersionError,
 )
-from ringleader.kernels import hashing
 from ringleader.limits import (
-    OBJECT_ARGUMENTS_BYTES_MAX,
     OBJECT_DESCRIPTION_BYTES_MAX,
-    OBJECT_NAME_BYTES_MAX,
     OBJECT_PIECE_ITEMS,
 )
 from ringleader.services.objects import results, values
-from ringleader.services.objects.decorators import Command, Marked
+from ringleader.services.objects.declarations import (
+    Declaration,
+    Signature,
+    fingerprint_of,
+    predecessor,
+)
+from ringleader.services.objects.decorators import Marked
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 #: The field number of an object's first piece, which holds all of its fields.
@@ -48,123 +48,36 @@ class Piece(NamedTuple):
     data: bytes
 
 
-def fingerprint_of(description: str) -> int:
-    """Return the fingerprint of the description of a version or a method."""
-    return hashing.xxh3_64(description.encode())
-
-
-def check_name(name: str) -> None:
-    """Check the name of an object.
-
-    Raises:
-        ArgumentError: the name is not text that UTF-8 can encode.
-        LimitError: the name is too long.
-    """
-    if not isinstance(name, str):
-        raise ArgumentError(f"an object's name must be a str, not {type(name).__name__}")
-    try:
-        size = len(name.encode())
-    except UnicodeEncodeError:
-        raise ArgumentError(f"the name {name!a} contains a lone surrogate: remove it") from None
-    if size > OBJECT_NAME_BYTES_MAX:
-        raise LimitError(f"an object's name has {size} bytes: use at most {OBJECT_NAME_BYTES_MAX}")
-
-
-def _hints(target: Any, cls: type, where: str) -> dict[str, Any]:
-    """Return the evaluated annotations of a class, or of one of its functions."""
-    names = None if target is cls else {base.__name__: base for base in reversed(cls.__mro__)}
-    try:
-        return typing.get_type_hints(target, localns=names, include_extras=True)
-    except Exception as error:
-        raise SchemaError(
-            f"the annotations of {where} cannot be evaluated ({error}): define the classes that "
-            "they name at the top of a module, and import them outside `TYPE_CHECKING`"
-        ) from None
-
-
-_NO_ARGUMENTS: Final = encode(())
-
-
-class Method:
-    """Encodes and decodes the arguments and the result of one command or query.
-
-    Attributes:
-        description: the signature, from which the fingerprint is made.
-        invoke: runs the function with an instance and the decoded arguments, all by position.
-        arguments: decodes what `pack` returned, or raises one of `DECODE_ERRORS`.
-        encode_result: encodes what the function returned.
-    """
+class Method(Signature):
+    """A command or query whose arguments and result msgspec encodes, as at feature level 5."""
 
     def __init__(
         self, cls: type, name: str, marked: Marked[..., Any], exceptions: results.Exceptions
     ) -> None:
-        self.name = name
-        self.is_command = isinstance(marked, Command)
-        self.function: Callable[..., Any] = marked.function
-        self.exceptions = exceptions
-        self._where = where = f"{cls.__name__}.{name}"
-        parameters = self._parameters()
-        hints = _hints(self.function, cls, where)
-        for needed in (*(parameter.name for parameter in parameters), "return"):
-            if needed not in hints:
-                what = "its result" if needed == "return" else f"the parameter `{needed}`"
-                example = "-> None" if needed == "return" else f"{needed}: int"
-                raise SchemaError(f"{where} has no annotation for {what}: add one, as `{example}`")
-        self._types = {parameter.name: hints[parameter.name] for parameter in parameters}
+        super().__init__(cls, name, marked, exceptions)
+        where = self.where
         described = ", ".join(
             f"{key}: {values.describe(kind, f'the parameter `{key}` of {where}')}"
-            for key, kind in self._types.items()
+            for key, kind in self.types.items()
         )
         result = values.describe(
-            hints["return"], f"the result of {where}", is_replicated=self.is_command
+            self.returns, f"the result of {where}", is_replicated=self.is_command
         )
         kind = "command" if self.is_command else "query"
         self.description = f"{kind} {name}({described}) -> {result}"
         self.fingerprint = fingerprint_of(self.description)
-        self._signature = inspect.Signature(parameters)
-        self._keywords = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
-        self._positional = -1 if self._keywords else len(parameters)
-        self.invoke = self._invoke_with_keywords if self._keywords else self.function
         self._has_records = "{" in described
-        self._decode = values.decoder(tuple.__class_getitem__(tuple(self._types.values())))
+        self._decode = values.decoder(tuple.__class_getitem__(tuple(self.types.values())))
         self.arguments = self._decode_exactly if self._has_records else self._decode
         self._returns_records = "{" in result
-        self._decode_result = values.decoder(hints["return"])
-        self._unpack = self._decode_whole_result if self._returns_records else self._decode_result
-        self.encode_result: Callable[[Any], bytes] = encode
+        self._decode_result = values.decoder(self.returns)
+        self._decode_value = (
+            self._decode_whole_result if self._returns_records else self._decode_result
+        )
+        self.encode_result = encode
         if self.is_command and "float" in result:
             self.encode_result = self._encode_with_floats
-        for each in parameters:
-            if each.default is not each.empty and (why := self._misfit(each.name, each.default)):
-                raise SchemaError(f"{why}: change the parameter's default or its annotation")
-
-    def _parameters(self) -> list[inspect.Parameter]:
-        """Return the parameters after `self`, or refuse a function that cannot be replicated."""
-        function, where = inspect.unwrap(self.function), self._where
-        if (
-            inspect.iscoroutinefunction(function)
-            or inspect.isasyncgenfunction(function)
-            or inspect.isgeneratorfunction(function)
-        ):
-            raise SchemaError(
-                f"{where} is asynchronous or a generator, but it must finish at once: make it a "
-                f"plain `def` that returns its result. Callers can still await `{self.name}.aio()`"
-            )
-        parameters = list(inspect.signature(self.function).parameters.values())
-        if not parameters:
-            raise SchemaError(f"{where} has no parameter `self`: add it")
-        for each in parameters:
-            if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
-                raise SchemaError(
-                    f"{where} takes any number of arguments in `{each.name}`: take a list or a "
-                    "dict instead"
-                )
-        return parameters[1:]
-
-    def _invoke_with_keywords(self, instance: Any, *args: Any) -> Any:
-        first = len(args) - len(self._keywords)
-        keywords = dict(zip(self._keywords, args[first:], strict=True))
-        return self.function(instance, *args[:first], **keywords)
+        self._check_defaults()
 
     def _encode_with_floats(self, value: Any) -> bytes:
         """Encode a result so that the checksum is the same for `0` and `0.0` as a `float`."""
@@ -195,87 +108,55 @@ class Method:
         """Return why a value is not valid for the parameter `name`, or None if it is."""
         try:
             data = encode(value)
-            decoded = msgspec.msgpack.decode(data, type=self._types[name])
+            decoded = msgspec.msgpack.decode(data, type=self.types[name])
             if self._has_records and values.loses_data(data, encode(decoded)):
-                return f"the argument `{name}` of {self._where} {_LOSS}"
+                return f"the argument `{name}` of {self.where} {_LOSS}"
         except DECODE_ERRORS as error:
-            return f"the argument `{name}` of {self._where} is invalid ({error})"
+            return f"the argument `{name}` of {self.where} is invalid ({error})"
         return None
 
-    def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
-        """Validate and encode the arguments of a call, with the defaults of those that it omits.
-
-        Raises:
-            ArgumentError: the arguments do not fit the signature or the annotations.
-            LimitError: the encoded arguments are too long.
-        """
-        if kwargs or len(args) != self._positional:
-            try:
-                bound = self._signature.bind(*args, **kwargs)
-            except TypeError as error:
-                raise ArgumentError(f"{self._where}{self._signature}: {error}") from None
-            bound.apply_defaults()
-            args = tuple(bound.arguments.values())
-        elif not args:
-            return _NO_ARGUMENTS
+    def _encode_arguments(self, args: tuple[Any, ...]) -> bytes:
         try:
             data = encode(args)
             decoded = self._decode(data)
             if self._has_records:
                 given, data = data, encode(decoded)
                 if values.loses_data(given, data):
-                    raise TypeError(f"the arguments of {self._where} {_LOSS}")
+                    raise TypeError(f"the arguments of {self.where} {_LOSS}")
         except DECODE_ERRORS as error:
-            why = next(filter(None, map(self._misfit, self._types, args)), str(error))
+            why = next(filter(None, map(self._misfit, self.types, args)), str(error))
             raise ArgumentError(f"{why}: pass a value of the annotated type") from None
-        if len(data) > OBJECT_ARGUMENTS_BYTES_MAX:
-            raise LimitError(
-                f"the arguments of {self._where} have {len(data)} bytes, and the limit is "
-                f"{OBJECT_ARGUMENTS_BYTES_MAX}: divide them among several calls"
-            )
         return data
 
-    def unpack(self, result: bytes) -> Any:
-        """Return the value in a result of this method, or raise the exception in it."""
-        try:
-            return self._unpack(result)
-        except DECODE_ERRORS as error:
-            problem = str(error)
-        if not result.startswith(results.FAILED):
-            raise RemoteError(
-                f"{self._where} ran, but its result does not have the annotated type ({problem}): "
-                "correct the method or its annotation"
-            )
-        raised = results.exception(result, self.exceptions)
-        if isinstance(raised, VersionError):
-            raise VersionError(f"`{self.description}` was not run, because {raised}")
-        raise raised
+    def converted(self, value: Any, annotation: Any) -> Any:
+        """Return what a value becomes on its way, or raise one of `DECODE_ERRORS` at a loss."""
+        data = encode(value)
+        decoded = msgspec.msgpack.decode(data, type=annotation)
+        if values.loses_data(data, encode(decoded)):
+            raise TypeError(f"decoding it {_LOSS}")
+        return decoded
+
+    def check_result(self, result: bytes) -> None:
+        """Raise one of `DECODE_ERRORS` if the caller could not decode a result."""
+        self._decode_value(result)
 
 
-class Version:
-    """Describes one replicated class, and encodes and decodes its instances.
-
-    The state of an instance is its dataclass fields. A class may instead define `snapshot(self)`,
-    which returns a value of an annotated type, and `restore`, which takes that value. `restore` is
-    a class method that returns an instance, or a method that fills a new instance.
+class Version(Declaration):
+    """Describes one version of a replayed class, and encodes and decodes its instances.
 
     Attributes:
         methods: the commands and queries, by name.
         commands, queries: the same, by fingerprint.
-        fields: the names of the parts of the state.
 
     Raises:
         SchemaError: the class cannot be replicated safely.
     """
 
     def __init__(self, cls: type) -> None:
-        if not isinstance(cls, type):
-            raise SchemaError(f"an instance of {type(cls).__name__} was given: pass the class")
-        self.cls: Any = cls
-        self.name = cls.__name__
-        self._is_custom = self._defines_snapshots()
-        annotations = self._custom_state() if self._is_custom else self._dataclass_state()
-        self.fields = tuple(annotations)
+        super().__init__(cls)
+        annotations = self.annotations
+        if not self.is_custom:
+            values.refuse_post_init(cls, self.name)
         types = [values.describe(kind, f"{self.name}.{key}") for key, kind in annotations.items()]
         self._decode = values.decoder(tuple.__class_getitem__(tuple(annotations.values())))
         self._decoders = [values.decoder(kind) for kind in annotations.values()]
@@ -288,7 +169,9 @@ class Version:
             for at, text in enumerate(types)
             if text.startswith(("list[", "dict[")) and text.endswith("]") and _is_one_type(text)
         }
-        self.methods = self._find_methods()
+        self.methods = {
+            name: Method(cls, name, each, self.exceptions) for name, each in self.marked.items()
+        }
         self.commands = {m.fingerprint: m for m in self.methods.values() if m.is_command}
         self.queries = {m.fingerprint: m for m in self.methods.values() if not m.is_command}
         lines = [
@@ -296,9 +179,8 @@ class Version:
             for key, text, default in zip(self.fields, types, self._defaults(), strict=True)
         ]
         lines += sorted(method.description for method in self.commands.values())
-        label = getattr(cls, "version", None)
-        if "version" not in self.fields and type(label) in (int, str):
-            lines.append(f"version {label!a}")
+        if self.label is not None:
+            lines.append(f"version {self.label!a}")
         self.description = "\n".join(lines)
         if len(self.description.encode()) > OBJECT_DESCRIPTION_BYTES_MAX:
             raise SchemaError(
@@ -311,81 +193,10 @@ class Version:
 
     # --- reading the class ---------------------------------------------------------------------
 
-    def _defines_snapshots(self) -> bool:
-        found = [inspect.isroutine(self._plain(name)) for name in ("snapshot", "restore")]
-        if any(found) and not all(found) and not dataclasses.is_dataclass(self.cls):
-            raise SchemaError(f"{self.name} needs both `snapshot` and `restore`: add the other one")
-        return all(found)
-
-    def _plain(self, name: str) -> Any:
-        """Return an attribute of the class, or None if it is missing, a command or a query."""
-        found = getattr(self.cls, name, None)
-        return None if isinstance(found, Marked) else found
-
-    def _custom_state(self) -> dict[str, Any]:
-        hints = _hints(self.cls.snapshot, self.cls, f"{self.name}.snapshot")
-        if "return" not in hints:
-            raise SchemaError(
-                f"{self.name}.snapshot has no annotation for its result: add one, as `-> bytes`"
-            )
-        return {"snapshot()": hints["return"]}
-
-    def _dataclass_state(self) -> dict[str, Any]:
-        cls = self.cls
-        if not dataclasses.is_dataclass(cls):
-            raise SchemaError(
-                f"{self.name} is not a dataclass, so its state is not known: add `@dataclass` and "
-                "annotate its fields, or define `snapshot` and `restore`"
-            )
-        values.refuse_post_init(self.cls, self.name)
-        hints = _hints(cls, self.cls, self.name)
-        names = [field.name for field in dataclasses.fields(cls)]
-        for name, kind in hints.items():
-            is_constant = typing.ClassVar in (kind, typing.get_origin(kind))
-            if name not in names and not is_constant and kind is not dataclasses.KW_ONLY:
-                raise SchemaError(
-                    f"{self.name}.{name} is not a field, so it would not be saved: put "
-                    f"`@dataclass` on {self.name} itself, and use no `InitVar`"
-                )
-        for base in self.cls.__mro__:
-            for name, value in vars(base).items():
-                is_shared = isinstance(value, list | dict | set | bytearray)
-                if is_shared and name not in hints and not name.startswith("__"):
-                    raise SchemaError(
-                        f"{self.name}.{name} has no annotation, so it would not be saved: make it "
-                        "a field, or annotate it with `ClassVar` if it never changes"
-                    )
-        return {name: hints[name] for name in names}
-
-    def _find_methods(self) -> dict[str, Method]:
-        exceptions = results.exceptions_of(self.cls)
-        marked: dict[str, Marked[..., Any]] = {}
-        for base in reversed(self.cls.__mro__):
-            for name, value in vars(base).items():
-                if isinstance(value, Marked):
-                    marked[name] = value
-                elif marked.pop(name, None) is not None and value is not None:
-                    raise SchemaError(
-                        f"{base.__name__}.{name} overrides a command or query without its "
-                        f"decorator: add the decorator, or remove the method with `{name} = None`"
-                    )
-        if not any(isinstance(value, Command) for value in marked.values()):
-            raise SchemaError(
-                f"{self.name} has no command, so it could never change: put `@command` on the "
-                "methods that change it, above any other decorator"
-            )
-        return {name: Method(self.cls, name, each, exceptions) for name, each in marked.items()}
-
     def _defaults(self) -> list[str]:
         """Describe the state of a new instance, which must always be the same and restorable."""
-        try:
-            first, second = self.new(), self.new()
-            states = self.state(first), self.state(second)
-        except Exception as error:
-            raise SchemaError(
-                f"{self.name}() fails ({error}), but every object begins that way: give each "
-                "field a default"
-            ) from error
+        first, second = self.new_pair()
+        states = self.state(first), self.state(second)
         described = []
         for name, one, other in zip(self.fields, *states, strict=True):
             where = f"{self.name}.{name}"
@@ -404,16 +215,6 @@ class Version:
         return described
 
     # --- instances -----------------------------------------------------------------------------
-
-    def new(self) -> Any:
-        """Return a new instance with its defaults."""
-        return self.cls()
-
-    def state(self, instance: Any) -> list[Any]:
-        """Return the parts of an instance's state, in the order of `fields`."""
-        if self._is_custom:
-            return [instance.snapshot()]
-        return [getattr(instance, name) for name in self.fields]
 
     def pieces(self, instance: Any) -> Iterator[Piece]:
         """Encode an instance piece by piece. It must not change until the last piece is taken.
@@ -483,40 +284,15 @@ class Version:
             number = str(error).rpartition("`$[")[2].partition("]")[0]
             raise self._refusal(int(number) if number.isdecimal() else WHOLE, error) from None
 
-    def build(self, state: list[Any]) -> Any:
-        """Return the instance whose pieces were loaded into `state`.
-
-        Raises:
-            SnapshotRefused: the class's own `restore` failed.
-        """
-        if not self._is_custom:
-            instance = object.__new__(self.cls)
-            for name, value in zip(self.fields, state, strict=True):
-                object.__setattr__(instance, name, value)
-            return instance
-        try:
-            if inspect.ismethod(self.cls.restore) or isinstance(
-                inspect.getattr_static(self.cls, "restore"), staticmethod
-            ):
-                instance = self.cls.restore(state[0])
-            else:
-                instance = self.new()
-                instance.restore(state[0])
-        except Exception as error:
-            raise SnapshotRefused(f"{self.name}.restore raised {error!r}") from error
-        if type(instance) is not self.cls:
-            raise SnapshotRefused(f"{self.name}.restore does not return a {self.name}")
-        return instance
-
     def verify(self, piece: Piece, state: list[Any]) -> None:
         """Check that a restore could read a piece. `state` is a list for this instance's pieces.
 
         Raises:
             SnapshotRefused: it could not, or it would drop the fields that a subclass adds.
         """
-        if self._is_custom:
+        if self.is_custom:
             self.load(state, piece)
-        decoded = state if self._is_custom and piece.field == WHOLE else self.decode(piece)
+        decoded = state if self.is_custom and piece.field == WHOLE else self.decode(piece)
         if self._has_records and values.loses_data(piece.data, encode(decoded)):
             at = piece.field
             if at == WHOLE:
@@ -527,7 +303,7 @@ class Version:
 
     def verify_end(self, state: list[Any]) -> None:
         """Check that the class's own `restore`, if any, accepts the pieces that `verify` read."""
-        if self._is_custom:
+        if self.is_custom:
             self.build(state)
 
     def _refusal(self, at: int, error: BaseException) -> SnapshotRefused:
@@ -554,11 +330,11 @@ class Version:
         """
         try:
             copy = self.copy(instance)
-            if self.encoded(copy) != self.encoded(instance) and self._is_custom:
+            if self.encoded(copy) != self.encoded(instance) and self.is_custom:
                 return f"{self.name}.snapshot() returns another value after a restore"
         except SnapshotRefused as error:
             return str(error)
-        if self._is_custom:
+        if self.is_custom:
             return None
         return values.find_flaw(instance, copy, name or self.name, {} if seen is None else seen)
 
@@ -599,7 +375,7 @@ class Schema:
     def __init__(self, cls: type) -> None:
         self.newest = version = Version(cls)
         self._versions = {version.fingerprint: version}
-        while (older := _predecessor(version.cls)) is not None:
+        while (older := predecessor(version.cls)) is not None:
             version = Version(older)
             twin = self._versions.setdefault(version.fingerprint, version)
             if twin is not version:
@@ -636,20 +412,3 @@ class Schema:
     def upgrades(self, old: Version, new: Version) -> tuple[Version, ...]:
         """Return the versions after `old` up to `new`. There are none unless `new` is later."""
         return self.versions[self.versions.index(old) + 1 : self.versions.index(new) + 1]
-
-
-def _predecessor(cls: type) -> type | None:
-    """Return the class that the class method `upgrade` converts, or None if there is none."""
-    upgrade = getattr(cls, "upgrade", None)
-    if not inspect.isroutine(upgrade) or isinstance(upgrade, Marked):
-        return None
-    where = f"{cls.__name__}.upgrade"
-    names = list(inspect.signature(upgrade).parameters)
-    if inspect.ismethod(upgrade) and len(names) == 1:
-        older = _hints(upgrade, cls, where).get(names[0])
-        if isinstance(older, type):
-            return older
-    raise SchemaError(
-        f"{where} does not name the earlier version: make it a `@classmethod` with one annotated "
-        "parameter, as in `def upgrade(cls, old: Counter) -> Self`"
-    )

@@ -1,7 +1,8 @@
 """Writes and reads the snapshots of replicated objects, piece by piece.
 
 A snapshot is `MAGIC` and a sequence of frames: the header, the sessions, the names of the changed
-objects, the pieces of each object, and an end mark. docs/formats/objects.md specifies the bytes.
+objects, the objects, and an end mark. The objects are stored rows, or under replay the pieces of
+each instance. docs/formats/objects.md specifies the bytes.
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ import struct
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager
+from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -17,18 +20,23 @@ import msgspec
 from ringleader.errors import FormatError, SnapshotRefused, VersionError
 from ringleader.limits import OBJECT_PIECE_ITEMS, OBJECT_SLICE_BYTES
 from ringleader.runtime.groups.sessions import SessionRow
-from ringleader.services.objects.entries import Number
-from ringleader.services.objects.schema import WHOLE, Piece, Schema, Version
+from ringleader.services.objects.entries import BatchId, Change, Number
+from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.rows import Rows, is_class, pieces, size_of
+from ringleader.services.objects.schema import WHOLE, Piece, Version
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
 if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
 
-#: The last byte is the number of the format.
+#: The last byte is the number of the format. The first is that of replay, and the second has rows.
 MAGIC: Final = b"RLOBJ\x01"
+ROWS_MAGIC: Final = b"RLOBJ\x02"
 
 _FRAME: Final = struct.Struct("<cQ")
 _HEADER, _SESSIONS, _CHANGED, _OBJECT, _MORE, _END = b"H", b"S", b"C", b"O", b"M", b"E"
+_CLASSES, _ROWS = b"K", b"R"
+_FRAMES_OF: Final = {MAGIC: b"HSCOME", ROWS_MAGIC: b"HSCKRE"}
 
 
 class Header(msgspec.Struct, array_like=True, forbid_unknown_fields=True, frozen=True):
@@ -65,6 +73,7 @@ class Contents(NamedTuple):
     sessions: list[SessionRow[bytes]]
     changed: list[str]
     objects: dict[str, Any]
+    rows: Rows | None = None
 
 
 _DECODERS: Final[dict[bytes, Callable[[bytes], Any]]] = {
@@ -73,6 +82,8 @@ _DECODERS: Final[dict[bytes, Callable[[bytes], Any]]] = {
     _CHANGED: decoder(list[str]),
     _OBJECT: decoder(tuple[str, bytes]),
     _MORE: decoder(tuple[Number, bytes]),
+    _CLASSES: decoder(tuple[BatchId, dict[str, bytes], Number]),
+    _ROWS: decoder(list[Change]),
     _END: decoder(None),
 }
 
@@ -80,6 +91,42 @@ _DECODERS: Final[dict[bytes, Callable[[bytes], Any]]] = {
 def _frame(kind: bytes, value: Any) -> bytes:
     body = encode(value)
     return _FRAME.pack(kind, len(body)) + body
+
+
+def _first_frames(magic: bytes, contents: Contents) -> Iterator[bytes]:
+    yield magic + _frame(_HEADER, contents.header)
+    for kind, items in ((_SESSIONS, contents.sessions), (_CHANGED, contents.changed)):
+        for first in range(0, len(items), OBJECT_PIECE_ITEMS):
+            yield _frame(kind, items[first : first + OBJECT_PIECE_ITEMS])
+
+
+class RowsCut:
+    """A snapshot of stored rows. It shares their bytes, and any thread may read it.
+
+    Args:
+        lock: is held by whoever changes the rows, and while this is built.
+    """
+
+    def __init__(self, contents: Contents, rows: Rows, lock: AbstractContextManager[Any]) -> None:
+        self._rows: Rows | None = rows
+        self._lock = lock
+        self._frames: Iterator[bytes] = chain(
+            _first_frames(ROWS_MAGIC, contents),
+            [_frame(_CLASSES, (rows.last, rows.outlines, rows.size))],
+            map(partial(_frame, _ROWS), pieces(rows.share())),
+            [_frame(_END, None)],
+        )
+
+    def read(self) -> bytes:
+        """Return the next bytes of the snapshot, or b"" at its end."""
+        return next(self._frames, b"")
+
+    def close(self) -> None:
+        """Release the rows."""
+        with self._lock:
+            if self._rows is not None:
+                self._rows.release()
+            self._rows, self._frames = None, iter(())
 
 
 class ObjectCut:
@@ -125,11 +172,8 @@ class ObjectCut:
         return self._begun[name]
 
     def _all_frames(self, names: list[str]) -> Iterator[bytes]:
-        header, version, sessions, changed, _ = self._contents
-        yield MAGIC + _frame(_HEADER, header)
-        for kind, rows in ((_SESSIONS, sessions), (_CHANGED, changed)):
-            for first in range(0, len(rows), OBJECT_PIECE_ITEMS):
-                yield _frame(kind, rows[first : first + OBJECT_PIECE_ITEMS])
+        version = self._contents.version
+        yield from _first_frames(MAGIC, self._contents)
         for name in names:
             assert version is not None
             try:
@@ -218,17 +262,18 @@ def _frames(source: SnapshotSource) -> Iterator[tuple[bytes, Any, int]]:
         return buffer[offset - count - start : offset - start]
 
     magic = take(len(MAGIC))
-    if magic[:-1] == MAGIC[:-1] and magic > MAGIC:
+    if magic[:-1] == MAGIC[:-1] and magic > ROWS_MAGIC:
         raise VersionError(
-            f"a snapshot has the format {magic[-1]}, but this release reads only {MAGIC[-1]}: "
-            "install a newer ringleader"
+            f"a snapshot has the format {magic[-1]}, but this release reads only up to "
+            f"{ROWS_MAGIC[-1]}: install a newer ringleader"
         )
-    if magic != MAGIC:
+    if magic not in _FRAMES_OF:
         raise FormatError("a snapshot is not one of replicated objects")
+    missing = 0  # of the size of the rows, by which a lost or a repeated frame is found
     while True:
         is_first = offset == len(MAGIC)
         kind, size = _FRAME.unpack(take(_FRAME.size))
-        if kind not in _DECODERS or is_first != (kind == _HEADER):
+        if kind not in _FRAMES_OF[magic] or is_first != (kind == _HEADER):
             raise FormatError(f"a snapshot has an unexpected frame of the kind {kind!r}")
         body = take(size)
         try:
@@ -237,7 +282,13 @@ def _frames(source: SnapshotSource) -> Iterator[tuple[bytes, Any, int]]:
             raise FormatError(f"a snapshot has an invalid frame: {error}") from None
         if kind == _END:
             break
+        if kind == _CLASSES:
+            missing += value[2]
+        elif kind == _ROWS:
+            missing -= sum(size_of(edits or {}) for *_, edits in value)
         yield kind, value, size
+    if missing:
+        raise FormatError("a snapshot has other rows than it announces")
     if offset != total:
         raise FormatError("a snapshot has bytes after its end")
 
@@ -258,21 +309,27 @@ def count_objects(source: SnapshotSource) -> int:
     Raises:
         FormatError: a frame is damaged, or the snapshot does not end with its end mark.
     """
-    return sum(kind == _OBJECT for kind, _, _ in _frames(source))
+    return sum(
+        sum(is_new and is_class(of) for of, _, is_new, _ in value)
+        if kind == _ROWS
+        else kind == _OBJECT
+        for kind, value, _ in _frames(source)
+    )
 
 
-def load(schema: Schema, source: SnapshotSource) -> Generator[None, None, Contents]:
+def load(catalog: Catalog, source: SnapshotSource) -> Generator[None, None, Contents]:
     """Decode a snapshot in short steps, and return its contents.
 
     Raises:
-        VersionError: the schema lacks the snapshot's version.
+        VersionError: the snapshot is of a replayed version that the catalog lacks.
         FormatError: the snapshot is damaged.
     """
     frames = _frames(source)
     header: Header = next(frames)[1]
-    version = schema.require(header.description) if header.description else None
+    version = catalog.schema.require(header.description) if header.description else None
     contents = Contents(header, version, [], [], {})
     objects = contents.objects
+    rows: Rows | None = None
     name: str | None = None
     state: list[Any] = []
     work = 0
@@ -282,7 +339,11 @@ def load(schema: Schema, source: SnapshotSource) -> Generator[None, None, Conten
                 contents.sessions.extend(value)
             elif kind == _CHANGED:
                 contents.changed.extend(value)
-            elif version is None:
+            elif kind == _CLASSES:
+                rows = Rows(value[1], value[0])
+            elif kind == _ROWS and rows is not None:
+                rows.apply(value)
+            elif version is None or kind == _ROWS:
                 raise FormatError("a snapshot has objects, but no version")
             elif kind == _MORE:
                 version.load(state, Piece(*value))
@@ -299,9 +360,11 @@ def load(schema: Schema, source: SnapshotSource) -> Generator[None, None, Conten
             objects[name] = version.build(state)
     except SnapshotRefused as error:
         raise FormatError(f"the object {name!r} of a snapshot is invalid: {error}") from error
-    if len(objects) != header.objects:
+    if (len(objects) if rows is None else rows.count) != header.objects:
         raise FormatError("a snapshot has another number of objects than its header says")
-    return contents
+    if (rows is None) != (source.read(0, len(MAGIC)) == MAGIC) or (rows and version):
+        raise FormatError("a snapshot does not have the frames of its format")
+    return contents._replace(rows=rows)
 
 
 def for_restore(source: SnapshotSource, now_ms: int) -> Iterator[bytes]:
@@ -331,8 +394,8 @@ def for_restore(source: SnapshotSource, now_ms: int) -> Iterator[bytes]:
         is_judged=False,
         disputed=None,
     )
-    yield MAGIC + _frame(_HEADER, header)
+    yield bytes(source.read(0, len(MAGIC))) + _frame(_HEADER, header)
     for kind, value, _ in frames:
-        if kind != _SESSIONS:
-            yield _frame(kind, value)
+        if kind != _SESSIONS:  # the terms in the ids of batches begin again too
+            yield _frame(kind, ((0, 0), *value[1:]) if kind == _CLASSES else value)
     yield _frame(_END, None)

@@ -16,7 +16,11 @@ from support.mutants import Mutant, Outcome, Table, main
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session, SessionTable
 from ringleader.services.objects.caller import ClientSession
+from ringleader.services.objects.jobs import CommandJob
 from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.readers import Readers
+from ringleader.services.objects.rows import Rows
+from ringleader.services.objects.tracking import _ReadTrackedDict
 from ringleader.sim.runner import Settings
 from ringleader.sim.runner import run as run_once
 from ringleader.sim.scenarios.objects.oracle import ObjectOracle
@@ -27,10 +31,11 @@ _PROMISES_ONLY: Changes = ((ObjectOracle.applied, "self._check_sessions(machine)
 
 
 def run(changes: Changes, consensus: str, seed: int) -> Outcome:
-    """Run one seed of the simulator with `changes` made."""
+    """Run one seed with `changes` made. After `consensus` may come ", changes", to end replay."""
+    consensus, switches = consensus.partition(",")[0], "," in consensus
     settings = Settings(seed, "lan-3", duration_us=3_000_000, consensus=consensus)
     with patched(changes):
-        failure = run_once(settings, scenario=ObjectScenario()).failure
+        failure = run_once(settings, scenario=ObjectScenario(switches=switches)).failure
     if failure is None:
         return Outcome(seed)
     return Outcome(seed, frozenset({failure.number}), failure.text)
@@ -132,6 +137,31 @@ MUTANTS = {
     ),
     "a local query does not wait for answered commands": _bug(
         13, ClientSession._on_results, "self.index = max(self.index, index)", "pass"
+    ),
+    "a change inside a dict's value is missed": _bug(
+        5, _ReadTrackedDict.__getitem__, "self.touched.add(key)", "pass", "raft, changes"
+    ),
+    "a batch takes effect after another one than its leader expects": _bug(
+        5, ObjectMachine._apply_batch, "batch.previous != rows.last or ", "", "paxos, changes"
+    ),
+    "a batch takes effect with a superseded claim": _bug(
+        16,
+        ObjectMachine._apply_batch,
+        " or batch.claim not in (None, self.claim)",
+        "",
+        "raft, changes",
+    ),
+    "the leader runs a repeated command again": _bug(
+        15, CommandJob._run_calls, "stored.get(number)", "None", "raft, changes"
+    ),
+    "a reloaded copy lacks the batches in flight": _bug(
+        5, CommandJob._rows, "in self._ahead:", "in ():", "raft, changes"
+    ),
+    "a query's copy does not catch up": _bug(
+        13, Readers._note, "reader.pending.update(edits)", "pass", "raft, changes"
+    ),
+    "a snapshot of rows shows later batches": _bug(
+        5, Rows.apply, "if self._cuts and", "if False and", "raft, changes"
     ),
 }
 TABLE = Table(MUTANTS, run, 40, Path(__file__).with_suffix(".json"), runs_control=True)

@@ -13,15 +13,18 @@ from sim.scenarios.objects.object_mutants import MUTANTS, TABLE
 from support.scale import seeds
 
 from ringleader.cli.app import app
-from ringleader.services.objects import caller, machine
+from ringleader.services.objects import caller, entries
 from ringleader.sim.family import FAMILIES
 from ringleader.sim.runner import Settings, Total, run, run_many
 from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
 MUST_REACH = {
+    "answers DeadlineExceeded",
     "answers LeadershipLost",
     "answers Unavailable",
     "answers VersionError",
+    "batches",
+    "batches void",
     "checkpoints",
     "commands repeated",
     "commands that ran after their caller gave up",
@@ -31,8 +34,11 @@ MUST_REACH = {
     "sessions closed",
     "sessions evicted",
     "sessions expired",
+    "slow jobs",
     "snapshots installed",
     "snapshots read during later entries",
+    "switches",
+    "switches with objects",
     "unknown sessions refused",
     "upgrades",
     "verdicts",
@@ -53,6 +59,7 @@ def sound(settings: Settings, numbers: Sequence[int]) -> Total:
 def test_a_few_seeds(consensus: str) -> None:
     total = sound(Settings(1, "lan-3", duration_us=2_000_000, consensus=consensus), [1, 2])
     assert total.coverage["writes answered"] > 100
+    assert total.coverage["batches"] > 50
     assert total.coverage["commands repeated"]
 
 
@@ -76,7 +83,7 @@ def test_short_runs_and_omitted_results(monkeypatch: pytest.MonkeyPatch) -> None
     """A caller's commands are divided among several requests, and their replies overflow."""
     monkeypatch.setattr(caller, "OBJECT_RUN_CALLS_MAX", 3)
     monkeypatch.setattr(caller, "SESSION_RESULTS_MAX", 5)
-    monkeypatch.setattr(machine, "OBJECT_REPLY_BYTES_MAX", 20)
+    monkeypatch.setattr(entries, "OBJECT_REPLY_BYTES_MAX", 20)
     total = sound(Settings(1, "lan-3", duration_us=2_000_000), seeds([3], soak=10))
     assert total.coverage["commands repeated"]
 
@@ -86,7 +93,7 @@ def test_the_command_line_repeats_a_run() -> None:
     result = CliRunner().invoke(app, [*settings.command.split()[1:], "--machine", "objects"])
     assert result.exit_code == 0, result.output
     assert f"digest {run(settings, scenario=ObjectScenario()).digest}" in result.output
-    assert "checkpoints" in result.output
+    assert "batches" in result.output
 
 
 @pytest.mark.sampled(3)

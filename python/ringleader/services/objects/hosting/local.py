@@ -75,6 +75,11 @@ class LocalDispatcher(Dispatcher):
         """Return the shard of the name's slot. Any thread may ask, because no shard is split."""
         return self._router.shard_of_slot[hashing.redis_slot(name)]
 
+    @property
+    def shard_count(self) -> int:
+        """The number of shards."""
+        return self._router.shard_count
+
     def can_send(self, shard: int) -> bool:
         """Return whether this node leads the shard, or is connected to a node that does."""
         leader = self._router.known_leader(shard) if self._is_attached else None
@@ -119,12 +124,14 @@ class LocalDispatcher(Dispatcher):
         It cannot while it lacks a command that was answered to this process.
 
         Raises:
-            Unavailable: a command has kept the replica busy for `timeout_s`.
+            Unavailable: a replayed command has kept the replica busy for `timeout_s`.
         """
         shard = self._router.shard_of_slot[hashing.redis_slot(name)]
         machine, session = self.machines.get(shard), self.sessions.get(shard)
         if machine is None or (session is not None and machine.index < session.index):
             return b""
+        if machine.rows is not None:
+            return machine.query(fingerprint, name, arguments)
         lock = machine.lock
         try:  # Ctrl-C may come right after `acquire`, and must not leave the replica locked
             if lock.acquire(True, timeout_s):

@@ -393,6 +393,11 @@ class RemoteDispatcher(Dispatcher):
 
     # --- requests -------------------------------------------------------------------------------
 
+    @property
+    def shard_count(self) -> int:
+        """The number of shards, once a member has answered."""
+        return self._shard_of_slot[-1] + 1
+
     def shard_of(self, name: str) -> int:
         """Return the shard of the name's slot. The first member has told how many there are."""
         return self._shard_of_slot[hashing.redis_slot(name)]

@@ -34,15 +34,17 @@ from ringleader.services.objects.hosting.local import LocalDispatcher
 from ringleader.services.objects.hosting.members import MemberTable
 from ringleader.services.objects.hosting.messages import MemberInfo
 from ringleader.services.objects.hosting.watchdog import Watchdog
+from ringleader.services.objects.hosting.workers import Workers
+from ringleader.services.objects.leader import ObjectReplica
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 
 PYTHON = f"{platform.python_implementation()} {sys.version_info[0]}.{sys.version_info[1]}"
 PROCESSOR = platform.machine()
 
 
 class ObjectService(ShardOwner, Worker, ClusterListener):
-    """Hosts the objects of one class in all shards, and carries the calls of its own process.
+    """Hosts the objects of some classes in all shards, and carries the calls of its own process.
 
     The handles of the process refer to `calls`, so the same service object is attached again if
     the node restarts at a new address.
@@ -62,11 +64,12 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
     eager_commit = True  # local queries and watches on followers must not wait for a heartbeat
     prefix = messages.PREFIX
     members: MemberTable
+    workers: Workers | None = None
 
     def __init__(
-        self, schema: Schema, on_fatal: Callable[[Exception], None] = lambda error: None
+        self, catalog: Catalog, on_fatal: Callable[[Exception], None] = lambda error: None
     ) -> None:
-        self.schema = schema
+        self.catalog = catalog
         self.calls = LocalDispatcher()
         self.checkpoints = Checkpoints(self.calls)
         self.claim = LeaderClaim(self.calls)
@@ -84,7 +87,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         self._accepted: dict[int, int] = {}
         #: The counters of replicas that are gone, so that the totals never fall.
         self._dropped: dict[str, MethodStatus] = {}
-        self._needs_old_classes = len(schema.versions) > 1
+        self._needs_old_classes = catalog.has_old_classes
         self._started_s = self._opened_s = math.inf
         #: When the wait for other members was last logged, and with which cause.
         self._logged_wait = (-math.inf, "")
@@ -94,7 +97,12 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
 
     def machine(self, group: int) -> ObjectMachine:
         """Return an empty machine for the objects of one shard."""
-        return ObjectMachine(self.schema, timer=time.perf_counter)
+        level = self.runtime.level
+        return ObjectMachine(
+            self.catalog,
+            may_switch=lambda: level.active >= entries.CHANGES_LEVEL,
+            timer=time.perf_counter,
+        )
 
     def replica_started(self, replica: Replica) -> None:
         """Offer a new replica to local queries and watches."""
@@ -141,7 +149,10 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         """Bind the service to its runtime, and start the watchdog before any command is applied."""
         super().attach(runtime)
         self.calls.attach(runtime)
+        runtime.router.read_ms_max = round(1000 * self.catalog.query_s_max)
         self.members = MemberTable(runtime)
+        self.workers = Workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)
+        self.make_replica = partial(ObjectReplica, runner=self.workers)
         if self.watchdog is not None:
             self.watchdog.stop()
         self.watchdog = Watchdog(self.calls.machines, runtime.logger)
@@ -167,6 +178,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         for shard in list(self.calls.machines):
             self.replica_dropped(shard)
         self.calls.detach()
+        if self.workers is not None:
+            self.workers.close()
         if self.watchdog is not None:
             self.watchdog.stop()
 
@@ -186,6 +199,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
     def poll(self) -> None:
         """Time out calls, compare replicas, and update what the member knows of its readiness."""
         calls = self.calls
+        if self.workers is not None:
+            self.workers.poll()
         calls.expire()
         calls.poll_watches()
         needs_old_classes = False
@@ -195,13 +210,14 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
                 self._on_failure(replica.number, replica.failed)
             elif machine is not None:
                 needs_old_classes |= self._poll_replica(replica, machine)
-        self._needs_old_classes = needs_old_classes and len(self.schema.versions) > 1
+        self._needs_old_classes = needs_old_classes and self.catalog.has_old_classes
         calls.cause = status.cause_of_failures(calls)
         if not calls.is_open and not calls.is_closed:
             self._open_or_report()
         self._update_ready()
         self.members.announce(self._own_info())
-        warning = self.members.platform_warning()
+        replays = any(machine.version is not None for machine in calls.machines.values())
+        warning = self.members.platform_warning() if replays else None
         if warning is not None and warning != self._platform_warning:
             self.runtime.logger.warning(warning)
         self._platform_warning = warning
@@ -213,10 +229,26 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             return True
         if shard not in self._caught_up and replica.leader is not None:
             replica.when_current(partial(self._on_caught_up, shard))
+        if shard in self._caught_up and not self._fits(shard, machine):
+            return True
         self.checkpoints.poll(replica, machine)
         # A new replica must never be sent entries whose class may be gone, or that were overruled.
         index = max(machine.upgraded_index, machine.converted_index, self._accepted.get(shard, 0))
-        return not replica.compact_through(index) or machine.version is not self.schema.newest
+        if not replica.compact_through(index):
+            return True
+        if machine.rows is None:
+            return machine.version is None or machine.version is not machine.schema.newest
+        active = machine.binding.models
+        return any(active.get(kind) is not it[-1] for kind, it in self.catalog.versions.items())
+
+    def _fits(self, shard: int, machine: ObjectMachine) -> bool:
+        """Return whether the classes fit a replica that has caught up. If not, stop the member."""
+        if machine.rows is None:
+            machine.is_admitted = True
+        elif problem := machine.admit().problem:
+            self._on_failure(shard, VersionError(problem))
+            return False
+        return True
 
     def _on_failure(self, shard: int, error: BaseException) -> None:
         """Stop reading a replica that has failed, and stop the member if it has the wrong class."""
@@ -226,7 +258,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             self._on_fatal(error)
 
     def _on_caught_up(self, shard: int) -> None:
-        if shard in self.calls.machines:
+        if (machine := self.calls.machines.get(shard)) is not None and self._fits(shard, machine):
             self._caught_up.add(shard)
         if len(self._caught_up) >= len(self.runtime.shards):
             self._update_ready()
@@ -269,7 +301,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
     def _own_info(self) -> MemberInfo:
         limit_s = OBJECT_LINGER_S_MAX if self.calls.pending else OBJECT_FIRST_CALLS_S
         is_starting = not self.is_done and monotonic() < self._opened_s + limit_s
-        fingerprint = self.schema.newest.fingerprint
+        fingerprint = self.catalog.fingerprint
         return MemberInfo(PYTHON, PROCESSOR, fingerprint, self._needs_old_classes, is_starting)
 
     def peer_changed(self, is_connected: bool) -> None:
@@ -291,18 +323,30 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         for machine in calls.machines.values():
             status.add_counters(methods, machine)
         objects = ObjectsStatus(
-            newest=self.schema.newest.name,
-            needs_old_classes=len(self.schema.versions) > 1 and self.members.needs_old_classes(),
+            newest=self.catalog.newest.name,
+            needs_old_classes=self.catalog.has_old_classes and self.members.needs_old_classes(),
             pending=calls.pending,
             retries=sum(session.retries for session in calls.sessions.values()),
             methods=methods,
-            shards=[status.shard_status(*each) for each in sorted(calls.machines.items())],
+            shards=[
+                status.shard_status(replica, calls.machines[replica.number])
+                for replica in self.runtime.shards
+                if replica.number in calls.machines
+            ],
         )
         return LocalNodeStatus(
             objects=objects,
             service_problems=status.problems(calls.machines),
-            service_warnings=[self._platform_warning] if self._platform_warning else [],
+            service_warnings=self._warnings(),
         )
+
+    def _warnings(self) -> list[str]:
+        found = [self._platform_warning] if self._platform_warning else []
+        stuck = [] if self.workers is None else sorted({*self.workers.stuck.values()})
+        found += [
+            f"{name} has exceeded its deadline, and still occupies a thread" for name in stuck
+        ]
+        return found + status.warnings(self.catalog, self.calls.machines)
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the objects, by method and by shard."""

@@ -7,26 +7,34 @@ import os
 import re
 from collections.abc import Mapping
 
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.health import MethodStatus, ObjectShardStatus
 from ringleader.runtime.monitor.verdict import describe_groups
 from ringleader.services.objects.hosting.local import LocalDispatcher
 from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.models import Catalog
 
 _ERRNO = re.compile(r"\[Errno (\d+)\] ")
 _REFUSED = os.strerror(errno.ECONNREFUSED).lower()
 
 
-def shard_status(shard: int, machine: ObjectMachine) -> ObjectShardStatus:
+def shard_status(replica: Replica, machine: ObjectMachine) -> ObjectShardStatus:
     """Return the version, the sizes and the checkpoint of one local replica."""
     return ObjectShardStatus(
-        id=shard,
-        version=None if machine.version is None else machine.version.name,
+        id=replica.number,
+        version=_version_name(machine),
+        replays=machine.version is not None or replica.snapshot_index < machine.converted_index,
         objects=machine.count,
         sessions=len(machine.sessions),
         checkpoint=None if machine.checkpoint is None else machine.checkpoint.index,
         diverged=machine.diverged,
         disputed=machine.disputed,
     )
+
+
+def _version_name(machine: ObjectMachine) -> str | None:
+    active = machine.version if machine.rows is None else machine.binding.models.get("")
+    return None if active is None else active.name
 
 
 def add_counters(totals: dict[str, MethodStatus], machine: ObjectMachine) -> None:
@@ -55,6 +63,17 @@ def problems(machines: Mapping[int, ObjectMachine]) -> list[str]:
                 f"shard {shard} cannot be saved, so its log grows: {machine.snapshot_problem}"
             )
     return found
+
+
+def warnings(catalog: Catalog, machines: Mapping[int, ObjectMachine]) -> list[str]:
+    """Return why shards replay their commands, although the class has not asked for that."""
+    if catalog.why_replayed and not catalog.choice:
+        return [f"every replica runs the commands, because {catalog.why_replayed}"]
+    return [
+        f"every replica of shard {shard} still runs the commands, because {machine.why_replayed}"
+        for shard, machine in sorted(machines.items())
+        if machine.why_replayed
+    ]
 
 
 def cause_of_failures(calls: LocalDispatcher) -> str:

@@ -1,4 +1,4 @@
-"""A thread that reports a command that never returns, which the blocked event loop cannot do."""
+"""A thread that reports a replayed command that never returns, and so blocks the event loop."""
 
 from __future__ import annotations
 

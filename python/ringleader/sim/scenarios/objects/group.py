@@ -13,10 +13,13 @@ from ringleader.consensus.log import Entries
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.limits import SHARD_GATHER_S
-from ringleader.runtime.groups.replica import BUSY, Replica
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.objects import entries as verbs
 from ringleader.services.objects.caller import Call, ClientSession, Request
+from ringleader.services.objects.copies import Abandoned
+from ringleader.services.objects.guard import Guard, Job, Ticket
+from ringleader.services.objects.leader import ObjectReplica
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.processes import ProcessWorkload
@@ -30,6 +33,8 @@ _SNAPSHOT: Final = struct.Struct("<QIQI")
 BROKEN_RATE: Final = 0.04
 HELD_RATE: Final = 0.02
 UNANSWERED_RATE: Final = 0.02
+#: The share of the jobs that outlast the event loop's wait, for up to an election timeout.
+SLOW_RATE: Final = 0.1
 
 #: The outcomes of an attempt.
 ANSWERED, REFUSED, LOST = "answered", "refused", "lost"
@@ -55,8 +60,8 @@ class Attempt:
         self.is_reported = False
 
     def resolve(self, reply: Any) -> None:
-        """Send the replica's reply back to the caller. A full queue counts as a refusal."""
-        if reply is BUSY:
+        """Send the replica's reply back to the caller. An error counts as a refusal."""
+        if isinstance(reply, ReplyError):
             self.end(REFUSED)
         else:
             self.end(ANSWERED, reply)
@@ -138,8 +143,24 @@ class _NamingDriver:
         self._inner.propose([name + commands[0]], done)
 
 
-class NodeReplica(Replica):
-    """The real `Replica` of one simulated process, which reports outcomes to its `Attempt`s."""
+class _StoppingGuard(Guard):
+    """Revokes a share of the methods when they end, as if they had exceeded their deadline."""
+
+    def __init__(self, workload: ObjectWorkload) -> None:
+        super().__init__(float)
+        self.stopped: Ticket | None = None
+        self._workload = workload
+
+    def end(self, ticket: Ticket) -> float:
+        """Return the time, or raise `Abandoned`. The conversion of an upgrade always ends."""
+        workload = self._workload
+        if workload.draws_fault(workload.stopped_rate) and not ticket[2].endswith(".upgrade"):
+            self.stopped = self.revoke(at_once=True)
+        return super().end(ticket)
+
+
+class NodeReplica(ObjectReplica):
+    """The real replica of one simulated process, which reports outcomes to its `Attempt`s."""
 
     def __init__(self, workload: ObjectWorkload, node: SimNode, machine: ObjectMachine) -> None:
         self.workload = workload
@@ -153,10 +174,39 @@ class NodeReplica(Replica):
             driver,
             machine,
             workload.time(node),
+            runner=self,
             on_dirty=lambda _: self._flush_after(workload.random.randrange(300)),
             on_refused=lambda _, __, attempts, *___: _end_all(attempts, REFUSED),
             on_unknown=lambda _, __, attempts: _end_all(attempts, LOST),
         )
+
+    def run(self, job: Job, done: Callable[[Exception | None], None]) -> None:
+        """Run a job as a thread would: mostly at once, and sometimes amid later events."""
+        if self.workload.random.random() < SLOW_RATE:
+            self.workload.cluster.checker.coverage["slow jobs"] += 1
+            self._later(partial(self._run_job, job, partial(self._later, partial(done, None))))
+        else:
+            self._run_job(job, partial(done, None))
+
+    def _run_job(self, job: Job, done: Callable[[], None]) -> None:
+        guard = _StoppingGuard(self.workload)
+        try:
+            job.run(guard)
+        except Abandoned:
+            assert guard.stopped is not None
+            job.give_up(guard.stopped)
+            self._later(partial(self._run_job, job, done))
+        else:
+            done()
+
+    def _later(self, call: Callable[[], None]) -> None:
+        def resume(_: None) -> None:
+            if self.node.up and self.node.boot == self.boot:
+                self.workload.do(self.node, lambda _: call())
+
+        workload = self.workload
+        share = workload.random.random() ** 8
+        workload.cluster.clock.after(round(share * workload.cluster.election_us), resume)
 
     def on_fault(self, waiter: Any, error: Exception) -> None:
         """Raise the error of a waiter, so that the run fails. A real replica only logs it."""
@@ -201,6 +251,9 @@ def _end_all(attempts: Sequence[Any], outcome: str) -> None:
 
 class ObjectWorkload(ProcessWorkload):
     """Runs the replicas of a simulated group, and carries the callers' requests to them."""
+
+    #: While the network has faults, this share of the methods exceeds its deadline.
+    stopped_rate = 0.0
 
     def __init__(
         self, cluster: World, seed: int, *, clients: int, think_us: int, timeout_us: int

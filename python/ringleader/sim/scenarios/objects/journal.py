@@ -81,3 +81,25 @@ class Journal2(Journal):
         """Do the same as `append`, and set the label."""
         self.label = label
         return ticket, self._write(ticket)
+
+
+@dataclass
+class MirroredJournal(Journal):
+    """A journal that repeats its tickets inside a dict, where only tracking can find the change."""
+
+    mirror: dict[str, list[str]] = field(default_factory=lambda: {"tickets": []})
+
+    def _write(self, ticket: str) -> int:
+        count = super()._write(ticket)
+        self.mirror["tickets"][:] = self.tickets
+        return count
+
+
+@dataclass
+class MirroredJournal2(MirroredJournal, Journal2):
+    """The second version of the mirrored journal."""
+
+    @classmethod
+    def upgrade(cls, old: MirroredJournal) -> Self:  # type: ignore[override]
+        """Return a copy of an old journal with twice its count."""
+        return cls(2 * old.count, old.tickets, old.noise, mirror=old.mirror)

@@ -7,15 +7,23 @@ judges that by the promises to callers. Only the lifetime of sessions is modelle
 from __future__ import annotations
 
 from collections import defaultdict
+from copy import deepcopy
 from dataclasses import dataclass
 from typing import Any, Final, NoReturn, TypeAlias
 
 import msgspec
 
 from ringleader.consensus.membership import NodeId
-from ringleader.errors import LeadershipLost, OutcomeUnknown, Unavailable, VersionError
-from ringleader.services.objects import entries
+from ringleader.errors import (
+    DeadlineExceeded,
+    LeadershipLost,
+    OutcomeUnknown,
+    Unavailable,
+    VersionError,
+)
+from ringleader.services.objects import entries, results
 from ringleader.services.objects.caller import Call
+from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.sim.scenarios.objects.journal import KEPT
 from ringleader.sim.world import World
@@ -78,6 +86,9 @@ class ObjectOracle:
         self.version = 1
         #: The last use and the watermark of each session, the least recently used one first.
         self._sessions: dict[tuple[int, int], tuple[int, int]] = {}
+        self._numbered: dict[tuple[tuple[int, int], int], CallRecord] = {}
+        self._has_switched = False
+        self._batch_ms = 0
         self._last_run: dict[str, CallRecord] = {}
         #: The first node's state and executed commands after each entry.
         self._states: dict[int, dict[str, object]] = {}
@@ -93,13 +104,14 @@ class ObjectOracle:
         node: NodeId,
         machine: ObjectMachine,
         payload: bytes,
+        replies: list[Any],
         executed: list[tuple[int, str, float]],
     ) -> None:
         """Check a node that has just applied an entry, in which the commands `executed` ran."""
         index = machine.index
         if index > self.index:
             self.index = index
-            self._follow(payload, executed[::-1], machine)
+            self._follow(payload, replies, executed[::-1], machine)
             self._check_objects(machine)
             self._check_sessions(machine)
             self._states[index], self._executed[index] = _state_of(machine), executed
@@ -117,7 +129,11 @@ class ObjectOracle:
                 self._violate(5, text, node)
 
     def _follow(
-        self, payload: bytes, left: list[tuple[int, str, float]], machine: ObjectMachine
+        self,
+        payload: bytes,
+        replies: list[Any],
+        left: list[tuple[int, str, float]],
+        machine: ObjectMachine,
     ) -> None:
         """Apply a new entry to the model. `left` has the commands that ran, the last one first."""
         time_ms, description, requests = entries.decode_entry(payload)
@@ -126,9 +142,18 @@ class ObjectOracle:
         for id in [id for id, (used, _) in sessions.items() if self.now_ms - used > self.idle_ms]:
             del sessions[id]
             self.coverage["sessions expired"] += 1
-        for args in requests:
+        if isinstance(description, entries.Switch) and not self._has_switched:
+            self._has_switched = True
+            self.coverage["switches with objects" if self._last_run else "switches"] += 1
+        for args, reply in zip(requests, replies, strict=True):
             verb, fields = entries.find(args[0]), entries.parse(args)
-            if verb is entries.CALL:
+            if args[0] == entries.BATCH.name:
+                self.coverage["batches void" if reply is None else "batches"] += 1
+                if reply is not None:
+                    self._follow_batch(entries.decode_batch(args[1]))
+            elif self._has_switched and verb in (entries.CALL, entries.UPGRADE):
+                self.coverage["requests overtaken by the switch"] += 1
+            elif verb is entries.CALL:
                 self._follow_run(left, *fields)
             elif verb is entries.OPEN:
                 sessions[self.index, fields[0]] = self.now_ms, 1
@@ -141,10 +166,7 @@ class ObjectOracle:
                 self.claim = max(self.claim + 1, self.index)
                 self.coverage["claims"] += 1
             elif verb is entries.UPGRADE and description and self.version == 1:
-                self.version = 2
-                for history in self.histories.values():
-                    history.append((2 * history[-1][0], history[-1][1]))
-                self.coverage["upgrades"] += 1
+                self._upgrade()
             elif verb is entries.VERDICT:
                 self.coverage["verdicts"] += 1
         if left:
@@ -153,6 +175,33 @@ class ObjectOracle:
             self.coverage["checkpoints"] += 1
             if kept := [name for name, it in machine.objects.items() if it == type(it)()]:
                 self._violate(16, f"the checkpoint at {self.index} keeps the new objects {kept}")
+
+    def _upgrade(self) -> None:
+        self.version = 2
+        for history in self.histories.values():
+            history.append((2 * history[-1][0], history[-1][1]))
+        self.coverage["upgrades"] += 1
+
+    def number(self, id: tuple[int, int], watermark: int, calls: list[entries.RunCall]) -> None:
+        """Note the numbers under which a session sends commands. A batch has only those."""
+        for number, *_, arguments in calls:
+            record = self._numbered[id, number] = self.records[msgspec.msgpack.decode(arguments)[0]]
+            self.coverage["commands repeated"] += record.has_run and self._has_switched
+
+    def _follow_batch(self, batch: entries.Batch) -> None:
+        """Apply the commands to the model whose results a batch holds, unless they are refusals."""
+        if batch.now_ms < self._batch_ms:
+            self._violate(16, f"the time of the commands goes back in entry {self.index}")
+        self.now_ms, self._batch_ms = max(self.now_ms, batch.now_ms), batch.now_ms
+        for id, watermark, new in batch.sessions:
+            if id not in self._sessions:
+                self._violate(15, f"entry {self.index} has commands of the ended session {id}")
+            self._sessions[id] = self.now_ms, max(watermark, self._sessions.pop(id)[1])
+            for number, result in new.items():
+                if not (result.startswith(results.FAILED) and b"ringleader." in result[:16]):
+                    self._run(self._numbered[id, number], self.now_ms / 1000)
+        if batch.promoted is not None:
+            self._upgrade()
 
     def _follow_run(
         self,
@@ -198,12 +247,22 @@ class ObjectOracle:
 
     def _check_objects(self, machine: ObjectMachine) -> None:
         """Check the objects, the version, the claim and the verdicts against the model."""
-        assert machine.version is not None
-        found = {name: (it.count, it.tickets) for name, it in machine.objects.items() if it.count}
+        version: Any = machine.version
+        objects = machine.objects
+        if machine.rows is not None:
+            version, stored = machine.binding.models[""], machine.rows.tables.get("", {})
+            objects = {name: LiveCopy(version, rows).instance for name, rows in stored.items()}
+        found = {name: (it.count, it.tickets) for name, it in objects.items() if it.count}
+        mirrored = {
+            name: (it.count, it.mirror["tickets"] if hasattr(it, "mirror") else it.tickets)
+            for name, it in objects.items()
+            if it.count
+        }
         model = {name: it[-1] for name, it in self.histories.items() if it[-1] != EMPTY}
         for what, here, expected in (
             ("the objects are", found, model),
-            ("the version is", machine.version.cls.VERSION, self.version),
+            ("the mirrors are", mirrored, model),
+            ("the version is", version.cls.VERSION, self.version),
             ("the claim is", machine.claim, self.claim),
             ("the divergence is", (machine.diverged, machine.disputed), (None, None)),
         ):
@@ -216,9 +275,9 @@ class ObjectOracle:
         found, model = sorted(id for id, *_ in rows), sorted(self._sessions)
         if found != model:
             self._violate(16, f"after entry {self.index}, the sessions are {found}, not {model}")
-        for id, _, _, results in rows:
-            if results and min(results) < self._sessions[id][1]:
-                self._violate(16, f"session {id} keeps result {min(results)} below its watermark")
+        for id, _, _, kept in rows:
+            if kept and min(kept) < self._sessions[id][1]:
+                self._violate(16, f"session {id} keeps result {min(kept)} below its watermark")
 
     # --- the callers ---------------------------------------------------------------------------
 
@@ -239,7 +298,7 @@ class ObjectOracle:
         except OutcomeUnknown:
             self.coverage["outcomes unknown"] += 1
             return
-        except (Unavailable, LeadershipLost, VersionError) as error:
+        except (Unavailable, LeadershipLost, VersionError, DeadlineExceeded) as error:
             self._check_refusal(record, error)
             return
         except ValueError as error:
@@ -275,8 +334,13 @@ class ObjectOracle:
 
 def _state_of(machine: ObjectMachine) -> dict[str, object]:
     """Return a copy of all that must be equal on the replicas after the same entry."""
+    rows = machine.rows
+    tables = None if rows is None else {kind: it for kind, it in rows.tables.items() if it}
     return {
         "the objects": {name: repr(it) for name, it in machine.objects.items()},
+        "the rows": None
+        if rows is None
+        else (deepcopy(tables), rows.outlines, rows.last, rows.size),
         "the table of sessions": machine.sessions.rows(),
         "the version": (machine.version and machine.version.name, machine.upgraded_index),
         "the claim": (machine.claim, machine.claim_holder),

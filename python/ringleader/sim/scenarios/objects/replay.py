@@ -25,7 +25,8 @@ from msgspec import msgpack
 
 from ringleader.services.objects import entries, results
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Schema, Version
+from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.schema import Version
 from ringleader.services.objects.values import encode
 from ringleader.sim import pickling
 from ringleader.sim.hash_seeds import Advice, HashSeedComparison, Step, compare
@@ -169,10 +170,10 @@ def _steps(
     """Move the clocks, load the class, and yield the steps that apply the logs."""
     _move_clocks(FUTURE_S if shared else PAST_S)  # before the class's module imports them
     shared["is recorded"] = True
-    schema = Schema(_load_class(packed))
+    catalog = Catalog(_load_class(packed))
     for seed, log in logs.items():
-        machine = ObjectMachine(schema)
-        yield Step(seed, "the defaults", partial(_identity, schema.newest.description))
+        machine = ObjectMachine(catalog)
+        yield Step(seed, "the defaults", partial(_identity, catalog.schema.newest.description))
         for index, payload, call in log:
             yield Step(seed, f"the result of {call}", partial(_apply, machine, index, payload))
             for what, value in observe(machine).items():

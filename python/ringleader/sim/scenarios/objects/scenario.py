@@ -2,7 +2,8 @@
 
 It adds these checks to the group's invariants, numbered as in `sim.checker`:
 
-     5  the objects equal the model's; all replicas are equal after each entry, after a restore,
+     5  the objects equal the model's, so the leader has missed no change;
+        all replicas are equal after each entry, after a restore,
         and in a snapshot that is read while later entries are applied; no replica diverges
     12  after all faults are healed, every caller is answered, and no call outlasts its deadline
     13  a query is linearizable, and a local one sees its process's answered commands
@@ -27,7 +28,7 @@ from ringleader.runtime.groups.sessions import SessionTable
 from ringleader.services.objects import checksums, entries
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.models import Catalog
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.scenarios.objects.group import (
     ANSWERED,
@@ -36,7 +37,13 @@ from ringleader.sim.scenarios.objects.group import (
     NodeMachine,
     ObjectWorkload,
 )
-from ringleader.sim.scenarios.objects.journal import EXECUTED, Journal, Journal2
+from ringleader.sim.scenarios.objects.journal import (
+    EXECUTED,
+    Journal,
+    Journal2,
+    MirroredJournal,
+    MirroredJournal2,
+)
 from ringleader.sim.scenarios.objects.oracle import CallRecord, ObjectOracle
 from ringleader.sim.workload import Client, Workload
 from ringleader.sim.world import World
@@ -50,12 +57,17 @@ PENDING_MAX: Final = 12
 
 
 @cache
-def _schema(version: int) -> Schema:
-    return Schema(Journal if version == 1 else Journal2)
+def _catalog(version: int, switches: bool) -> Catalog:
+    classes = (MirroredJournal, MirroredJournal2) if switches else (Journal, Journal2)
+    return Catalog(classes[version - 1])
 
 
 class ObjectScenario:
-    """Tells the simulator to replicate journals, and to call them through client sessions."""
+    """Tells the simulator to replicate journals, and to call them through client sessions.
+
+    Args:
+        switches: whether the group stops replaying commands, at the start or in mid-run.
+    """
 
     #: As in a real member, groups have no witnesses, and each driver has its own core.
     plain = True
@@ -63,9 +75,12 @@ class ObjectScenario:
     #: for each round trip could not catch up within the simulator's time limit.
     block_bytes_min = 2000
 
+    def __init__(self, *, switches: bool = True) -> None:
+        self._switches = switches
+
     def machine(self, cluster: World, node: NodeId) -> NodeMachine:
         """Return a new, empty machine for a simulated node."""
-        return JournalMachine(cluster, node)
+        return JournalMachine(cluster, node, self._switches)
 
     def workload(
         self,
@@ -79,7 +94,7 @@ class ObjectScenario:
     ) -> Workload:
         """Return the simulated callers and their operator. `keys` is ignored."""
         return JournalWorkload(
-            cluster, seed, clients=clients, think_us=think_us, timeout_us=timeout_us
+            cluster, seed, self._switches, clients=clients, think_us=think_us, timeout_us=timeout_us
         )
 
     def problem(self, history: Sequence[Operation]) -> str:
@@ -90,10 +105,11 @@ class ObjectScenario:
 class JournalMachine(NodeMachine):
     """One node's machine, which the oracle checks after every entry and every restore."""
 
-    def __init__(self, cluster: World, node: NodeId) -> None:
+    def __init__(self, cluster: World, node: NodeId, switches: bool) -> None:
         # The first nodes start before the workload exists, which then gives them its table.
         workload: JournalWorkload | None = getattr(cluster, "workload", None)
-        machine = ObjectMachine(_schema(1)) if workload is None else workload.new_machine()
+        first = ObjectMachine(_catalog(1, switches), may_switch=lambda: self._workload.may_switch())
+        machine = first if workload is None else workload.new_machine()
         super().__init__(cluster, node, machine)
         self._cut: Cut | None = None
         self._pieces: list[bytes] = []
@@ -107,7 +123,7 @@ class JournalMachine(NodeMachine):
         """Apply an entry, and show the oracle which commands ran."""
         EXECUTED.clear()
         replies = super().apply_batch(index, payload)
-        self._workload.oracle.applied(self.node, self.machine, payload, EXECUTED.copy())
+        self._workload.oracle.applied(self.node, self.machine, payload, replies, EXECUTED.copy())
         self._read_cut()
         return replies
 
@@ -194,7 +210,7 @@ class JournalClient(Client):
             name=rng.choice(NAMES),
             claim=self.claim if rng.random() < 0.4 else 0,
         )
-        method = _schema(record.version).newest.methods[record.method]
+        method = self.workload.catalog(record.version).newest.methods[record.method]
         arguments = method.pack((record.ticket,) if method.is_command else (), {})
         timeout_s = rng.choice(TIMEOUT_FACTORS) * self.workload.timeout_us / 1e6
         deadline_s = self.caller.now_s + timeout_s
@@ -236,7 +252,7 @@ class JournalClient(Client):
             return
         machine = self.workload.machine(node)
         if machine.index and machine.index >= self.caller.session.index:
-            method = _schema(1).newest.methods["read"]
+            method = self.workload.catalog(1).newest.methods["read"]
             value = method.unpack(machine.query(method.fingerprint, name, method.pack((), {})))
             self.workload.oracle.check_read(name, value, self.seen.get(name, 0), "a local query")
             self.cluster.checker.coverage["local reads answered"] += 1
@@ -250,7 +266,14 @@ class JournalWorkload(ObjectWorkload):
     """
 
     def __init__(
-        self, cluster: World, seed: int, *, clients: int, think_us: int, timeout_us: int
+        self,
+        cluster: World,
+        seed: int,
+        switches: bool,
+        *,
+        clients: int,
+        think_us: int,
+        timeout_us: int,
     ) -> None:
         random = Random(f"{seed}:operator")
         election_ms = cluster.election_us // 1000
@@ -261,6 +284,9 @@ class JournalWorkload(ObjectWorkload):
         )
         self.deployed = 1
         self._deploys_us = random.randrange(cluster.duration_us)
+        self._switches = switches
+        self._switches_us = random.choice((0, random.randrange(cluster.duration_us)))
+        self.stopped_rate = 0.02
         self._is_stopped = False
         super().__init__(cluster, seed, clients=clients, think_us=think_us, timeout_us=timeout_us)
         for node in cluster.nodes.values():
@@ -271,11 +297,27 @@ class JournalWorkload(ObjectWorkload):
         """Create the simulated process with this number."""
         return JournalClient(self, number, seed)
 
+    def catalog(self, version: int) -> Catalog:
+        """Return a version of this run's class."""
+        return _catalog(version, self._switches)
+
+    def may_switch(self) -> bool:
+        """Return whether the cluster has reached the feature level that ends replay."""
+        return self._switches and self.cluster.clock.now_us >= self._switches_us
+
+    def send(self, attempt: Attempt) -> None:
+        """Show the oracle which command has which number, and send the attempt."""
+        if attempt.args[0] == entries.CALL.name:
+            self.oracle.number(*entries.parse(attempt.args))
+        super().send(attempt)
+
     def new_machine(self) -> ObjectMachine:
         """Return an empty machine with the deployed class and this run's limits on sessions."""
         oracle = self.oracle
         table = SessionTable[bytes](idle_ms=oracle.idle_ms, sessions_max=oracle.sessions_max)
-        return ObjectMachine(_schema(self.deployed), sessions=table)
+        return ObjectMachine(
+            self.catalog(self.deployed), may_switch=self.may_switch, sessions=table
+        )
 
     def _operate(self, _: None) -> None:
         """Take the next step of the checkpoints and of the upgrade."""
@@ -297,12 +339,12 @@ class JournalWorkload(ObjectWorkload):
         """Restart one node with the new class. When all have it, ask for the upgrade."""
         self.deployed = 2
         for node in self.cluster.nodes.values():
-            if node.up and self.machine(node).schema is _schema(1):
+            if node.up and self.machine(node).catalog is self.catalog(1):
                 node.power = False
                 self.cluster.crash(node, self.cluster.profile.tick_us)
                 return
         if self.oracle.version == 1 or self.random.random() < 0.1:
-            self._command(entries.upgrade_args(*(it.fingerprint for it in _schema(2).versions)))
+            self._command(entries.upgrade_args(*self.catalog(2).fingerprints("")))
 
     def _command(self, args: entries.Args | None) -> None:
         if args is not None:

@@ -1,22 +1,33 @@
 """Runs a user's class on a simulated group, one call at a time, and checks it after every entry.
 
-A reference machine applies each committed entry first. It is checked for flaws of the state and
-for the user's invariant, and every node must then agree with it.
+A reference machine applies each committed entry first. It is checked for the user's invariant.
+The leader's live copy must then agree with it, or under replay every node.
 """
 
 from __future__ import annotations
 
 import math
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final
 
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.ready import BytesSource
-from ringleader.errors import ArgumentError, InvariantViolation, RemoteError, SnapshotRefused
+from ringleader.errors import (
+    ArgumentError,
+    InvariantViolation,
+    RemoteError,
+    SnapshotRefused,
+    StateError,
+)
 from ringleader.services.objects.caller import Call
+from ringleader.services.objects.codec import Misfit
+from ringleader.services.objects.copies import LiveCopy
+from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.schema import Method, Schema
+from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.values import encode
 from ringleader.sim import profiles
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.hash_seeds import SHOWN_CHARS, excerpts
@@ -44,6 +55,10 @@ _FLAW_ADVICE: Final = (
     "A member that restarts from a snapshot would differ from the others. Store exactly the "
     "annotated types, declare every attribute as a field, and copy a value that goes to two places."
 )
+_UNNOTICED_ADVICE: Final = (
+    "That change would be lost. Change a dict through its own methods, and not as in "
+    "`dict.update(self.items, ...)`. Replace a frozen value instead of forcing a change on it."
+)
 _RESTORE_ADVICE: Final = "  - Make restore() bring back all state that the commands use."
 
 
@@ -51,7 +66,7 @@ class Stopped(BaseException):
     """Ends a user's step after a problem was found. The step's own handlers do not catch it."""
 
 
-class ClassRun:
+class ClassRun(ABC):
     """One simulated run of a user's class, which the caller advances call by call.
 
     Attributes:
@@ -61,7 +76,7 @@ class ClassRun:
         log: the committed entries.
         commands, failures: the numbers of commands that ran, and of those that raised.
         raised: the exception that the last call gave its caller, or None.
-        late_raises: for each command that raised after a change, a description of one such call.
+        warnings: for each method that does something doubtful, a description of one such call.
     """
 
     #: As in a real member, groups have no witnesses, and each driver has its own core.
@@ -69,25 +84,25 @@ class ClassRun:
 
     def __init__(
         self,
-        schema: Schema,
+        catalog: Catalog,
         invariant: Callable[[Any], object] | None,
         seed: int,
         *,
         steps: int,
         consensus: str,
     ) -> None:
-        self.schema = schema
+        self.catalog = catalog
         self.invariant = invariant
         self.finding = ""
         self.cause: BaseException | None = None
         self.log: list[LoggedBatch] = []
         self.commands = self.failures = 0
         self.raised: Exception | None = None
-        self.late_raises: dict[str, str] = {}
-        self._reference = ObjectMachine(schema)
+        self.warnings: dict[str, str] = {}
+        self._reference = ObjectMachine(catalog)
         self._observed: dict[int, dict[str, Observed]] = {}
         self._results: dict[int, Observed] = {}
-        self.call = f"{schema.newest.name}()"
+        self.call = f"{catalog.newest.name}()"
         self._random = Random(f"{seed}:pauses")
         self._cluster = _SteppedCluster(
             profiles.profile("lan-3"),
@@ -124,7 +139,7 @@ class ClassRun:
         until_us = clock.now_us + self._random.randrange(2 * PAUSE_US)
         self._run_until(lambda: clock.now_us >= until_us)
 
-    def execute(self, method: Method, arguments: bytes) -> bytes | None:
+    def execute(self, method: Signature, arguments: bytes) -> bytes | None:
         """Run the group until a call is answered, and return its encoded result.
 
         Raises:
@@ -132,7 +147,7 @@ class ClassRun:
         """
         self._run_until(lambda: bool(self.log))
         shown = _shortened(", ".join(map(repr, method.arguments(arguments))))
-        text = self.call = f"{self.schema.newest.name}.{method.name}({shown})"
+        text = self.call = f"{self.catalog.newest.name}.{method.name}({shown})"
         self.raised = None
         before = self._state()
         if not method.is_command:
@@ -142,18 +157,22 @@ class ClassRun:
         self._run_until(lambda: bool(answered))
         if method.is_command:
             self.commands += 1
+            self._check_command()
             self._check_other_queries()
         try:
             answered[0].result()
         except Exception as error:
-            if isinstance(error, RemoteError) and " ran, but its result " in str(error):
+            is_unsent = isinstance(error, RemoteError) and " ran, but its result " in str(error)
+            if is_unsent or isinstance(error, StateError):
                 self.finding = f"{text} fails: {error}."
                 raise Stopped from None
             self.raised = error
             self.failures += method.is_command
             if changed := _difference(before, self._state()):
-                self.late_raises.setdefault(
-                    method.name, f"{text} raises {type(error).__name__} after it changed {changed}"
+                self.warnings.setdefault(
+                    method.name,
+                    f"{text} raises {type(error).__name__} after it changed {changed}. The change "
+                    "remains, so check the arguments before you change anything.",
                 )
         return answered[0].reply
 
@@ -178,30 +197,16 @@ class ClassRun:
         """Return the fields of the reference machine's object, as of the last entry."""
         return self._observed[self.log[-1].log_index]
 
-    def _examine(self, what: str, advice: str = _FLAW_ADVICE) -> dict[str, Observed]:
-        """Return the reference machine's state, or report a flaw that the call `what` has left."""
-        target = self._reference.objects.get("")
-        try:
-            flaw = None if target is None else self.schema.newest.flaw(target)
-            if flaw is None:
-                return observe(self._reference)
-        except SnapshotRefused as error:
-            flaw = str(error)
-        self.finding = f"after {what}, {flaw.rstrip('.')}.\n{advice}"
-        return {}
+    @abstractmethod
+    def _check_query(self, method: Signature, arguments: bytes, text: str) -> None:
+        """Run a query, and report it if it changes the object."""
 
-    def _check_query(self, method: Method, arguments: bytes, text: str) -> None:
-        """Run a query on the reference machine, and stop the run if it changes the object."""
-        self._reference.query(method.fingerprint, "", arguments)
-        after = self._examine(f"the query {text}", _QUERY_ADVICE)
-        if after and (changed := _difference(self._state(), after)):
-            self.finding = f"the query {text} changes {changed}.\n{_QUERY_ADVICE}"
-        if self.finding:
-            raise Stopped
+    def _check_command(self) -> None:  # noqa: B027
+        """Check what the last command has left on its leader."""
 
     def _check_other_queries(self) -> None:
         """Check each query that needs no arguments, because the steps may never call it."""
-        version = self.schema.newest
+        version = self.catalog.newest
         for method in version.methods.values():
             if not method.is_command:
                 try:
@@ -210,18 +215,16 @@ class ClassRun:
                     continue
                 self._check_query(method, arguments, f"{version.name}.{method.name}()")
 
+    @abstractmethod
     def learn(self, index: int, payload: bytes) -> None:
         """Apply a committed entry to the reference machine and check it, unless that was done."""
-        if index in self._observed:
-            return
-        self.log.append(LoggedBatch(index, payload, self.call))
-        replies = apply_entry(self._reference, index, payload)
-        self._results[index] = observe_results(self._reference, payload, replies)
-        self._observed[index] = self._examine(self.call)
+
+    def compare(self, machine: ObjectMachine, index: int, payload: bytes, replies: Any) -> None:  # noqa: B027
+        """Report a problem if a node's machine differs from the reference after an entry."""
+
+    def _check_invariant(self, copy: Any) -> None:
         if self.finding or self.invariant is None:
             return
-        version, target = self.schema.newest, self._reference.objects.get("")
-        copy = version.new() if target is None else version.copy(target)
         try:
             holds = self.invariant(copy)
             outcome = "" if holds is None or holds else f"returns {holds!r}"
@@ -233,8 +236,102 @@ class ClassRun:
                 "Make the command keep the invariant, also when it raises an exception."
             )
 
-    def compare(self, machine: ObjectMachine, index: int, results: Observed) -> None:
+
+class ChangesRun(ClassRun):
+    """A run in which the leader runs the commands, and the log holds what they have changed."""
+
+    def _loaded(self) -> LiveCopy:
+        """Return a new copy of the reference machine's object."""
+        rows = self._reference.rows
+        return LiveCopy(self.catalog.versions[""][-1], None if rows is None else rows.get("", ""))
+
+    def learn(self, index: int, payload: bytes) -> None:
+        """Apply a committed entry to the reference machine and check it, unless that was done."""
+        if index not in self._observed:
+            self.log.append(LoggedBatch(index, payload, self.call))
+            apply_entry(self._reference, index, payload)
+            copy = self._loaded()
+            self._observed[index] = _fields_of(copy)
+            self._check_invariant(copy.instance)
+
+    def _check_query(self, method: Signature, arguments: bytes, text: str) -> None:
+        copy = self._loaded()
+        copy.invoke("", method, arguments)
+        try:
+            copy.model.check_attributes(copy.instance)
+            changed = _difference(self._state(), _fields_of(copy))
+        except Misfit:
+            changed = "its object"
+        if changed:
+            self.warnings.setdefault(
+                method.name,
+                f"the query {text} changes {changed}. The change is discarded, so mark the method "
+                "with @command if it should last.",
+            )
+
+    def _check_command(self) -> None:
+        """Compare all of the leader's live copy with the rows, so that no change is missed."""
+        workload, rows = self._caller.workload, self._reference.rows
+        for node in workload.cluster.nodes.values():
+            draft = workload.replica(node).draft if node.up else None
+            copy = None if draft is None else draft.copies.get(("", ""))
+            if draft is None or copy is None or rows is None or draft.last != rows.last:
+                continue
+            if not draft.ahead and (changed := _difference(self._state(), _fields_of(copy))):
+                self.finding = f"{self.call} changes {changed} unnoticed.\n{_UNNOTICED_ADVICE}"
+                raise Stopped
+            copy.undo()  # reading has marked the keys of its dicts
+
+
+def _fields_of(copy: LiveCopy) -> dict[str, Observed]:
+    """Return the whole encoding of each field, by the names that messages use for them."""
+    model = copy.model
+    label = "the value of {}" if model.is_custom else "the field `{}`"
+    return {
+        label.format(slot.name): Observed(encode(slot.codec.dump(value, None)), "")
+        for slot, value in zip(model.slots, model.state(copy.instance), strict=True)
+    }
+
+
+class ReplayRun(ClassRun):
+    """A run in which every replica runs the commands, and must agree with the reference machine."""
+
+    def _examine(self, what: str, advice: str = _FLAW_ADVICE) -> dict[str, Observed]:
+        """Return the reference machine's state, or report a flaw that the call `what` has left."""
+        target = self._reference.objects.get("")
+        try:
+            flaw = None if target is None else self.catalog.schema.newest.flaw(target)
+            if flaw is None:
+                return observe(self._reference)
+        except SnapshotRefused as error:
+            flaw = str(error)
+        self.finding = f"after {what}, {flaw.rstrip('.')}.\n{advice}"
+        return {}
+
+    def _check_query(self, method: Signature, arguments: bytes, text: str) -> None:
+        """Run a query on the reference machine, and stop the run if it changes the object."""
+        self._reference.query(method.fingerprint, "", arguments)
+        after = self._examine(f"the query {text}", _QUERY_ADVICE)
+        if after and (changed := _difference(self._state(), after)):
+            self.finding = f"the query {text} changes {changed}.\n{_QUERY_ADVICE}"
+        if self.finding:
+            raise Stopped
+
+    def learn(self, index: int, payload: bytes) -> None:
+        """Apply a committed entry to the reference machine and check it, unless that was done."""
+        if index in self._observed:
+            return
+        self.log.append(LoggedBatch(index, payload, self.call))
+        replies = apply_entry(self._reference, index, payload)
+        self._results[index] = observe_results(self._reference, payload, replies)
+        self._observed[index] = self._examine(self.call)
+        if not self.finding:
+            version, target = self.catalog.schema.newest, self._reference.objects.get("")
+            self._check_invariant(version.new() if target is None else version.copy(target))
+
+    def compare(self, machine: ObjectMachine, index: int, payload: bytes, replies: Any) -> None:
         """Report a problem if a node's machine differs from the reference after an entry."""
+        results = observe_results(machine, payload, replies)
         call = next(it.call for it in reversed(self.log) if it.log_index == index)
         try:
             state = observe(machine)
@@ -248,7 +345,7 @@ class ClassRun:
             first, other = excerpts(repr(expected[what]), repr(observed[what]))
             lines = [f"two replicas disagree on {what} {call}:", f"  {first}", f"  {other}"]
             lines.append(NONDETERMINISM_ADVICE)
-            lines += [_RESTORE_ADVICE] * has_own_snapshot(self.schema.newest)
+            lines += [_RESTORE_ADVICE] * has_own_snapshot(self.catalog.schema.newest)
             self.finding = "\n".join(lines)
 
 
@@ -265,7 +362,7 @@ class _ComparedMachine(NodeMachine):
     """A node's machine that is compared with the reference machine after every entry."""
 
     def __init__(self, run: ClassRun, cluster: World, node: NodeId) -> None:
-        super().__init__(cluster, node, ObjectMachine(run.schema))
+        super().__init__(cluster, node, ObjectMachine(run.catalog, may_switch=lambda: True))
         self.run = run
 
     def apply_batch(self, index: int, payload: bytes) -> Any:
@@ -277,7 +374,7 @@ class _ComparedMachine(NodeMachine):
             machine.restore(BytesSource(machine.snapshot()))
         replies = super().apply_batch(index, payload)
         if not run.finding:
-            run.compare(machine, index, observe_results(machine, payload, replies))
+            run.compare(machine, index, payload, replies)
         if run.finding:
             self.cluster.clock.stop()
         return replies

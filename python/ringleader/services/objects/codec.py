@@ -1,0 +1,727 @@
+"""Checks values against their annotations, and turns them into plain MessagePack values and back.
+
+`codec_of` compiles an annotation into a `Codec`. For every value that `dump` accepts, `load` gives
+a new value that behaves like it in any process. Nothing depends on the order of a class's members:
+fields, enum members and the types of a union are stored by name. No received name is imported.
+
+A *shape* describes a type as plain values. `shapes.py` compares two of them.
+docs/formats/objects.md specifies both.
+"""
+
+from __future__ import annotations
+
+import collections
+import collections.abc as abc
+import enum
+import operator
+import sys
+import threading
+import types
+import typing
+from collections.abc import Callable, Iterable, Mapping
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
+from decimal import Decimal
+from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from ringleader.errors import SchemaError
+from ringleader.limits import OBJECT_NESTING_MAX
+from ringleader.services.objects import records
+from ringleader.services.objects.values import encode
+
+#: The mutable values that a check of the state has met, by `id`. It is None for arguments and
+#: results, in which a value may appear twice.
+Seen: TypeAlias = "dict[int, Any] | None"
+Dump: TypeAlias = Callable[[Any, Seen], Any]
+Load: TypeAlias = Callable[[Any], Any]
+
+_NONE: Final = type(None)
+#: A default from one of these factories is the same in every process.
+_CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, Decimal)
+
+
+class Misfit(ValueError):
+    """A value does not fit its annotation. `str` gives its path and the problem.
+
+    Attributes:
+        is_final: the value has the right type, so no conversion should be tried.
+    """
+
+    def __init__(self, problem: str, *, is_final: bool = False) -> None:
+        super().__init__(problem)
+        self.problem, self.path, self.is_final = problem, "", is_final
+
+    def within(self, step: str) -> Misfit:
+        """Put a step before the path, and return this error."""
+        self.path = step + self.path
+        return self
+
+    def __str__(self) -> str:
+        return f"{self.path} {self.problem}".lstrip()
+
+
+class Codec(NamedTuple):
+    """Converts the values of one type.
+
+    Attributes:
+        dump: checks a value and returns its plain form, or raises `Misfit`.
+        load: returns the value of a plain form. For untrusted input, it may raise any exception.
+        classes: the classes of the values, by which a union chooses among its types.
+        is_immutable: whether nothing within a value can change.
+        parts: the codecs of the items, or of the keys and the values, if this is a container whose
+            items may be stored one by one.
+    """
+
+    shape: list[Any]
+    dump: Dump
+    load: Load
+    classes: tuple[type, ...]
+    is_immutable: bool = True
+    parts: tuple[Codec, ...] = ()
+
+
+def _wrong(value: Any, expected: str) -> NoReturn:
+    found = "None" if value is None else f"of the type {type(value).__name__}"
+    raise Misfit(f"is {found}, but its annotation says {expected}")
+
+
+def note(value: Any, seen: Seen) -> None:
+    """Record a mutable value of the state, and refuse one that is in two places."""
+    if seen is not None:
+        if id(value) in seen:
+            raise Misfit(
+                f"is the same {type(value).__name__} as another part of the object, and would be "
+                "saved as two: store a copy, or refer to it by its key"
+            )
+        seen[id(value)] = value
+
+
+def _expect(kind: type, plain: Any) -> Any:
+    return plain if type(plain) is kind else _wrong(plain, kind.__name__)
+
+
+def subscript(key: Any) -> str:
+    """Return the step of a path that leads to an item."""
+    return f"[{key!r:.60}]"
+
+
+# --- single values --------------------------------------------------------------------------------
+
+
+def _native(kind: type, *alike: type, convert: Callable[[Any], Any] | None = None) -> Codec:
+    """Return the codec of a type that MessagePack has. The types `alike` are converted to it."""
+    name = "None" if kind is _NONE else kind.__name__
+
+    def dump(value: Any, seen: Seen) -> Any:
+        if type(value) is kind:
+            return value
+        if type(value).__module__ == "numpy" and getattr(value, "shape", None) == ():
+            value = value.item()
+        if not isinstance(value, (kind, *alike)) or (type(value) is bool and kind is not bool):
+            _wrong(value, name)
+        return (convert or kind)(value)
+
+    def load(plain: Any) -> Any:
+        return plain if type(plain) is kind else _wrong(plain, name)
+
+    return Codec([name], dump, load, (kind,))
+
+
+def _converted(
+    kind: type, to_plain: Callable[[Any], Any], load: Load, *, is_immutable: bool = True
+) -> Codec:
+    """Return the codec of a class whose values have no parts with annotations of their own."""
+
+    def dump(value: Any, seen: Seen) -> Any:
+        if not isinstance(value, kind) or (kind is date and isinstance(value, datetime)):
+            _wrong(value, kind.__name__)
+        if not is_immutable:
+            note(value, seen)
+        return to_plain(value)
+
+    return Codec([kind.__name__], dump, load, (kind,), is_immutable)
+
+
+def _dump_moment(value: datetime | time) -> list[Any]:
+    zone: Any = value.tzinfo
+    name = getattr(zone, "key", None) or getattr(zone, "zone", None)  # the latter is that of pytz
+    if zone is None or (isinstance(zone, ZoneInfo) and name):
+        plain = name
+    elif (offset := zone.utcoffset(None)) is not None:
+        label = zone.tzname(None)
+        is_unnamed = label in (None, timezone(offset).tzname(None))
+        plain = [offset // timedelta(microseconds=1), *([] if is_unnamed else [label])]
+    elif name and isinstance(value, datetime):
+        return _dump_moment(value.astimezone(ZoneInfo(name)))
+    else:
+        raise Misfit(
+            f"has the time zone {zone!r}, which has no name to save: use `zoneinfo.ZoneInfo`",
+            is_final=True,
+        )
+    return [value.replace(tzinfo=None).isoformat(), value.fold, plain]
+
+
+def _moment(kind: Any) -> Codec:
+    def load(plain: Any) -> Any:
+        text, fold, named = plain
+        zone: tzinfo | None = None
+        if type(named) is str:
+            zone = ZoneInfo(named)
+        elif named is not None:
+            zone = timezone(timedelta(microseconds=named[0]), *named[1:])
+        return kind.fromisoformat(text).replace(tzinfo=zone, fold=fold)
+
+    return _converted(kind, _dump_moment, load)
+
+
+_SINGLE: Final[dict[Any, Codec]] = {
+    _NONE: _native(_NONE),
+    bool: _native(bool),
+    int: _native(int),
+    float: _native(float, int),
+    str: _native(str, convert=str.__str__),
+    bytes: _native(bytes, bytearray, memoryview),
+    bytearray: _converted(
+        bytearray, bytes, lambda plain: bytearray(_expect(bytes, plain)), is_immutable=False
+    ),
+    complex: _converted(complex, lambda it: [it.real, it.imag], lambda plain: complex(*plain)),
+    Decimal: _converted(Decimal, str, lambda plain: Decimal(_expect(str, plain))),
+    UUID: _converted(UUID, lambda it: it.bytes, lambda plain: UUID(bytes=plain)),
+    datetime: _moment(datetime),
+    time: _moment(time),
+    date: _converted(date, date.isoformat, date.fromisoformat),
+    timedelta: _converted(
+        timedelta, lambda it: [it.days, it.seconds, it.microseconds], lambda it: timedelta(*it)
+    ),
+}
+_NATIVE: Final = frozenset((_NONE, bool, int, float, str, bytes))
+
+
+def _enum(kind: type[enum.Enum]) -> Codec:
+    members: Mapping[str, Any] = kind.__members__
+
+    def member(name: Any) -> Any:
+        if _expect(str, name) not in members:
+            raise Misfit(f"is {name!r:.60}, which {kind.__name__} does not have")
+        return members[name]
+
+    def load_flags(names: Any) -> Any:
+        value: Any = kind(0)
+        for name in _expect(list, names):
+            value |= member(name)
+        return value
+
+    def dump_flags(value: Any) -> list[str]:
+        names = sorted(name for name, each in members.items() if each & value == each)
+        if load_flags(names) != value:
+            raise Misfit(f"has bits for which {kind.__name__} has no name")
+        return names
+
+    if issubclass(kind, enum.Flag):
+        return _converted(kind, dump_flags, load_flags)._replace(shape=["flags", sorted(members)])
+    return _converted(kind, lambda it: it._name_, member)._replace(shape=["enum", sorted(members)])
+
+
+def _literal(options: tuple[Any, ...]) -> Codec:
+    plains = {(type(it), it): [it.name] if isinstance(it, enum.Enum) else it for it in options}
+    values = {repr(plain): value for (_, value), plain in plains.items()}
+    classes = tuple({type(option): None for option in options})
+
+    def dump(value: Any, seen: Seen) -> Any:
+        if type(value) not in classes or (type(value), value) not in plains:
+            raise Misfit(f"is {value!r:.60}, but its annotation allows only {options}")
+        return plains[type(value), value]
+
+    def load(plain: Any) -> Any:
+        if repr(plain) not in values:
+            raise Misfit(f"is {plain!r:.60}, but its annotation allows only {options}")
+        return values[repr(plain)]
+
+    return Codec(["Literal", sorted(values)], dump, load, classes)
+
+
+def _array(kind: Any) -> Codec:
+    np = sys.modules["numpy"]  # the annotation has imported it
+
+    def dump(value: Any, seen: Seen) -> list[Any]:
+        if type(value) is not kind:
+            _wrong(value, "ndarray")
+        if value.dtype.kind not in "biufcmMSU" or not value.dtype.itemsize:
+            raise Misfit(f"has the dtype {value.dtype}: use numbers, times or text of a fixed size")
+        note(value.base if type(value.base) is kind else value, seen)  # a view shares its memory
+        return [value.dtype.str, list(value.shape), value.tobytes()]
+
+    def load(plain: Any) -> Any:
+        name, shape, data = plain
+        return np.frombuffer(data, np.dtype(_expect(str, name))).reshape(shape).copy()
+
+    return Codec(["ndarray"], dump, load, (kind,), False)
+
+
+def _placement(kind: Any) -> Codec | None:
+    """Return the codec of `Node` or of a ring, which is stored as `to_bytes` saves it."""
+    if kind.__name__ == "Node":
+        return _converted(
+            kind,
+            lambda it: [it.name, it.weight, it.dc, it.zone, it.address, [*it.tags.items()]],
+            lambda plain: kind(*plain[:5], dict(plain[5])),
+        )
+    if kind.__name__ == "HashRing":
+        return _converted(kind, kind.to_bytes, kind.from_bytes, is_immutable=False)
+    return None
+
+
+# --- containers -----------------------------------------------------------------------------------
+
+
+def dump_all(codec: Codec, items: Iterable[Any], seen: Seen, keys: Any = None) -> list[Any]:
+    """Dump the items of a container. An error names the position, or the key among `keys`."""
+    if len(codec.classes) == 1 and codec.classes[0] in _NATIVE and len(codec.shape) == 1:
+        items = list(items)
+        if codec is _SINGLE[codec.classes[0]] and {*map(type, items)} <= {*codec.classes}:
+            return items
+    dump = codec.dump
+    plains: list[Any] = []
+    try:
+        for item in items:
+            plains.append(dump(item, seen))
+    except Misfit as error:
+        at = len(plains)
+        raise error.within(subscript(at if keys is None else [*keys][at])) from None
+    return plains
+
+
+def _sequence(kind: type, item: Codec) -> Codec:
+    """Return the codec of a list, or of a tuple of any length. Each accepts the other."""
+
+    def dump(value: Any, seen: Seen) -> list[Any]:
+        if not isinstance(value, list | tuple):
+            _wrong(value, kind.__name__)
+        if isinstance(value, list):
+            note(value, seen)
+        return dump_all(item, value, seen)
+
+    def load(plain: Any) -> Any:
+        return kind(map(item.load, _expect(list, plain)))
+
+    is_immutable = kind is tuple and item.is_immutable
+    return Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,))
+
+
+def _deque(item: Codec) -> Codec:
+    def dump(value: Any, seen: Seen) -> list[Any]:
+        if type(value) is not collections.deque:
+            _wrong(value, "deque")
+        note(value, seen)
+        return [dump_all(item, value, seen), value.maxlen]
+
+    def load(plain: Any) -> Any:
+        items, maxlen = plain
+        return collections.deque(map(item.load, _expect(list, items)), maxlen)
+
+    return Codec(["deque", item.shape], dump, load, (collections.deque,), False, (item,))
+
+
+def _set(kind: type, item: Codec) -> Codec:
+    def dump(value: Any, seen: Seen) -> list[Any]:
+        if not isinstance(value, set | frozenset):
+            _wrong(value, kind.__name__)
+        if isinstance(value, set):
+            note(value, seen)
+        return sorted(dump_all(item, value, seen, value), key=encode)
+
+    def load(plain: Any) -> Any:
+        return kind(map(item.load, _expect(list, plain)))
+
+    is_immutable = kind is frozenset and item.is_immutable
+    return Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,))
+
+
+def _fixed_tuple(items: list[Codec]) -> Codec:
+    def dump(value: Any, seen: Seen) -> list[Any]:
+        if not isinstance(value, list | tuple) or len(value) != len(items):
+            _wrong(value, f"a tuple of {len(items)} items")
+        plains: list[Any] = []
+        try:
+            for codec, item in zip(items, value, strict=True):
+                plains.append(codec.dump(item, seen))
+        except Misfit as error:
+            raise error.within(subscript(len(plains))) from None
+        return plains
+
+    def load(plain: Any) -> tuple[Any, ...]:
+        return tuple([it.load(each) for it, each in zip(items, _expect(list, plain), strict=True)])
+
+    shape = ["fixed", *(item.shape for item in items)]
+    return Codec(shape, dump, load, (tuple,), all(item.is_immutable for item in items))
+
+
+def check_mapping(value: Any, kind: type, seen: Seen) -> None:
+    """Raise unless a value is a mapping that behaves like one of this class. Then `note` it."""
+    own = getattr(type(value), "untracked_class", type(value))
+    if own is not kind and (seen is not None or not isinstance(value, Mapping)):
+        _wrong(value, kind.__name__)
+    note(value, seen)
+
+
+def check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
+    """Raise unless a defaultdict makes the same values as `factory`, which its copies will use."""
+    own = value.default_factory
+    if own is not factory and (own is None or item.dump(own(), {}) != item.dump(factory(), {})):
+        raise Misfit(
+            "has a `default_factory` that makes another value than that of the field's default, or "
+            "within other values than its annotated type does. A function cannot be saved: use a "
+            "dict and `setdefault`"
+        )
+
+
+def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None) -> Codec:
+    def dump(value: Any, seen: Seen) -> list[Any]:
+        check_mapping(value, kind, seen)
+        if factory is not None and seen is not None:
+            check_factory(value, factory, item)
+        try:
+            keys = dump_all(key, value, seen, value)
+        except Misfit as error:
+            raise Misfit(f"has a key {error.path} that {error.problem}") from None
+        return [keys, dump_all(item, value.values(), seen, value)]
+
+    def load(plain: Any) -> Any:
+        keys, items = (_expect(list, each) for each in plain)
+        loaded = dict(zip(map(key.load, keys), map(item.load, items), strict=True))
+        if len(loaded) != len(keys):
+            raise Misfit("has keys that differ only until they are saved")
+        if kind is collections.defaultdict:
+            return kind(factory, loaded)
+        return loaded if kind is dict else kind(loaded)
+
+    return Codec([kind.__name__, key.shape, item.shape], dump, load, (kind,), False, (key, item))
+
+
+def _factory_of(item: Codec) -> Callable[[], Any]:
+    """Return the factory of a defaultdict with these values: their class, without arguments."""
+    if item.shape[0] == "defaultdict":
+        return lambda: item.load([[], []])
+    return item.classes[0]
+
+
+def _union(options: dict[str, Codec]) -> Codec:
+    """Return the codec of a union. None is itself, and one other type needs no tag."""
+    shape = ["union", {tag: options[tag].shape for tag in sorted(options)}]
+    classes = tuple(kind for each in options.values() for kind in each.classes)
+    is_immutable = all(each.is_immutable for each in options.values())
+    tagged = {tag: each for tag, each in options.items() if tag != "None"}
+    has_none = len(tagged) < len(options)
+    if len(tagged) == 1:
+        [only] = tagged.values()
+        return Codec(
+            shape,
+            lambda value, seen: None if value is None else only.dump(value, seen),
+            lambda plain: None if plain is None else only.load(plain),
+            classes,
+            is_immutable,
+        )
+    tags_of = {kind: [tag for tag in tagged if kind in tagged[tag].classes] for kind in classes}
+
+    def dump(value: Any, seen: Seen) -> Any:
+        if value is None and has_none:
+            return None
+        own, count = tags_of.get(type(value)), len(seen or ())
+        for tag in own or tagged:
+            try:
+                return [tag, tagged[tag].dump(value, seen)]
+            except Misfit:
+                if own and tag == own[-1]:
+                    raise
+                while seen and len(seen) > count:
+                    seen.popitem()
+        _wrong(value, " | ".join(options))
+
+    def load(plain: Any) -> Any:
+        if plain is None and has_none:
+            return None
+        tag, inner = _expect(list, plain)
+        if tag not in tagged:
+            raise Misfit(f"is a {tag!r:.60}, but its annotation says {' | '.join(options)}")
+        return tagged[tag].load(inner)
+
+    return Codec(shape, dump, load, classes, is_immutable)
+
+
+def _any() -> Codec:
+    """Return the codec of `Any`. Each value that MessagePack lacks has its type's name as a tag."""
+    depth_key = 0  # no value has this `id`
+
+    def dump(value: Any, seen: Seen) -> Any:
+        kind = type(value)
+        if kind in _NATIVE:
+            return value
+        codec = by_class.get(getattr(kind, "untracked_class", kind))
+        if codec is None:
+            raise Misfit(
+                f"is of the type {kind.__name__}, which `Any` does not cover, because it could not "
+                "be rebuilt: name that type in the annotation"
+            )
+        if seen is None:
+            return [codec.shape[0], codec.dump(value, seen)]
+        depth = seen.get(depth_key, 0)
+        if depth >= OBJECT_NESTING_MAX:
+            raise Misfit(f"is nested more than {OBJECT_NESTING_MAX} deep")
+        seen[depth_key] = depth + 1
+        try:
+            return [codec.shape[0], codec.dump(value, seen)]
+        finally:
+            seen[depth_key] = depth
+
+    def load(plain: Any) -> Any:
+        if type(plain) in _NATIVE:
+            return plain
+        tag, inner = _expect(list, plain)
+        return by_tag[tag].load(inner)
+
+    own = Codec(["Any"], dump, load, (), False)
+    containers = [_sequence(list, own), _sequence(tuple, own), _mapping(dict, own, own)]
+    containers += _set(set, own), _set(frozenset, own), _deque(own)
+    by_class = {each.classes[0]: each for each in (*_SINGLE.values(), *containers)}
+    by_tag = {each.shape[0]: each for each in by_class.values()}
+    return own
+
+
+ANY: Final = _any()
+
+
+def _record(record: records.Record, codecs: list[Codec]) -> Codec:
+    """Return the codec of a class with named fields, such as a dataclass."""
+    cls, name, missing = record.cls, record.name, records.MISSING
+    pairs = list(zip(record.fields, codecs, strict=True))
+    dumps = [(field.name, field.key, field.is_required, codec.dump) for field, codec in pairs]
+    loads = {field.key: (field.name, codec.load) for field, codec in pairs}
+    get, has_identity, names = record.get, not record.is_frozen, {it.name for it in record.fields}
+
+    def dump(value: Any, seen: Seen) -> dict[str, Any]:
+        if type(value) is not cls:
+            _wrong(value, name)
+        if has_identity:
+            note(value, seen)
+        if extra := record.undeclared(value, names):
+            raise Misfit(f"is not a field of {name}, so it cannot be saved").within(f".{extra}")
+        plain = {}
+        try:
+            for attribute, key, is_required, dump_field in dumps:
+                if (item := get(value, attribute, missing)) is not missing:
+                    plain[key] = dump_field(item, seen)
+                elif is_required:
+                    raise Misfit("is missing")
+        except Misfit as error:
+            raise error.within(f".{attribute}") from None
+        if record.unset is not None and (unset := record.unset(value)):
+            plain[""] = [field.key for field in record.fields if field.name in unset]
+        return plain
+
+    def load(plain: Any) -> Any:
+        values, unset = {}, set()
+        for key, item in _expect(dict, plain).items():
+            if (found := loads.get(key)) is not None:
+                try:
+                    values[found[0]] = found[1](item)
+                except Misfit as error:
+                    raise error.within(f".{found[0]}") from None
+            elif key == "":
+                unset = {loads[each][0] for each in item if each in loads}
+            elif not _UNKNOWN_FIELDS.are_skipped:
+                raise Misfit(f"has the field {key!r:.60}, which {name} lacks")
+        if len(values) < len(loads):
+            for field in record.fields:
+                if field.name not in values and field.is_required:
+                    if field.factory is None:
+                        raise Misfit("is missing").within(f".{field.name}")
+                    values[field.name] = field.factory()
+                    unset.add(field.name)
+        return record.build(values, unset)
+
+    described = {field.key: [codec.shape, *_default_of(field, codec)] for field, codec in pairs}
+    shape = ["record", dict(sorted(described.items()))]
+    is_immutable = record.is_frozen and all(codec.is_immutable for codec in codecs)
+    return Codec(shape, dump, load, (cls,), is_immutable)
+
+
+class _UnknownFields(threading.local):
+    are_skipped = False
+
+
+_UNKNOWN_FIELDS: Final = _UnknownFields()
+
+
+def load_result(codec: Codec, plain: Any) -> Any:
+    """Load a method's result, without the fields that a newer class on the leader has added."""
+    _UNKNOWN_FIELDS.are_skipped = True
+    try:
+        return codec.load(plain)
+    finally:
+        _UNKNOWN_FIELDS.are_skipped = False
+
+
+def _default_of(field: records.Field, codec: Codec) -> list[Any]:
+    """Return a list with the encoded default of a field, if that is the same in every process."""
+    if not field.is_required:
+        return [b""]
+    if field.factory is None or not (field.is_constant or field.factory in _CONSTANT_FACTORIES):
+        return []
+    try:
+        return [encode(codec.dump(field.factory(), None))]
+    except Misfit as error:
+        raise SchemaError(f"the default of `{field.name}` {error.problem}") from None
+
+
+def _constrained(codec: Codec, metas: list[msgspec.Meta]) -> Codec:
+    """Return a codec that also checks msgspec's constraints, such as `Meta(ge=0)`."""
+    annotation = operator.getitem(typing.cast(Any, typing.Annotated), (codec.classes[0], *metas))
+    msgspec.msgpack.Decoder(annotation)
+
+    def checked(value: Any) -> Any:
+        try:
+            msgspec.convert(value, annotation)
+        except msgspec.ValidationError as error:
+            raise Misfit(f"breaks a constraint of its annotation ({error})") from None
+        return value
+
+    def dump(value: Any, seen: Seen) -> Any:
+        plain = codec.dump(value, seen)
+        checked(value)
+        return plain
+
+    return codec._replace(dump=dump, load=lambda plain: checked(codec.load(plain)), parts=())
+
+
+# --- annotations ----------------------------------------------------------------------------------
+
+_CONTAINERS: Final[dict[Any, type]] = {
+    **dict.fromkeys((list, abc.Sequence, abc.MutableSequence, abc.Collection), list),
+    **dict.fromkeys((dict, abc.Mapping, abc.MutableMapping), dict),
+    **dict.fromkeys((set, abc.Set, abc.MutableSet), set),
+    **{kind: kind for kind in (tuple, frozenset, collections.deque, collections.defaultdict)},
+    **{kind: kind for kind in (collections.OrderedDict, collections.Counter)},
+}
+_QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
+
+
+def codec_of(annotation: Any, where: str) -> Codec:
+    """Compile an annotation. `where` names the field or parameter in an error.
+
+    Raises:
+        SchemaError: the type cannot be replicated.
+    """
+    try:
+        return _Compiler(where, {}, ()).compile(annotation)
+    except SchemaError:
+        raise
+    except (TypeError, NameError, ValueError, RecursionError) as error:
+        raise SchemaError(
+            f"{where} has a type that cannot be encoded ({error}): define the classes that "
+            "annotations name at the top of a module"
+        ) from None
+
+
+class _Compiler(NamedTuple):
+    """Compiles the annotations inside the records `outer`, whose type variables are `bound`."""
+
+    where: str
+    bound: dict[Any, Codec]
+    outer: tuple[type, ...]
+
+    def compile(self, annotation: Any) -> Codec:
+        """Return the codec of an annotation."""
+        origin, args = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+        if annotation is None or annotation is Any:
+            return ANY if annotation is Any else _SINGLE[_NONE]
+        if origin is typing.Annotated:
+            metas = [each for each in args[1:] if isinstance(each, msgspec.Meta)]
+            return _constrained(self.compile(args[0]), metas) if metas else self.compile(args[0])
+        if isinstance(annotation, typing.TypeVar) and annotation in self.bound:
+            return self.bound[annotation]
+        if isinstance(annotation, typing.NewType):
+            return self.compile(annotation.__supertype__)
+        if getattr(origin, "_name", None) in _QUALIFIERS and args:
+            return self.compile(args[0])
+        if type(origin).__name__ == "TypeAliasType":
+            return self.compile(origin.__value__[args] if args else origin.__value__)
+        if origin is typing.Literal:
+            return _literal(args)
+        if origin in (typing.Union, types.UnionType):
+            return self._union(args)
+        if isinstance(origin, type) and (codec := self._class(origin, args, annotation)):
+            return codec
+        raise SchemaError(
+            f"{self.where} contains the type {getattr(origin, '__name__', origin)}, which cannot "
+            "be replicated: use built-in types, the types of `collections`, `datetime` and "
+            "`decimal`, enums, dataclasses or NumPy arrays. A class with other state can define "
+            "`snapshot` and `restore`"
+        )
+
+    def _union(self, args: tuple[Any, ...]) -> Codec:
+        options: dict[str, Codec] = {}
+        pending = list(args)
+        for arg in pending:
+            codec = self.compile(arg)
+            if codec is ANY:
+                return ANY
+            is_named = codec.shape[0] in ("record", "enum", "flags")
+            tag = (typing.get_origin(arg) or arg).__name__ if is_named else codec.shape[0]
+            if tag == "Annotated":
+                pending.append(typing.get_args(arg)[0])
+            elif options.setdefault(tag, codec) is not codec:
+                raise SchemaError(
+                    f"{self.where} has a union with two kinds of {tag}, which cannot be told "
+                    "apart: join them, as in `list[int | str]`"
+                )
+        return _union(options)
+
+    def _class(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec | None:
+        if kind in _SINGLE:
+            return _SINGLE[kind]
+        if kind in _CONTAINERS:
+            return self._container(_CONTAINERS[kind], args, annotation)
+        if issubclass(kind, enum.Enum):
+            return _enum(kind)
+        if (kind.__module__, kind.__name__) == ("numpy", "ndarray"):
+            return _array(kind)
+        if kind.__module__.startswith("ringleader.placement."):
+            return _placement(kind)
+        if (record := records.record_of(kind, self.where)) is None:
+            return None
+        if kind in self.outer:
+            raise SchemaError(
+                f"{self.where} makes {record.name} contain itself, so its depth has no limit: keep "
+                f"the {record.name} values in a dict, and refer to them by key"
+            )
+        bound = dict(
+            zip(getattr(kind, "__parameters__", ()), map(self.compile, args), strict=False)
+        )
+        codecs = [
+            _Compiler(f"{self.where}.{it.name}", bound, (*self.outer, kind)).compile(it.annotation)
+            for it in record.fields
+        ]
+        try:
+            return _record(record, codecs)
+        except SchemaError as error:
+            raise SchemaError(f"in {self.where}, {error}: correct one of the two") from None
+
+    def _container(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec:
+        is_bare = annotation in (tuple, typing.Tuple)  # noqa: UP006
+        if kind is tuple and not is_bare and ... not in args:
+            return _fixed_tuple([*map(self.compile, args)])
+        first, second = [*(self.compile(arg) for arg in args if arg is not ...), ANY, ANY][:2]
+        if kind in (list, tuple):
+            return _sequence(kind, first)
+        if kind in (set, frozenset):
+            return _set(kind, first)
+        if kind is collections.deque:
+            return _deque(first)
+        if kind is collections.Counter:
+            return _mapping(kind, first, _SINGLE[int])
+        if kind is not collections.defaultdict:
+            return _mapping(kind, first, second)
+        return _mapping(kind, first, second, _factory_of(second) if second.classes else _NONE)

@@ -1,0 +1,236 @@
+"""A live copy of an object, on which methods run. It is a cache of the object's rows."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Mapping
+from typing import Any, Final, TypeAlias
+
+from ringleader.errors import RemoteError, StateError, VersionError
+from ringleader.limits import (
+    OBJECT_CHANGE_BYTES_MAX,
+    OBJECT_COPIES_MAX,
+    OBJECT_RESULT_BYTES_MAX,
+    OBJECT_SMALL_ROWS_MAX,
+)
+from ringleader.services.objects import results
+from ringleader.services.objects.codec import Misfit
+from ringleader.services.objects.context import current
+from ringleader.services.objects.declarations import Signature
+from ringleader.services.objects.models import Model
+from ringleader.services.objects.pages import Edits
+from ringleader.services.objects.rows import ObjectRows
+
+#: The new bytes of rows, or None for those that are deleted.
+RowEdits: TypeAlias = dict[tuple[str, int], bytes | None]
+
+_set: Final = object.__setattr__
+
+
+class Abandoned(BaseException):
+    """Ends a thread whose method has exceeded its deadline."""
+
+
+class LiveCopy:
+    """An instance of a model's class that equals the rows of one object. One thread may use it.
+
+    Args:
+        rows: the object's rows, or None if it does not exist. A field without rows has its default.
+            The rows of a field that the model lacks are ignored, and so stay as they are.
+
+    Attributes:
+        is_valid: becomes False when the copy must be loaded again, instead of being used.
+        is_large: whether loading it takes long.
+
+    Raises:
+        VersionError: the rows hold a value that this version of the class does not know.
+    """
+
+    __slots__ = ("_fields", "_unsaved", "exists", "instance", "is_large", "is_valid", "model")
+
+    def __init__(self, model: Model, rows: ObjectRows | None) -> None:
+        self.model = model
+        self.exists, self.is_valid = rows is not None, True
+        self.is_large = len(rows or ()) > OBJECT_SMALL_ROWS_MAX
+        stored = _by_field(rows or {})
+        #: The rows of the defaults that are not stored yet.
+        self._unsaved: RowEdits = {}
+        self._fields = []
+        for slot in model.slots:
+            if slot.key not in stored:
+                self._unsaved.update({(slot.key, id): data for id, data in slot.default.items()})
+            try:
+                self._fields.append(
+                    (slot, slot.make(slot.codec, stored.get(slot.key, slot.default)))
+                )
+            except MemoryError:
+                raise
+            except Exception as error:
+                raise VersionError(
+                    f"the stored {model.misfit(slot, error)}: restart the members with the newest "
+                    "class"
+                ) from None
+        self.instance = model.build([field.value for _, field in self._fields])
+
+    def command(
+        self, name: str, method: Signature, arguments: bytes
+    ) -> tuple[bytes, RowEdits | None]:
+        """Run a command. Return its result, and its changes or None if the call has no effect."""
+        result, has_run = self.invoke(name, method, arguments)
+        if has_run:
+            try:
+                edits = self.save()
+            except Misfit as error:
+                result = results.refusal(StateError, f"{method.where} changed nothing: {error}")
+            else:
+                if self.exists or edits or not result.startswith(results.FAILED):
+                    edits, self._unsaved, self.exists = self._unsaved | edits, {}, True
+                    return result, edits
+                return result, None  # a command that only raises makes no object
+        self.undo()
+        return result, None
+
+    def query(self, name: str, method: Signature, arguments: bytes) -> bytes:
+        """Run a query, discard what it has changed, and return its result."""
+        result, _ = self.invoke(name, method, arguments)
+        self.undo()
+        return result
+
+    def invoke(self, name: str, method: Signature, arguments: bytes) -> tuple[bytes, bool]:
+        """Run a method. Return its result, and whether its changes may be kept."""
+        try:
+            args = method.arguments(arguments)
+        except Misfit as error:
+            why = f"an argument{error.path} {error.problem}: use the same class as the leader"
+            return results.refusal(VersionError, why), False
+        except Exception:
+            return results.INVALID_ARGUMENTS, False
+        outer, current.name = current.name, name
+        try:
+            value = method.invoke(self.instance, *args)
+        except BaseException as error:
+            if isinstance(error, Abandoned) or (not method.is_command and may_be_signal(error)):
+                raise
+            if isinstance(error, MemoryError):
+                why = f"{method.where} ran out of memory, and changed nothing"
+                return results.refusal(StateError, why), False
+            return results.failure(error, method.exceptions), True
+        finally:
+            current.name = outer
+        try:
+            result = method.encode_result(value)
+            if method.is_command:
+                method.check_result(result)
+        except Exception as error:
+            problem = f"does not have the annotated type ({results.message_of(error)})"
+        else:
+            if len(result) <= OBJECT_RESULT_BYTES_MAX:
+                return result, True
+            problem = f"has {len(result)} bytes, and the limit is {OBJECT_RESULT_BYTES_MAX}"
+        if method.is_command:
+            why = f"{method.where} changed nothing: its result {problem}"
+            return results.refusal(StateError, why), False
+        return results.refusal(RemoteError, f"{method.where} ran, but its result {problem}"), False
+
+    def _values(self) -> list[Any]:
+        try:
+            return self.model.state(self.instance)
+        except Exception as error:
+            raise Misfit(f"the state of {self.model.name} cannot be read ({error!r})") from None
+
+    def save(self) -> RowEdits:
+        """Check the instance after a call, and return the rows that the call has changed.
+
+        Raises:
+            Misfit: the instance cannot be saved. Call `undo` then.
+        """
+        model, instance = self.model, self.instance
+        model.check_attributes(instance)
+        seen: dict[int, Any] = {}
+        differences = []
+        edits: RowEdits = {}
+        values, size = self._values(), 0
+        try:
+            for (slot, field), value in zip(self._fields, values, strict=True):
+                if (difference := field.compare(value, seen)) is not None:
+                    differences.append((slot, field, difference))
+            self.is_valid = False
+            for slot, field, difference in differences:
+                for id, data in field.save(difference).items():
+                    edits[slot.key, id] = data
+                    size += len(data) if data else 0
+                if not model.is_custom:
+                    _set(instance, slot.name, field.value)
+                if size > OBJECT_CHANGE_BYTES_MAX:
+                    raise Misfit(
+                        f"changes by more than {OBJECT_CHANGE_BYTES_MAX} bytes: use several "
+                        "commands, and keep large data in a dict that is a field of its own"
+                    )
+            if model.is_custom and edits:
+                self.instance = model.build([field.value])
+        except Exception as error:
+            raise model.misfit(slot, error) from None
+        self.is_valid = True
+        self.is_large |= len(edits) > OBJECT_SMALL_ROWS_MAX
+        return edits
+
+    def undo(self) -> None:
+        """Discard what a call has changed, or else clear `is_valid`."""
+        model, instance = self.model, self.instance
+        if not self.is_valid:
+            return
+        if model.is_custom:
+            try:
+                self.is_valid = not self.save()
+            except Misfit:
+                self.is_valid = False
+            return
+        for slot, field in self._fields:
+            try:
+                if field.is_clean(getattr(instance, slot.name)):
+                    continue
+            except Exception:
+                pass
+            field.undo()
+            _set(instance, slot.name, field.value)
+        if not model.declared.issuperset(getattr(instance, "__dict__", ())):
+            self.instance = model.build([field.value for _, field in self._fields])
+
+    def follow(self, edits: RowEdits) -> None:
+        """Adopt the changes that commands have made to other copies, or else clear `is_valid`."""
+        self.is_valid = False
+        if self.model.is_custom:
+            return
+        changed: dict[str, Edits] = _by_field(edits)
+        try:
+            for slot, field in self._fields:
+                if slot.key in changed:
+                    field.follow(changed[slot.key])
+                    _set(self.instance, slot.name, field.value)
+        except Exception:  # loading the copy again reports the cause
+            return
+        self.is_valid = True
+
+
+def _by_field(rows: Mapping[tuple[str, int], Any]) -> dict[str, dict[int, Any]]:
+    grouped: dict[str, dict[int, Any]] = {}
+    for (key, id), data in rows.items():
+        grouped.setdefault(key, {})[id] = data
+    return grouped
+
+
+def evict(cache: dict[Any, Any]) -> None:
+    """Bound a cache of things that have `is_large`, by dropping its oldest small ones."""
+    if len(cache) > OBJECT_COPIES_MAX:
+        for key in [*cache][: OBJECT_COPIES_MAX // 4]:
+            if (oldest := cache.pop(key)).is_large:
+                cache[key] = oldest
+
+
+def may_be_signal(error: BaseException) -> bool:
+    """Return whether an exception may come from a signal handler, as that of Ctrl-C does.
+
+    Handlers run on the main thread, where local queries may run too, but never a member.
+    """
+    is_main = threading.current_thread() is threading.main_thread()
+    return is_main and isinstance(error, KeyboardInterrupt | SystemExit)

@@ -1,0 +1,99 @@
+"""The interfaces between work that runs a user's methods, and the threads that do that work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol, TypeAlias
+
+from ringleader.errors import DeadlineExceeded
+from ringleader.services.objects import results
+from ringleader.services.objects.copies import Abandoned
+
+#: A running method: when it began, its deadline in seconds, and its name for messages.
+Ticket: TypeAlias = tuple[float, float, str]
+
+
+@dataclass(slots=True)
+class MethodCounters:
+    """Counts how often one replica has run a method, how often it failed, and how long it took."""
+
+    calls: int = 0
+    errors: int = 0
+    seconds: float = 0.0
+
+    def add(self, result: bytes, seconds: float) -> None:
+        """Count one call."""
+        self.calls += 1
+        self.errors += result.startswith(results.FAILED)
+        self.seconds += seconds
+
+
+class Guard:
+    """Lets another thread take a job away from one whose method has exceeded its deadline.
+
+    Between `begin` and `end`, a job touches nothing but its own live copy. Of `end` and `revoke`,
+    only the first succeeds. So a thread that has lost its job can be interrupted anywhere, or go on
+    for ever, without any effect.
+
+    Attributes:
+        is_local: whether the method runs on its caller's thread, which can still ask the leader.
+    """
+
+    __slots__ = ("_running", "is_local", "is_revoked", "timer")
+
+    def __init__(self, timer: Callable[[], float], *, is_local: bool = False) -> None:
+        self.timer = timer
+        self.is_local, self.is_revoked = is_local, False
+        self._running: dict[Ticket, bool] = {}
+
+    def begin(self, deadline_s: float, where: str) -> Ticket:
+        """Note that a method begins."""
+        ticket = self.timer(), deadline_s, where
+        self._running[ticket] = True
+        return ticket
+
+    def end(self, ticket: Ticket) -> float:
+        """Return the time at which a method ends, or raise `Abandoned` if it was revoked."""
+        if not self._running.pop(ticket, False):
+            raise Abandoned
+        return self.timer()
+
+    def revoke(self, *, at_once: bool = False) -> Ticket | None:
+        """Take the job away if its method is overdue, and return that method."""
+        for ticket in [*self._running]:
+            is_due = at_once or self.timer() > ticket[0] + ticket[1]
+            if is_due and self._running.pop(ticket, False):
+                self.is_revoked = True
+                return ticket
+        return None
+
+
+def overdue(ticket: Ticket) -> bytes:
+    """Return the result of a method that was stopped."""
+    _, deadline_s, where = ticket
+    return results.refusal(
+        DeadlineExceeded,
+        f"{where} was stopped at its deadline of {deadline_s:g} s, and changed nothing: make it "
+        "faster, or pass a longer `deadline=` to its decorator",
+    )
+
+
+class Job(Protocol):
+    """Work that runs a user's methods, on any thread."""
+
+    #: Whether this is a query, of which only so many run at once.
+    is_query: bool
+
+    def run(self, guard: Guard) -> None:
+        """Do the work. After `give_up`, this is called again on another thread, and goes on."""
+
+    def give_up(self, ticket: Ticket) -> None:
+        """Note that the running method was revoked."""
+
+
+class Runner(Protocol):
+    """Runs jobs away from the thread that drives consensus."""
+
+    def run(self, job: Job, done: Callable[[Exception | None], None]) -> None:
+        """Run a job. Call `done` on this thread, at once or later, with the job's own error."""

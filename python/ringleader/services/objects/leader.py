@@ -1,0 +1,414 @@
+"""The replica whose leader runs the methods, and proposes what they have changed.
+
+    CALL ─► queue ─► CommandJob on a thread ─► BATCH ─► the log ─► the rows of all replicas
+    QUERY ─► linearizable point ─► QueryJob on a thread ─► reply
+
+Each batch names the one before it, and takes effect only directly after that. So the state that its
+commands ran on is the state that it changes, whatever entries a change of leader loses or revives.
+A batch that has no effect ends the `Draft`, and its requests are routed again. No result is given
+to a caller before its batch has taken effect.
+
+While the shard replays its commands, this is an ordinary `Replica`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import pairwise
+from typing import Any, Final, NamedTuple
+
+from ringleader.consensus.driver import Driver
+from ringleader.errors import VersionError
+from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
+from ringleader.runtime.base.callbacks import ignore
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.machine import RoutedCommand
+from ringleader.runtime.groups.replica import BUSY, Replica
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.sessions import Session
+from ringleader.services.objects import entries, jobs, results
+from ringleader.services.objects.entries import AGAIN, Args, Batch, BatchId
+from ringleader.services.objects.guard import Runner
+from ringleader.services.objects.jobs import CommandJob, Draft, QueryJob, Run, UpgradeJob
+from ringleader.services.objects.machine import READY, ObjectMachine
+from ringleader.services.objects.values import encode
+
+_CALL: Final = entries.CALL.name
+_UPGRADE: Final = entries.UPGRADE.name
+_NOT_YET: Final = ReplyError(
+    "TRYAGAIN this class needs feature level 6: start all members with this release, and run "
+    "`ringleader cluster upgrade --finish`"
+)
+_WRONG_CLASS: Final = ReplyError("TRYAGAIN the leader's class does not fit the stored data")
+_FAILED: Final = ReplyError("TRYAGAIN internal error: the leader's log has the cause")
+
+
+class _Request(NamedTuple):
+    """A routed command that the leader must run before it can be logged."""
+
+    args: Args
+    waiter: ReplyWaiter
+    origin: Origin | None
+    since_s: float
+    fields: Any
+
+
+class _Proposal(NamedTuple):
+    """Receives the outcome of a batch, and passes it on to the batch's requests.
+
+    Attributes:
+        on_applied: is called with the log index, if the batch takes effect.
+    """
+
+    replica: ObjectReplica
+    draft: Draft
+    id: BatchId
+    requests: list[_Request]
+    on_applied: Callable[[int], None]
+
+    def resolve(self, reply: Any) -> None:
+        """Handle the machine's reply, which is the log index, or None if the batch was void."""
+        if type(reply) is int:
+            del self.draft.ahead[self.id]
+            self.on_applied(reply)
+        else:
+            self.replica.fail(self, reply if reply is BUSY else None)
+
+
+class _Query:
+    """Receives the moment at which a query is linearizable, and then has it run."""
+
+    __slots__ = ("args", "replica", "waiter")
+
+    def __init__(self, replica: ObjectReplica, args: Args, waiter: ReplyWaiter) -> None:
+        self.replica, self.args, self.waiter = replica, args, waiter
+
+    def resolve(self, reply: Any) -> None:
+        """Run the query if the machine has left that to its leader, or else pass the reply on."""
+        if (
+            reply is not READY
+            or (reply := self.replica.query(self.args, self.waiter)) is not PENDING
+        ):
+            self.waiter.resolve(reply)
+
+
+class ObjectReplica(Replica):
+    """One node's replica of a shard of objects. The module's docstring says how it works.
+
+    Args:
+        runner: runs the jobs. One job with commands runs at a time, beside any number of queries.
+
+    Attributes:
+        draft: what this leader expects the state to be, or None.
+    """
+
+    machine: ObjectMachine
+
+    def __init__(
+        self,
+        number: int,
+        driver: Driver,
+        machine: ObjectMachine,
+        clock: ReplicaClock,
+        *,
+        runner: Runner,
+        on_refused: Callable[..., None],
+        on_unknown: Callable[..., None],
+        **more: Any,
+    ) -> None:
+        super().__init__(
+            number,
+            driver,
+            machine,
+            clock,
+            on_refused=self._on_refused,
+            on_unknown=self._on_unknown,
+            **more,
+        )
+        self._runner = runner
+        self._reroute, self._report_unknown = on_refused, on_unknown
+        self._requests: list[_Request] = []
+        self.draft: Draft | None = None
+        #: The requests of the job that runs, and whether an upgrade is being logged.
+        self._running: list[_Request] | None = None
+        self._is_upgrading = False
+        self._batch_count = 0
+
+    # --- requests ------------------------------------------------------------------------------
+
+    @property
+    def queued(self) -> int:
+        """Return the number of commands that are not proposed yet."""
+        return len(self._commands) + len(self._requests)
+
+    def enqueue(self, args: Args, waiter: ReplyWaiter, origin: Origin | None = None) -> int:
+        """Queue a command for the log, or for a job if it runs a user's code."""
+        machine = self.machine
+        if machine.rows is None:
+            if machine.can_begin:
+                return super().enqueue(args, waiter, origin)
+            waiter.resolve(_NOT_YET)
+        elif args[0] not in (_CALL, _UPGRADE) or (fields := entries.parse(args)) is None:
+            return super().enqueue(args, waiter, origin)
+        elif len(self._requests) >= SHARD_QUEUE_COMMANDS_MAX:
+            return 0
+        else:
+            if not self._requests:
+                self.on_dirty(self)
+            self._requests.append(_Request(args, waiter, origin, self.clock.now_s(), fields))
+        return self.sequence or 1  # sessions order the calls, so they need no number of their own
+
+    def read(
+        self,
+        command: RoutedCommand,
+        args: Args,
+        waiter: ReplyWaiter,
+        after: int = 0,
+        origin: Origin | None = None,
+    ) -> Any:
+        """Return the reply to a linearizable query, or `PENDING` if `waiter` gets it later."""
+        reply = super().read(command, args, _Query(self, args, waiter), after, origin)
+        return self.query(args, waiter) if reply is READY else reply
+
+    def query(self, args: Args, waiter: ReplyWaiter) -> Any:
+        """Run a query on the committed state. Return its result, or else `PENDING`."""
+        self.machine.admit()
+        job = QueryJob(self.machine, entries.parse(args))
+        inline: list[Any] = [PENDING]
+
+        def done(error: Exception | None) -> None:
+            reply = (job.result or AGAIN) if error is None else _FAILED
+            if inline:
+                inline[0] = reply
+            else:
+                self.answer([waiter], [reply])
+
+        self._runner.run(job, done)
+        return inline.pop()
+
+    def flush(self, proposes: bool = True) -> bool:
+        """Begin a job with the queued requests if none runs, and then flush like any replica."""
+        waits = False
+        if self._requests and self._running is None and not self._is_upgrading:
+            on_dirty, self.on_dirty = self.on_dirty, ignore  # a short job needs no second turn
+            try:
+                if proposes:
+                    self._begin()
+            finally:
+                self.on_dirty = on_dirty
+            waits = bool(self._requests) and self._running is None and not self._is_upgrading
+        return super().flush(proposes) or waits
+
+    def time_out_commands(self, timeout_s: float) -> None:
+        """Also refuse the requests that have waited too long for a job, and end a stale draft."""
+        super().time_out_commands(timeout_s)
+        if not self.leads or timeout_s < 0:
+            self.draft = None
+            if self._running:
+                running, self._running = self._running, []
+                self._refuse(running)
+        if self._requests and self._requests[0].since_s < self.clock.now_s() - timeout_s:
+            requests, self._requests = self._requests, []
+            self._refuse(requests)
+
+    # --- jobs ----------------------------------------------------------------------------------
+
+    def _begin(self) -> None:
+        """Begin a job with the first requests, or end them, unless they have to wait."""
+        requests = self._requests
+        if not self.leads or self.failed is not None:
+            self._requests = []
+            self._refuse(requests)
+        elif (draft := self._current_draft()) is None:
+            return
+        elif draft.binding.problem:
+            self._requests, self.draft = [], None
+            self._answer(requests, _WRONG_CLASS)
+        elif requests[0].args[0] == _CALL:
+            self._begin_commands(draft)
+        elif not draft.ahead:
+            self._begin_upgrade(draft, requests.pop(0))
+
+    def _current_draft(self) -> Draft | None:
+        """Return the draft, or a new one if it no longer holds, or None if it is too early."""
+        draft, rows, core = self.draft, self.machine.rows, self.core
+        assert rows is not None
+        if (
+            draft is None
+            or draft.term != core.term
+            or draft.rows is not rows
+            or (not draft.ahead and draft.last != rows.last)
+        ):
+            self.draft = None
+            if self.inflight or core.last_applied < core.term_start or self.restoring:
+                return None
+            binding = self.machine.admit()
+            draft = self.draft = Draft(core.term, rows, binding, rows.last, binding.news)
+        if not draft.ahead:
+            draft.sessions.clear()
+        draft.now_ms = max(draft.now_ms, self.time_ms())
+        return draft
+
+    def _next_id(self, draft: Draft) -> BatchId:
+        self._batch_count += 1
+        return draft.term, self._batch_count
+
+    def _begin_commands(self, draft: Draft) -> None:
+        runs = []
+        for request in self._requests:
+            if request.args[0] != _CALL:
+                break
+            id, watermark, calls = request.fields
+            session = draft.sessions.get(id)
+            if session is None and (own := self.machine.sessions.peek(id)) is not None:
+                session = Session(own.is_ordered, 0, own.watermark, own.results.copy())
+                draft.sessions[id] = session
+            runs.append(Run(id, watermark, calls, session))
+        self._running, self._requests = self._requests[: len(runs)], self._requests[len(runs) :]
+        job = CommandJob(self.machine, draft, self._next_id(draft), runs)
+        self._runner.run(job, partial(self._end_commands, draft, job))
+
+    def _end_job(self, draft: Draft, error: Exception | None) -> list[_Request]:
+        """Return the requests of the job that has ended. If its work is useless, end them too."""
+        requests, self._running = self._running or [], None
+        if self._requests:
+            self.on_dirty(self)
+        if error is None and draft is self.draft and self.leads and draft.term == self.term:
+            return requests
+        self.draft = None
+        if error is None:
+            self._refuse(requests)
+        else:
+            self._answer(requests, _FAILED)
+        return []
+
+    def _end_commands(self, draft: Draft, job: CommandJob, error: Exception | None) -> None:
+        if not (requests := self._end_job(draft, error)):
+            return
+        runs = job.runs[: job.done]
+        self._requests[:0] = requests[job.done :]
+        del requests[job.done :]
+
+        def answer(index: int) -> None:
+            replies = [jobs.reply_to(run, index) for run in runs]
+            self.answer([request.waiter for request in requests], replies)
+
+        sessions = [(it.id, it.watermark, it.new) for it in runs if it.session is not None]
+        news, draft.news = draft.news, {}
+        batch = Batch(
+            draft.last, job.id, draft.now_ms, job.claim, sessions, [*job.changes.values()], news
+        )
+        draft.ahead[job.id] = job.changes
+        self._propose_batch(draft, batch, requests, answer)
+
+    def _propose_batch(
+        self, draft: Draft, batch: Batch, requests: list[_Request], then: Callable[[int], None]
+    ) -> None:
+        draft.last = batch.id
+        proposal = _Proposal(self, draft, batch.id, requests, then)
+        if not super().enqueue([entries.BATCH.name, encode(batch)], proposal):
+            self.fail(proposal, BUSY)
+
+    # --- upgrades ------------------------------------------------------------------------------
+
+    def _begin_upgrade(self, draft: Draft, request: _Request) -> None:
+        """Begin to convert the class that a request names, unless that is done or impossible."""
+        catalog = self.machine.catalog
+        reply = results.refusal(VersionError, entries.NOT_UPGRADED)
+        for kind, models in catalog.versions.items():
+            for at, step in enumerate(pairwise(catalog.fingerprints(kind))):
+                active = models.index(draft.binding.models[kind])
+                if step == request.fields and active == at:
+                    self._running = [request]
+                    job = UpgradeJob(self.machine, draft, models[at], models[at + 1])
+                    self._runner.run(job, partial(self._end_conversion, draft, job))
+                    return
+                if step == request.fields and active > at:
+                    reply = encode(self.machine.upgraded_index)
+        self._answer([request], reply)
+
+    def _end_conversion(self, draft: Draft, job: UpgradeJob, error: Exception | None) -> None:
+        requests = self._end_job(draft, error)
+        if job.failure is not None:
+            self._answer(requests, job.failure)
+        elif requests:
+            self._is_upgrading = True
+            self._stage(draft, job.batches(), requests, 0)
+
+    def _stage(
+        self, draft: Draft, parts: Iterator[dict[str, Any]], requests: list[_Request], index: int
+    ) -> None:
+        """Propose the next batch of an upgrade, or answer once the last one has taken effect."""
+        part = next(parts, None)
+        if part is not None and draft is self.draft:
+            batch = Batch(draft.last, self._next_id(draft), draft.now_ms, **part)
+            draft.ahead[batch.id] = {}
+            self._propose_batch(
+                draft, batch, requests, partial(self._stage, draft, parts, requests)
+            )
+            return
+        self._is_upgrading, self.draft = False, None
+        self.on_dirty(self)
+        if part is None:
+            self._answer(requests, encode(index))
+        else:
+            self._refuse(requests)
+
+    # --- failures ------------------------------------------------------------------------------
+
+    def fail(self, proposal: _Proposal, reply: ReplyError | None) -> None:
+        """End a batch that has had no effect. Without a reply, its requests are routed again."""
+        self._end_draft(proposal)
+        if reply is None:
+            self._refuse(proposal.requests)
+        else:
+            self._answer(proposal.requests, reply)
+
+    def _end_draft(self, proposal: _Proposal) -> None:
+        if proposal.draft is self.draft:
+            self.draft = None
+        if proposal.requests[0].args[0] == _UPGRADE:
+            self._is_upgrading = False
+        self.on_dirty(self)
+
+    def _answer(self, requests: list[_Request], reply: bytes | ReplyError) -> None:
+        self.answer([request.waiter for request in requests], [reply] * len(requests))
+
+    def _refuse(self, requests: list[_Request]) -> None:
+        if requests:
+            commands, waiters, origins, times, _ = map(list, zip(*requests, strict=True))
+            self._reroute(self, commands, waiters, origins, min(times))
+
+    def _on_refused(
+        self,
+        _: Replica,
+        commands: list[Args],
+        waiters: list[ReplyWaiter],
+        origins: list[Origin | None],
+        since_s: float,
+    ) -> None:
+        """Have the callers' own commands routed again. A batch never leaves its leader."""
+        requests = []
+        for args, waiter, origin in zip(commands, waiters, origins, strict=True):
+            if isinstance(waiter, _Proposal):
+                self._end_draft(waiter)
+                requests += waiter.requests
+            else:
+                requests.append(_Request(args, _inner(waiter), origin, since_s, None))
+        self._refuse(requests)
+
+    def _on_unknown(self, _: Replica, commands: list[Args], waiters: list[ReplyWaiter]) -> None:
+        own: list[tuple[Args, ReplyWaiter]] = []
+        for args, waiter in zip(commands, waiters, strict=True):
+            if isinstance(waiter, _Proposal):
+                self._end_draft(waiter)
+                own += [(request.args, request.waiter) for request in waiter.requests]
+            else:
+                own.append((args, _inner(waiter)))
+        self._report_unknown(self, [args for args, _ in own], [waiter for _, waiter in own])
+
+
+def _inner(waiter: ReplyWaiter) -> ReplyWaiter:
+    return waiter.waiter if isinstance(waiter, _Query) else waiter

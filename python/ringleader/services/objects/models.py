@@ -1,0 +1,385 @@
+"""Describes the classes of a member, and decides which of their versions fits a shard's data.
+
+A *model* is one version of a class, as the leader runs it. A shard stores an `Outline` of the model
+that its data follows. A member may run any model that only adds to that outline (`shapes.py`), and
+its leader then stores the new outline.
+
+A class is stored under its *kind*: the empty string for the first class of `replicate`, and its
+name for each further one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from ringleader.errors import ArgumentError, SchemaError, VersionError
+from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
+from ringleader.services.objects import fields, records, shapes
+from ringleader.services.objects.codec import Codec, Misfit, codec_of
+from ringleader.services.objects.declarations import (
+    Declaration,
+    Signature,
+    fingerprint_of,
+    predecessor,
+)
+from ringleader.services.objects.methods import CodedMethod, built_in
+from ringleader.services.objects.rows import ObjectRows
+from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
+
+_REMEDY: Final = (
+    "Run the class that wrote the data. For such a change, keep that class, and add a new one with "
+    "the class method `upgrade(cls, old)`."
+)
+
+
+class Outline(msgspec.Struct, array_like=True, frozen=True):
+    """What a shard stores about a class.
+
+    Attributes:
+        name, older: the names of the class and of the one that its `upgrade` converts, or "".
+        label: the class's constant `version`.
+        shape: the fields, as those of a record.
+        commands: the sorted descriptions of the commands.
+    """
+
+    name: str
+    older: str
+    label: int | str | None
+    shape: list[Any]
+    commands: list[str]
+
+    def is_same_class(self, other: Outline) -> bool:
+        """Return whether the two differ at most in their names."""
+        return (self.label, self.shape, self.commands) == (other.label, other.shape, other.commands)
+
+
+_decode_outline: Final = decoder(Outline)
+
+
+class Slot(NamedTuple):
+    """A field of a model: its attribute, its stored name, and the rows of its default."""
+
+    name: str
+    key: str
+    codec: Codec
+    make: fields.MakeField
+    default: dict[int, bytes]
+
+
+class Model(Declaration):
+    """One version of a class whose changes are replicated.
+
+    Attributes:
+        forms: all forms of all methods, by fingerprint.
+        delete, names: the built-in methods.
+        stored: the encoded `outline`.
+
+    Raises:
+        SchemaError: the class cannot be replicated safely.
+    """
+
+    def __init__(self, cls: type, kind: str) -> None:
+        super().__init__(cls)
+        self.kind = kind
+        self.declared = frozenset(self.fields)
+        codecs = [codec_of(it, f"{self.name}.{name}") for name, it in self.annotations.items()]
+        coded = [CodedMethod(cls, *each, self.exceptions, kind) for each in self.marked.items()]
+        self.methods = {method.name: method.preferred for method in coded}
+        self.delete, self.names = built_in("delete", kind), built_in("names", kind)
+        forms = [*coded, *(it.fallback for it in coded if it.fallback), self.delete, self.names]
+        self.forms: dict[int, Signature] = {form.fingerprint: form for form in forms}
+        first, second = self.new_pair()
+        self.slots = [
+            Slot(name, records.key_of(name, it), codec, fields.field_class(codec, default), {})
+            for (name, it), codec, default in zip(
+                self.annotations.items(), codecs, self.state(first), strict=True
+            )
+        ]
+        records.check_keys((slot.key for slot in self.slots), self.name)
+        older = predecessor(cls)
+        outline = Outline(
+            self.name,
+            "" if older is None else older.__name__,
+            self.label,
+            ["record", self._read_defaults(first, second)],
+            sorted(method.description for method in coded if method.is_command),
+        )
+        self.stored = encode(outline)
+        self.outline: Outline = _decode_outline(self.stored)
+        if len(self.stored) > OBJECT_DESCRIPTION_BYTES_MAX:
+            raise SchemaError(
+                f"the fields and defaults of {self.name} take more than "
+                f"{OBJECT_DESCRIPTION_BYTES_MAX} bytes: fill large fields with a command"
+            )
+        self.fingerprint = fingerprint_of(repr((outline.label, outline.shape, outline.commands)))
+
+    def _read_defaults(self, first: Any, second: Any) -> dict[str, Any]:
+        """Give the slots their default rows, and return the shape and default of each."""
+        seen: dict[int, Any] = {}
+        try:
+            one, other = (
+                {key: data for part in self.rows_of(each, seen) for key, data in part.items()}
+                for each in (first, second)
+            )
+        except DECODE_ERRORS as error:
+            raise SchemaError(
+                f"in a new instance, {error}. Give each field a default of its own with the "
+                "annotated type"
+            ) from None
+        described = {}
+        for slot, value in zip(self.slots, self.state(first), strict=True):
+            slot.default.update({id: data for (key, id), data in one.items() if key == slot.key})
+            if slot.default != {id: data for (key, id), data in other.items() if key == slot.key}:
+                raise SchemaError(
+                    f"the default of {self.name}.{slot.name} differs between two instances, so it "
+                    "would differ between members: use a constant, and set the value in a command"
+                )
+            described[slot.key] = [slot.codec.shape, encode(slot.codec.dump(value, None))]
+        return dict(sorted(described.items()))
+
+    def check_attributes(self, instance: Any) -> None:
+        """Raise `Misfit` if an instance has an attribute that is not a field."""
+        if not self.is_custom and (name := records.undeclared_attribute(instance, self.declared)):
+            problem = "is not a field, so it cannot be saved: declare it with an annotation"
+            raise Misfit(problem).within(f"{self.name}.{name}")
+
+    def misfit(self, slot: Slot, error: Exception) -> Misfit:
+        """Return the error for a field whose value could not be encoded or loaded."""
+        found = error if isinstance(error, Misfit) else Misfit(f"cannot be saved ({error!r:.300})")
+        return found.within(f"{self.name}.{slot.name}")
+
+    def rows_of(self, instance: Any, seen: dict[int, Any]) -> Iterator[ObjectRows]:
+        """Yield all rows of an ordinary instance, a few at a time.
+
+        Raises:
+            Misfit: a value does not fit its annotation.
+        """
+        self.check_attributes(instance)
+        for slot, value in zip(self.slots, self.state(instance), strict=True):
+            try:
+                for rows in fields.rows_of(slot.make, slot.codec, value, seen):
+                    yield {(slot.key, id): data for id, data in rows.items()}
+            except MemoryError:
+                raise
+            except Exception as error:
+                raise self.misfit(slot, error) from None
+
+    def compared_bytes(self, rows: ObjectRows) -> int:
+        """Return the size of those of an object's fields that every call compares in full."""
+        keys = {
+            slot.key
+            for slot in self.slots
+            if self.is_custom or (slot.make in fields.UNTRACKED and not slot.codec.is_immutable)
+        }
+        return sum(len(data) for (key, _), data in rows.items() if key in keys)
+
+
+class Binding(NamedTuple):
+    """The models that fit a shard's data.
+
+    Attributes:
+        models: the active model of each kind.
+        forms: the model and the method for each fingerprint.
+        news: the outlines that the leader must store before it runs a command, by kind.
+        problem: why this member cannot use the shard's data, or "". The rest is then empty.
+    """
+
+    models: dict[str, Model]
+    forms: dict[int, tuple[Model, Signature]]
+    news: dict[str, bytes]
+    problem: str = ""
+
+
+class Catalog:
+    """Holds the classes of a member or a client, each with its earlier versions.
+
+    Attributes:
+        versions: the models of each kind, the oldest first. It is empty if only replay supports the
+            class.
+        newest: the first class, as callers use it.
+        choice: the class's `__replay__`, or None if it has none.
+        why_replayed: why the class must be replayed although it has not asked for that, or "".
+
+    Raises:
+        SchemaError: one of the classes cannot be replicated safely.
+    """
+
+    def __init__(self, cls: type, others: Sequence[type] = ()) -> None:
+        self.choice: bool | None = getattr(cls, "__replay__", None)
+        if self.choice not in (None, True, False):
+            raise SchemaError(f"__replay__ must be True or False, not {self.choice!r}")
+        if isinstance(others, type) or not all(isinstance(other, type) for other in others):
+            raise SchemaError(f"others must be a list of classes, not {others!r}")
+        self.versions: dict[str, tuple[Model, ...]] = {}
+        self._schema: Schema | None = None
+        self._why_not_replayed = self.why_replayed = ""
+        try:
+            self._schema = Schema(cls)
+        except SchemaError as error:
+            if self.choice:
+                raise
+            self._why_not_replayed = str(error)
+        try:
+            self.versions[""] = _models_of(cls, "")
+        except SchemaError as error:
+            if self._schema is None or others or self.choice is False:
+                raise
+            self.why_replayed = str(error)
+        self.wants_replay = bool(self.choice or self.why_replayed)
+        self.newest: Declaration = (
+            self.schema.newest if self.wants_replay else self.versions[""][-1]
+        )
+        self._by_class: dict[type, Declaration] = {cls: self.newest}
+        for other in others:
+            if self.choice or getattr(other, "__replay__", None):
+                raise SchemaError("a class with `__replay__ = True` must be the cluster's only one")
+            models = _models_of(other, _kind_of(other))
+            if other in self._by_class or models[-1].kind in self.versions:
+                raise SchemaError(
+                    f"two classes would be stored as {models[-1].kind}: pass each once"
+                )
+            self.versions[models[-1].kind], self._by_class[other] = models, models[-1]
+
+    @property
+    def can_replay(self) -> bool:
+        """Return whether every replica could run the commands of the first class."""
+        return self._schema is not None
+
+    @property
+    def schema(self) -> Schema:
+        """Return the first class and its earlier versions, for replay.
+
+        Raises:
+            VersionError: replay does not support the class.
+        """
+        if self._schema is None:
+            raise VersionError(
+                "the stored data is still replayed, which this class does not allow: "
+                f"{self._why_not_replayed}. Run the class that wrote it, until the cluster is "
+                "at feature level 6, and status() shows that no shard replays"
+            )
+        return self._schema
+
+    def find(self, cls: type | None) -> Declaration:
+        """Return one of the classes as callers use it, and for None the first."""
+        if cls is None:
+            return self.newest
+        if not isinstance(cls, type) or cls not in self._by_class:
+            known = ", ".join(each.name for each in self._by_class.values())
+            raise ArgumentError(f"{cls!r} is none of the classes {known}: add it to `others`")
+        return self._by_class[cls]
+
+    def fingerprints(self, kind: str) -> list[int]:
+        """Return the numbers by which an upgrade names a class's versions, the oldest first."""
+        if not kind and self._schema is not None:
+            return [version.fingerprint for version in self._schema.versions]
+        return [model.fingerprint for model in self.versions[kind]]
+
+    def method_names(self) -> list[str]:
+        """Return the names of all methods of all versions, with the kind as a prefix."""
+        models = [model for versions in self.versions.values() for model in versions]
+        replayed = [] if models else [name for it in self.schema.versions for name in it.methods]
+        return replayed + [f"{it.kind}.{name}".lstrip(".") for it in models for name in it.methods]
+
+    @property
+    def query_s_max(self) -> float:
+        """Return the longest deadline of any query, or 0 if the class is replayed."""
+        models = [] if self.wants_replay else [it for each in self.versions.values() for it in each]
+        methods = [method for model in models for method in model.methods.values()]
+        return max((it.deadline_s for it in methods if not it.is_command), default=0)
+
+    @property
+    def has_old_classes(self) -> bool:
+        """Return whether any class has an earlier version."""
+        return any(len(self.fingerprints(kind)) > 1 for kind in self.kinds)
+
+    @property
+    def kinds(self) -> list[str]:
+        """Return the names under which the classes are stored."""
+        return list(self.versions or [""])
+
+    @property
+    def fingerprint(self) -> int:
+        """Return a number that is equal on members with the same newest classes."""
+        return sum(self.fingerprints(kind)[-1] for kind in self.kinds) % 2**64
+
+    def bind(self, outlines: Mapping[str, bytes], *, may_lag: bool) -> Binding:
+        """Choose the models for a shard that has stored these outlines.
+
+        Args:
+            may_lag: accept outlines that add to the models. That is for a member which was running
+                when a newer leader stored them. It keeps the fields that it does not know.
+        """
+        binding = Binding({}, {}, {})
+        try:
+            if not self.versions:
+                raise VersionError(f"the shard no longer replays commands, but {self.why_replayed}")
+            for kind in [] if may_lag else outlines.keys() - self.versions.keys():
+                raise VersionError(f"the stored data has the class {kind}: add it to `others`")
+            for kind, models in self.versions.items():
+                model, lags = models[-1], False
+                if kind in outlines:
+                    model, lags = _fitting(models, outlines[kind], may_lag)
+                if not lags and model.stored != outlines.get(kind):
+                    binding.news[kind] = model.stored
+                binding.models[kind] = model
+                binding.forms.update({id: (model, form) for id, form in model.forms.items()})
+        except VersionError as error:
+            return Binding({}, {}, {}, str(error))
+        except (LookupError, AttributeError, StopIteration, *DECODE_ERRORS) as error:
+            return Binding({}, {}, {}, f"the stored outline of a class is invalid: {error!r}")
+        return binding
+
+
+def _kind_of(cls: type) -> str:
+    """Return the name under which a further class is stored."""
+    kind = getattr(cls, "__stored_as__", None)
+    if kind is None and predecessor(cls) is not None:
+        raise SchemaError(
+            f"{cls.__name__} is a new version of a class in `others`, and must keep the name under "
+            'which its objects are stored: give it an attribute such as `__stored_as__ = "Queue"`'
+        )
+    if kind is not None and not (isinstance(kind, str) and kind.isidentifier()):
+        raise SchemaError(f"{cls.__name__}.__stored_as__ must be a class's name, not {kind!r}")
+    return kind or cls.__name__
+
+
+def _models_of(cls: type, kind: str) -> tuple[Model, ...]:
+    """Return the versions of a class, the oldest first."""
+    models = [Model(cls, kind)]
+    while (older := predecessor(models[-1].cls)) is not None:
+        model = Model(older, kind)
+        for twin in models:
+            if twin.outline.is_same_class(model.outline):
+                raise SchemaError(
+                    f"{twin.name} has the same fields and commands as its earlier version "
+                    f"{model.name}, so the log cannot tell them apart: give it a number of its "
+                    "own, as in `version: ClassVar[int] = 2`"
+                )
+        models.append(model)
+    return tuple(reversed(models))
+
+
+def _fitting(models: Sequence[Model], outline: bytes, may_lag: bool) -> tuple[Model, bool]:
+    """Return the version that the stored outline stands for, and whether it lags behind that.
+
+    An edited class is taken for the version with its name and its predecessor, or else for the
+    oldest. So data is neither converted twice, nor taken over by a class without its conversion.
+    """
+    stored = _decode_outline(outline)
+    same = [it for it in models if it.outline.is_same_class(stored)]
+    named = [it for it in models if (it.name, it.outline.older) == (stored.name, stored.older)]
+    model = [*same, *named, models[0]][0]
+    own = model.outline
+    why = shapes.obstacle(stored.shape, own.shape, model.name)
+    if own.label != stored.label:
+        why = f"it has the version {stored.label!r}, and {model.name} has {own.label!r}"
+    elif why and may_lag and not shapes.obstacle(own.shape, stored.shape, model.name):
+        return model, True
+    if why:
+        raise VersionError(f"the stored data does not fit the class {model.name}: {why}. {_REMEDY}")
+    return model, False

@@ -1,0 +1,142 @@
+"""Programs, directories and clients of the last release go through a rolling upgrade under load."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from cluster.releases import FIFTH, release
+from runtime.counter import wait_for
+from support.ports import free_ports
+
+#: The same program runs with both releases. It evaluates each line of its input.
+PROGRAM = """\
+import enum, json, sys, threading, time
+from dataclasses import dataclass, field
+from ringleader.replicated import command, connect, now, query, replicate
+
+class State(enum.Enum):
+    OPEN = 1
+    DONE = 2
+
+@dataclass
+class Order:
+    id: str
+    state: State = State.OPEN
+    at: float = 0.0
+
+@dataclass
+class Book:
+    orders: dict[str, Order] = field(default_factory=dict)
+    ids: list[str] = field(default_factory=list)
+
+    @command
+    def add(self, order: Order) -> int:
+        self.orders[order.id] = order
+        order.at = now()
+        if self.ids:
+            self.orders[self.ids[-1]].state = State.DONE
+        self.ids.append(order.id)
+        return len(self.ids)
+
+    @query
+    def all(self) -> list[Order]:
+        return [self.orders[id] for id in self.ids]
+
+def load(name):
+    while not stop.wait(0.02):
+        id = f"{name}.{len(results)}"
+        results[id] = book.add(Order(id))
+
+def history():
+    return [(it.id, it.state.name) for it in book.all.local()]
+
+options, results, stop = json.loads(sys.argv[1]), {}, threading.Event()
+it = connect(Book, **options) if "addresses" in options else replicate(Book, **options).start()
+book = it.get(timeout=120)
+for line in sys.stdin:
+    print(json.dumps(eval(line)), flush=True)
+"""
+LOAD = "(caller := threading.Thread(target=load, args=[{!r}])).start()"
+
+
+class Program:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
+        self.process = process
+
+    def __call__(self, expression: str) -> Any:
+        assert self.process.stdout is not None
+        print(expression, file=self.process.stdin, flush=True)
+        return json.loads(self.process.stdout.readline())
+
+
+@contextmanager
+def program(root: Path, options: dict[str, Any], old: Path | None) -> Iterator[Program]:
+    environment = os.environ | ({"PYTHONPATH": str(old), "RINGLEADER_PURE": "1"} if old else {})
+    line = [sys.executable, "-c", PROGRAM, json.dumps(options)]
+    pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
+    with subprocess.Popen(line, cwd=root, env=environment, **pipes) as process:
+        try:
+            yield Program(process)
+        finally:
+            process.kill()
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_rolling_upgrade_under_load(tmp_path: Path, consensus: str) -> None:
+    old, ports = release(FIFTH, tmp_path / "old"), free_ports(6)
+    peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
+    with ExitStack() as stack:
+
+        def start(name: str, source: Path | None) -> Program:
+            options = {"me": name, "members": peers, "directory": name, "consensus": consensus}
+            options["port"] = ports[3 + "abc".index(name)]  # type: ignore[assignment]
+            return stack.enter_context(program(tmp_path, options, source))
+
+        def progress() -> None:
+            for client in clients:
+                count = client("len(results)")
+                wait_for(lambda c=client, n=count: c("len(results)") > n + 5, "commands")
+
+        members = {name: start(name, old) for name in "abc"}
+        addresses = {"addresses": [f"127.0.0.1:{port}" for port in ports[3:]]}
+        clients = [stack.enter_context(program(tmp_path, addresses, it)) for it in (old, None)]
+        for name, client in zip(("old", "new"), clients, strict=True):
+            client("book.all() and None")
+            client(LOAD.format(name))
+        for name in "abc":
+            progress()
+            members[name]("it.stop()")
+            members[name] = start(name, None)
+            members[name]("it.wait_ready(120)")
+        replays = "it.status()['objects']['shards'][0]['replays']"
+        assert all(member(replays) for member in members.values())
+        finish = [sys.executable, "-m", "ringleader", "cluster", "upgrade", "--finish", "--dir=a"]
+        subprocess.run(finish, cwd=tmp_path, check=True, capture_output=True)
+        wait_for(lambda: not any(member(replays) for member in members.values()), "the switch")
+        progress()
+        members["a"].process.kill()
+        members["a"].process.wait()
+        members["a"] = start("a", None)
+        members["a"]("it.wait_ready(120)")
+        progress()
+
+        results = {}
+        for client in clients:
+            assert client("caller.is_alive()"), "a call has failed"
+            results |= client("stop.set() or caller.join() or results")
+        ids = sorted(results, key=results.__getitem__)
+        assert sorted(results.values()) == [*range(1, len(ids) + 1)]
+        expected = [[id, "OPEN" if id == ids[-1] else "DONE"] for id in ids]
+        for each in (*members.values(), *clients):
+            wait_for(lambda it=each: it("history()") == expected, "the same history everywhere")
+        members["b"]("it.backup('backup')")  # a majority confirms the checksum of the rows
+        assert [it("it.status()['problems']") for it in members.values()] == [[]] * 3

@@ -1,0 +1,147 @@
+"""The stored form of changes stays readable, needs no class, and survives damage."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+from services.objects.test_codec import VALUES
+from support.object_shard import Item, Shard, Shop, restored
+
+from ringleader.consensus.ready import BytesSource
+from ringleader.errors import FormatError
+from ringleader.services.objects import entries, snapshots
+from ringleader.services.objects.codec import codec_of
+from ringleader.services.objects.copies import LiveCopy
+from ringleader.services.objects.decorators import command
+from ringleader.services.objects.entries import Batch
+from ringleader.services.objects.guard import Guard
+from ringleader.services.objects.jobs import CommandJob, Draft, Run
+from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.methods import KeyedMethod
+from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.pages import decode
+from ringleader.services.objects.values import encode
+
+VECTORS = Path(__file__).parents[2] / "vectors" / "objects_changes.json"
+
+
+@dataclass
+class Stranger:
+    weight: float = 0.0
+
+    @command
+    def clear(self) -> None:
+        self.weight = 0.0
+
+
+def batch_of(shard: Shard, *calls: tuple[str, Any, tuple[Any, ...]]) -> entries.Args:
+    """Run calls as the leader does, and return the command that holds their changes."""
+    machine = shard.leader
+    assert machine.rows is not None
+    id, _, _, _ = machine.sessions.rows()[0]
+    session = restored(machine).sessions.peek(id)
+    assert session is not None
+    first = max(session.results, default=0) + 1
+    packed = [
+        (number, name, method.fingerprint, 0, method.pack(args, {}))
+        for number, (name, method, args) in enumerate(calls, first)
+    ]
+    draft = Draft(1, machine.rows, machine.binding, machine.rows.last, {}, shard.time_ms)
+    job = CommandJob(machine, draft, (1, first), [run := Run(id, first, packed, session)])
+    job.run(Guard(float))
+    sessions = [(id, first, run.new)]
+    batch = Batch(draft.last, job.id, shard.time_ms, None, sessions, [*job.changes.values()])
+    return [entries.BATCH.name, encode(batch)]
+
+
+def switched() -> Shard:
+    """Return a shard that has replayed some commands, has switched, and has made changes."""
+    level: list[int] = []
+    shard = Shard(Shop, may_switch=lambda: bool(level))
+    shard.call("offer", [Item("tea", 2.5)])
+    shard.call("fill", 40, on="gone")
+    level.append(6)
+    shard.commit()
+    model = shard.leader.binding.models[""]
+    add, fill, offer = (model.methods[name] for name in ("add", "fill", "offer"))
+    shard.commit(batch_of(shard, ("", KeyedMethod(add, "key"), (5,)), ("é", fill, (40,))))
+    shard.commit(batch_of(shard, ("gone", model.delete, ()), ("", offer, ([Item("milk")],))))
+    return shard
+
+
+def recorded() -> dict[str, Any]:
+    shard = switched()
+    return {
+        "entries": [entry.hex() for entry in shard.log],
+        "snapshot": shard.leader.snapshot().hex(),
+        "values": [encode(codec_of(kind, "x").dump(value, {})).hex() for kind, value in VALUES],
+    }
+
+
+def test_the_recorded_bytes_are_written_and_read() -> None:
+    vectors = json.loads(VECTORS.read_text("utf-8"))
+    assert recorded() == vectors
+    machine = restored(ObjectMachine(Catalog(Shop)), bytes.fromhex(vectors["snapshot"]))
+    assert machine.rows is not None
+    shop = LiveCopy(machine.binding.models[""], machine.rows.get("", "")).instance
+    assert (shop, machine.count) == (Shop(5, {}, [Item("tea", 2.5), Item("milk")]), 2)
+    for (kind, value), data in zip(VALUES, vectors["values"], strict=True):
+        assert repr(codec_of(kind, "x").load(decode(bytes.fromhex(data)))) == repr(value)
+
+
+def test_a_replica_needs_no_class_to_follow_the_log() -> None:
+    shard = switched()
+    follower = restored(ObjectMachine(Catalog(Stranger)), shard.leader.snapshot())
+    shard.machines.append(follower)
+    shard.commit(batch_of(shard, ("", shard.leader.binding.models[""].methods["add"], (1,))))
+    assert follower.snapshot() == shard.leader.snapshot()
+    assert "Stranger.items is stored" in follower.binding.problem
+
+
+def test_a_batch_takes_effect_only_on_the_state_that_it_was_made_for() -> None:
+    shard = switched()
+    add = shard.leader.binding.models[""].methods["add"]
+    first, rival = batch_of(shard, ("", add, (1,))), batch_of(shard, ("", add, (2,)))
+    assert shard.commit(first, rival, first) == [len(shard.log), None, None]
+    late = batch_of(shard, ("", add, (1,)))
+    closing = entries.close_args(shard.leader.sessions.rows()[0][0])
+    assert shard.commit(closing, late)[1] is None
+
+
+def test_a_snapshot_shows_no_later_batch() -> None:
+    shard = switched()
+    before, cut = shard.leader.snapshot(), shard.leader.cut()
+    model = shard.leader.binding.models[""]
+    shard.commit(batch_of(shard, ("", model.methods["add"], (1,)), ("é", model.delete, ())))
+    assert b"".join(iter(cut.read, b"")) == before != shard.leader.snapshot()
+    assert snapshots.count_objects(BytesSource(before)) == 2
+
+
+def test_damaged_bytes_raise_only_format_errors() -> None:
+    random, shard = Random(1), switched()
+    snapshot = shard.leader.snapshot()
+
+    def damaged(data: bytes) -> bytes:
+        at = random.randrange(len(data))
+        return data[:at] + random.randbytes(random.choice((0, 1, 1, 1))) + data[at + 1 :]
+
+    for _ in range(400):
+        with contextlib.suppress(FormatError):
+            machine = restored(shard.leader, damaged(snapshot))
+            machine.binding  # noqa: B018
+        with contextlib.suppress(FormatError):
+            log: Any = [*enumerate(shard.log[:-2], 1), (9, damaged(shard.log[-2]))]
+            ObjectMachine(shard.leader.catalog).apply(log)
+
+
+def test_a_lost_or_repeated_frame_is_found() -> None:
+    *first, rows, end = iter(switched().leader.cut().read, b"")
+    for frames in ([*first, end], [*first, rows, rows, end]):
+        with pytest.raises(FormatError, match="other rows than it announces"):
+            snapshots.count_objects(BytesSource(b"".join(frames)))
