@@ -96,11 +96,11 @@ inline enter_term(r, t) {
     fi
 }
 
-/* A voter that was removed may have to lead until its removal is committed. */
-#ifdef A_LEARNER_MAY_LEAD /* a possible mend of the open fault in README.md */
-#define may_lead(r) (last[r] || has(voters[0], r))
-#else
+/* A learner or a removed voter may have to lead, because it may have the best log. */
+#ifdef A_LEARNER_NEVER_LEADS
 #define may_lead(r) (has(voters[log_end(r)] | outgoing[log_end(r)] | removed[log_end(r)], r))
+#else
+#define may_lead(r) (last[r] || has(voters[0], r))
 #endif
 
 #define may_campaign(r, t) (is_live(r) && (t) > term[r] && may_lead(r))

@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.needs("spin", "cc")]
 
 # Each search is a model with its bounds.
 RAFT = "raft", "TERMS=3 ENTRIES=3 LOSSES=1 ELECTIONS"
-RAFT_CHANGE = "raft", "TERMS=2 ENTRIES=3 LOSSES=1 CHANGES"
+RAFT_CHANGE = "raft", "TERMS=2 ENTRIES=3 LOSSES=1 CHANGES ELECTIONS"
 RAFT_JOINT = "raft", "TERMS=3 ENTRIES=2 LOSSES=0 CHANGES"
 RAFT_RECOVERY = "raft", "TERMS=2 ENTRIES=2 LOSSES=0 RECOVERY"
 PAXOS_BALLOTS = "paxos", "BALLOTS=3 SLOTS=2 WINDOW=1 LOSSES=0"
@@ -36,6 +36,7 @@ FAULTS = [
     ("THE_LONGEST_LOG_IS_THE_BEST", *RAFT, "the_best_survivor_has_the_commits_of_the_others"),
     ("A_CHANGE_IS_NOT_JOINT", *RAFT_CHANGE, "committed_entries_survive"),
     ("A_CHANGE_IS_NOT_JOINT", *RAFT_JOINT, "committed_entries_survive"),
+    ("A_LEARNER_NEVER_LEADS", *RAFT_CHANGE, "an_intact_majority_can_elect"),
     ("THE_SURVIVOR_DOES_NOT_WAIT", *RAFT_RECOVERY, "only_one_group_works"),
     ("ANY_VALUE_IS_SAFE", *PAXOS_BALLOTS, "one_value_is_chosen"),
     ("AN_ID_IS_REUSED", *PAXOS_WINDOW, "one_value_is_chosen"),
@@ -63,15 +64,3 @@ def test_a_fault_gives_a_counterexample(
     verifier = spin.build(model, f"{bounds} {fault}", tmp_path)
     assert spin.verify(verifier).violated == violated
     print(spin.counterexample(verifier))
-
-
-@pytest.mark.xfail(
-    reason="Only a learner may have the best log, and it never campaigns: see README.md.",
-    raises=pytest.fail.Exception,
-)
-def test_an_intact_majority_can_elect_during_a_change(tmp_path: Path) -> None:
-    verifier = spin.build("raft", "TERMS=2 ENTRIES=3 LOSSES=1 CHANGES ELECTIONS", tmp_path)
-    violated = spin.verify(verifier).violated
-    assert violated in ("", "an_intact_majority_can_elect")
-    if violated:
-        pytest.fail(spin.counterexample(verifier))

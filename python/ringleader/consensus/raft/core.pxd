@@ -36,6 +36,7 @@ cdef class Raft(CoreBase):
     cdef readonly int64_t membership_index
     cdef readonly bint quiesced
     cdef bint _joint
+    cdef bint _blocks_candidate
     cdef bint _has_witnesses
     cdef int64_t _for_witnesses
     cdef object _followed

@@ -183,6 +183,8 @@ class Raft(CoreBase):
         self.membership_index = start
         # Cached for the hot path.
         self._joint = False
+        #: Learner: since it last heard a leader, it has refused a candidate for its log.
+        self._blocks_candidate = False
         self._has_witnesses = False
         #: Leader: the last entry that witnesses may be sent; see `_witness_last`.
         self._for_witnesses = 0
@@ -407,6 +409,7 @@ class Raft(CoreBase):
         voted, self.ballots = self.ballots, {}
         self.round = self.round_acked = 0
         self._lease_lost = False
+        self._blocks_candidate = False
         self._adopt_progress()
         self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
         # §8: append a no-op, so that entries of earlier terms can commit (§5.4.2).
@@ -435,6 +438,10 @@ class Raft(CoreBase):
         if self._install is not None or self._witness:
             return False
         if self.membership.is_voter(self.id):
+            return True
+        # A candidate that has an uncommitted promotion of this learner needs its vote. If the
+        # learner has the best log, only it can win. It steps down at its first commit.
+        if self._blocks_candidate and self.id in self.membership.members:
             return True
         # D§4.2.2: a removed voter may have to lead until its removal commits, because it may have
         # the longest log. Its own vote does not count then.
@@ -487,6 +494,8 @@ class Raft(CoreBase):
         up_to_date = message.last_term > last_term or (
             message.last_term == last_term and message.last_index >= self._last
         )
+        if not up_to_date and not self._voter:
+            self._blocks_candidate = True
         if free and up_to_date:
             if not message.pre:
                 self.vote = message.sender
@@ -549,6 +558,7 @@ class Raft(CoreBase):
         if self.role_number != FOLLOWER or self.leader is None:
             self._become_follower(self.term, sender)
         self._followed = sender
+        self._blocks_candidate = False
         self.quiesced = False
         self.deadline = self.now + self._timeout()
         self.heard = self.now
