@@ -470,9 +470,10 @@ class AgentHost:
         about = self._peers.abouts().get(node)
         return about is not None and about.state == disks.LOST and bool(about.disk)
 
-    def position(self, group: int) -> tuple[int, int]:
-        """Return the term and the index of the last entry in this node's log of a group."""
-        return self._registry.wal.group(group).stored_position[1:]
+    def position(self, group: int) -> tuple[int, int, int]:
+        """Return the commit index, the last term and the last index of a group's log here."""
+        log = self._registry.wal.group(group)
+        return log.stored_commit, *log.stored_position[1:]
 
     def size(self, group: int) -> int:
         """Return the approximate bytes of a snapshot of this node's replica of a group."""

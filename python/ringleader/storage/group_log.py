@@ -128,6 +128,11 @@ class GroupLog:
         """The stored term, and the term and index of the last stored entry."""
         return self._hard_state.term, self._last_term, self._last_index
 
+    @property
+    def stored_commit(self) -> int:
+        """The stored commit index, which may be behind the core's."""
+        return self._hard_state.commit
+
     def load(self) -> Recovered:
         """Return the state that was recovered for this group. Call it once, before any write."""
         self.wal._check_usable()

@@ -149,8 +149,8 @@ class AgentEnvironment:
         return False
 
     def position(self, group):
-        log = self.drivers[group].core.log
-        return log.last_term, log.last
+        core = self.drivers[group].core
+        return core.commit, core.log.last_term, core.log.last
 
     def size(self, group):
         return len(self.drivers[group].machine.data)

@@ -104,8 +104,8 @@ class AgentEnvironment(Protocol):
     def has_lost_data(self, node: str) -> bool:
         """Return whether a node is connected, and says that it runs no replica of its own."""
 
-    def position(self, group: int) -> tuple[int, int]:
-        """Return the term and the index of the last entry in this node's log of a group."""
+    def position(self, group: int) -> tuple[int, int, int]:
+        """Return the commit index, the last term and the last index of a group's log here."""
 
     def drop_replica(self, group: int, done: Callable[[], None]) -> None:
         """Stop a group's replica if it runs, and durably delete its log and snapshots, if any."""

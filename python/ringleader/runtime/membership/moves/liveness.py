@@ -118,7 +118,6 @@ class NodeLiveness:
             self.capacity(),
             logs={name: Logs(it.boot, it.positions) for name, it in up.items()},
             without_data={name for name in down if self.host.has_lost_data(name)},
-            led={number for report in up.values() for number in report.leads},
             session_ms=max((it.setup.session_ms for it in up.values() if it.setup), default=0),
         )
 

@@ -233,8 +233,8 @@ class LocalReplicas:
                     self.held[number] = LocalReplica(id, (member,))
             self._save(self.host.restart)
 
-    def positions(self) -> dict[int, tuple[int, int, int]]:
-        """Return the replica id of each log here, and the term and index of its last entry."""
+    def positions(self) -> dict[int, tuple[int, int, int, int]]:
+        """Return the replica id and the position of each log on this disk."""
         usable = (n for n in self.held if n in self.drivers or self._is_superseded(n))
         return {n: (self.held[n].replica_id, *self.host.position(n)) for n in usable}
 

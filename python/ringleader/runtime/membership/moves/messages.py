@@ -98,8 +98,8 @@ class NodeReport(_Message, frozen=True, tag="Report"):
         state: the health of the node and its replicas. An older release sends none.
         saved: the version of the cluster map on the sender's disk.
         memory: the bytes in memory of each group that the sender leads, except the map group.
-        positions: the replica id, and the term and index of the last entry, of each log on the
-            sender. They are None unless a node is down or has lost a replica.
+        positions: the replica id, the commit index, and the term and index of the last entry, of
+            each log on the sender. They are None unless a node is down or has lost a replica.
     """
 
     boot: Count
@@ -118,7 +118,7 @@ class NodeReport(_Message, frozen=True, tag="Report"):
     state: NodeState | None = None
     saved: Count = 0
     memory: dict[int, Count] = {}
-    positions: dict[int, tuple[Count, Count, Count]] | None = None
+    positions: dict[int, tuple[Count, Count, Count, Count]] | None = None
 
 
 class CreateReplica(_Message, frozen=True, tag="Make"):

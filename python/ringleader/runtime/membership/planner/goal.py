@@ -46,7 +46,7 @@ class Logs(NamedTuple):
     """The boot id of a node's process, and its `NodeReport.positions`."""
 
     boot: int
-    positions: Mapping[int, tuple[int, int, int]] | None
+    positions: Mapping[int, tuple[int, int, int, int]] | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,6 @@ class Observations:
         round_trips: the expected round trips between datacenters, in ms.
         logs: what each node that is up has stored.
         without_data: the nodes that count as down, but run and say that they have lost their data.
-        led: the groups that have a leader.
         session_ms: the longest timeout that a session of the lock service can have.
         has_coordinator: whether the cluster map's group has a leader, which is the one that plans.
     """
@@ -84,7 +83,6 @@ class Observations:
     round_trips: Mapping[frozenset[str], float] = field(default_factory=dict)
     logs: Mapping[str, Logs] = field(default_factory=dict)
     without_data: Collection[str] = ()
-    led: Collection[int] = ()
     session_ms: int = 0
     has_coordinator: bool = True
 

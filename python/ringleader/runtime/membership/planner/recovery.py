@@ -93,9 +93,6 @@ def lacks_majority(group: GroupDescriptor, observed: Observations) -> bool:
     sets = [group.replicas]
     if (move := group.move) and move.step > MoveStep.MAKE:
         sets.append(tuple(it for it in (*group.replicas, move.target) if it and it != move.source))
-        # In Raft, one loss during a move can leave the best log to a learner, which never leads.
-        if group.number not in observed.led and not all(map(runs, {*sets[0], *sets[1]})):
-            return True
     return any(2 * sum(map(runs, voters)) <= len(voters) for voters in sets)
 
 
@@ -139,13 +136,20 @@ def with_takeovers(
 def _best_survivor(map: ClusterMap, group: GroupDescriptor, observed: Observations) -> str:
     """Return the node whose log of a group is the most advanced, as in Raft's elections, or ""."""
     first_id = group.takeover.replica_id if group.takeover else 0
-    ranks = {}
+    logs_of = {}
     for name, logs in observed.logs.items():
-        id, term, index = (logs.positions or {}).get(group.number, (0, 0, 0))
+        id, commit, term, index = (logs.positions or {}).get(group.number, (0, 0, 0, 0))
         is_staying = name in map.nodes and not map.nodes[name].is_gone
         if index and is_staying and (name in group.nodes or map.allows(group.number, name)):
-            ranks[name] = id >= first_id, term, index
-    return max(sorted(ranks), key=ranks.__getitem__, default="")
+            logs_of[name] = id >= first_id, commit, term, index
+
+    def rank(name: str) -> tuple[bool, bool, int, int]:
+        is_current, _, term, index = logs_of[name]
+        # In Multi-Paxos, a log with a later ballot may still lack committed entries.
+        commit = max(it[1] for it in logs_of.values() if it[0] == is_current)
+        return is_current, index >= commit, term, index
+
+    return max(sorted(logs_of), key=rank, default="")
 
 
 def _empty_node(map: ClusterMap, group: GroupDescriptor, observed: Observations) -> str:
