@@ -58,30 +58,32 @@ def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int)
         wipe(cluster, whole_volume=False)
         stays_out(cluster, f"{FOUNDER}.grown")
 
-        # Nothing tells, until another node is back.  From then on, it stays out by itself.
         wipe(cluster, whole_volume=True)
-        cluster.launch(FOUNDER)
-        wait_until(lambda: status(cluster, FOUNDER)["shards"], "it has bootstrapped again")
-        cluster.launch(*others)
-        assert founder.process is not None
-        assert founder.process.wait(30) == 2
-        assert "saw another disk" in refusal(cluster, FOUNDER)
+        if founders > 1:  # it cannot bootstrap without the other initial members
+            stays_out(cluster, "eu-2 cannot be asked")
+            cluster.launch(*others)
+        else:  # nothing tells, until another node is back; from then on, it stays out by itself
+            cluster.launch(FOUNDER)
+            wait_until(lambda: status(cluster, FOUNDER)["shards"], "it has bootstrapped again")
+            cluster.launch(*others)
+            assert founder.process is not None
+            assert founder.process.wait(30) == 2
+            assert "saw another disk" in refusal(cluster, FOUNDER)
         cluster.wait_ready(*others)
         assert read_all(cluster, "eu-2", KEYS) == VALUES
 
         # The others are up.
         wipe(cluster, whole_volume=True)
-        stays_out(cluster, "saw another disk")
-        if founders > 1:  # its file has their addresses, so it gets the map
-            wait_until((founder.directory / "map.json").exists, "it keeps the map")
-        cluster.kill(FOUNDER)
-        if founders > 1:
-            cluster.launch(FOUNDER, options=["--refetch"])
+        if founders > 1:  # its file has their addresses, so it gets the map and fetches its data
+            cluster.launch(FOUNDER)
+            wait_until((founder.directory / "refetch.json").exists, "it fetches its data")
             wait_until(lambda: status(cluster, FOUNDER)["waiting"] is None, "it is back")
             cluster.kill("eu-2")
             cluster.wait_ready(FOUNDER, "eu-3")
             assert read_all(cluster, FOUNDER, KEYS) == VALUES
         else:  # the operator has the last word
+            stays_out(cluster, "saw another disk")
+            cluster.kill(FOUNDER)
             cluster.launch(FOUNDER, options=["--new"])
             cluster.wait_ready(FOUNDER)
             assert read_all(cluster, "eu-2", KEYS) == VALUES
