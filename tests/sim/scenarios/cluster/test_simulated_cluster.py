@@ -99,6 +99,12 @@ def test_a_repair_may_commit_long_after_its_node_is_back() -> None:
     sound(Settings(42101, "wan-3dc", "all,rollback,pieces,pipelines", consensus="paxos"))
 
 
+@pytest.mark.soak
+def test_a_node_that_restarts_in_its_process_closes_its_connections() -> None:
+    """The simulated client waited for the answer of a runtime that had stopped."""
+    sound(settings(216, faults="all,rollback", duration_us=12 * SECOND))
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

@@ -72,6 +72,11 @@ class ClientCall:
         self.reply, self.returned_us = reply, self.checker.clock.now_us
 
 
+def _serves(node: Computer, runtime: object) -> bool:
+    """Return whether a node still serves with this runtime, and so has kept its connections."""
+    return node.is_serving and node.process.runtime is runtime
+
+
 class AppendClients:
     """The simulated clients of a run, which send APPEND and GET and check the replies.
 
@@ -89,17 +94,15 @@ class AppendClients:
         self.calls: list[ClientCall] = []
         self.databases: list[int] = []
         self.is_stopped = False
-        #: By client: its node, that node's boot number, its connection, and its last commands.
-        self._open: dict[int, tuple[Computer, int, Origin, list[ClientCall]]] = {}
+        #: By client: its node, that node's runtime, its connection, and its last commands.
+        self._open: dict[int, tuple[Computer, object, Origin, list[ClientCall]]] = {}
         for client in range(count):
             site.clock.after(self.random.randrange(THINK_US[0]), self._act, client)
 
     def _waits(self, client: int) -> list[ClientCall]:
-        """Return a client's unanswered commands, unless their process has stopped."""
-        node, boot, _, calls = self._open[client]
-        return [
-            it for it in calls if it.returned_us is None and node.is_serving and node.boot == boot
-        ]
+        """Return a client's unanswered commands, unless their connection was closed."""
+        node, runtime, _, calls = self._open[client]
+        return [it for it in calls if it.returned_us is None] if _serves(node, runtime) else []
 
     def waiting(self) -> list[ClientCall]:
         """Return the commands of all clients that a running process has yet to answer."""
@@ -136,7 +139,8 @@ class AppendClients:
         `pipelines`, the node gets some consecutive writes at once.
         """
         old, site = self._open.get(client), self.site
-        origin = old[2] if old and old[:2] == (node, node.boot) else Origin(0.0)
+        runtime = node.process.runtime
+        origin = old[2] if old and old[1] is runtime else Origin(0.0)
         calls: list[ClientCall] = []
         together: list[ClientCall] = []
         delay_us = 0
@@ -150,17 +154,21 @@ class AppendClients:
             may_join = self.together_rate and writes[at : at + 2] == [True, True]
             if may_join and self.random.random() < self.together_rate:
                 continue
-            node.later(delay_us, self._execute, node, origin, together)
+            node.later(delay_us, self._execute, node, runtime, origin, together)
             together = []
             delay_us += self.random.choice((0, 300, 30_000))
-        self._open[client] = node, node.boot, origin, calls
+        self._open[client] = node, runtime, origin, calls
         return calls
 
-    def _execute(self, node: Computer, origin: Origin, calls: list[ClientCall]) -> None:
+    def _execute(
+        self, node: Computer, runtime: object, origin: Origin, calls: list[ClientCall]
+    ) -> None:
         """Execute one command, or several writes of one key, as a session does.
 
         If their database is not open, they wait for that, and so do their connection's later ones.
         """
+        if not _serves(node, runtime):
+            return
         database, router = calls[0].database, node.process.runtime.router
         before = calls[0].after
         if not database:
