@@ -20,6 +20,7 @@ from ringleader.errors import (
     VersionError,
 )
 from ringleader.limits import OBJECT_RESULT_BYTES_MAX
+from ringleader.runtime.base.scheduler import finish
 from ringleader.services.objects import entries
 from ringleader.services.objects.checksums import verdict
 from ringleader.services.objects.decorators import command
@@ -158,6 +159,18 @@ def test_only_the_newest_claim_applies_commands() -> None:
     with pytest.raises(LeadershipLost):
         shard.call("add", claim=old)
     assert shard.call("add", claim=new) == 1
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_claims_after_a_forced_recovery_are_above_the_lost_ones(is_used: bool) -> None:
+    shard = Shard(Shop)
+    if is_used:
+        shard.call("add")
+    machine, now_ms = shard.leader, 1_800_000_000_000
+    index = machine.index
+    finish(machine.applying(index + 1, entries.encode_entry(now_ms, "", entries.RESUME)))
+    finish(machine.applying(index + 2, machine.encode(now_ms, [entries.claim_args("a")])))
+    assert restored(machine).claim > 1000 * now_ms
 
 
 def test_counters_and_notifications() -> None:

@@ -50,6 +50,8 @@ ACCEPT: Final = Verb(b"ACCEPT")
 UPGRADE: Final = Verb(b"UPGRADE")
 #: Only a leader makes this command, so it is not in the table of routed ones.
 BATCH: Final = Verb(b"BATCH")
+#: The commands of the entry that follows a forced recovery. They are not routed either.
+RESUME: Final = [[b"RESUME"]]
 
 _VERBS: Final = {
     verb.name: verb

@@ -383,6 +383,8 @@ class ObjectMachine(ReplicaMachine):
         self, context: CommandContext, header: str | Switch | None, commands: list[Args]
     ) -> _Steps[list[Any]]:
         description = header if isinstance(header, str) else ""
+        if commands == entries.RESUME:  # lost entries may have made claims, as before a restore
+            self._claim_base, commands = max(self._claim_base, context.now_ms * 1000), []
         if self.rows is None and isinstance(header, Switch):
             yield from self._switch(context.index, header)
         elif self.rows is None and header is None:

@@ -104,6 +104,10 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             timer=time.perf_counter,
         )
 
+    def after_loss(self, group: int, now_ms: int) -> list[bytes]:
+        """Return the entry that keeps fencing tokens from repeating after a forced recovery."""
+        return [entries.encode_entry(now_ms, "", entries.RESUME)]
+
     def replica_started(self, replica: Replica) -> None:
         """Offer a new replica to local queries and watches."""
         machine = replica.machine
