@@ -54,6 +54,8 @@ def test_a_damaged_url_is_parsed_or_refused_without_its_password() -> None:
         ("import redis://PLACE --to redis://PLACE --delete", "--delete needs --resume"),
         ("import redis://PLACE --to redis://PLACE --check --resume", "only one of"),
         ("import redis://PLACE --to redis://PLACE/1 --db 2", "does not go with"),
+        ("import redis://PLACE --to redis://PLACE --db 1", "end its URL with a number"),
+        ("export redis://PLACE --from redis://PLACE/1", "end its URL with a number"),
         ("import zookeeper://PLACE/zookeeper --to zookeeper://PLACE", "belongs to the server"),
         ("export redis://PLACE --from redis://PLACE --target-password-env NONE", "is not set"),
         ("export redis://PLACE --from redis://PLACE --source-tls-ca none", "cannot read"),

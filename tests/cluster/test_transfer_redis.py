@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 from cluster.processes import Cluster, Connection, wait_until
 from cluster.redis_servers import connect, redis_on_port
+from cluster.test_cluster_clients import add_second_ports
 from support.certificates import Authority
 from support.ports import free_ports
 
@@ -258,10 +259,42 @@ def test_one_database_into_another(
     assert reasons(result) == {"far": "it is missing in the target"}
     transfer("import", f"redis://127.0.0.1:{port}/17", cluster, "--db", 1)
     assert do(ours, "KEYS *", "SELECT 1", "KEYS *") == [[b"other"], b"OK", [b"far"]]
-    transfer("export", port, cluster, "--db", 1)
+    transfer("export", f"redis://127.0.0.1:{port}/1", cluster, "--db", 1)
     assert do(redis, "SELECT 1", "KEYS *") == [b"OK", [b"far"]]
     result = transfer("import", f"redis://127.0.0.1:{port}/17", cluster, code=2)
     assert "has no database 17" in result["message"]
+
+
+@pytest.mark.parametrize("lists_it", [True, False])
+def test_a_key_that_the_verification_missed_is_a_problem(
+    port: int, redis: Connection, monkeypatch: pytest.MonkeyPatch, lists_it: bool
+) -> None:
+    scan = redis_copy._Database._scan
+
+    async def scan_and_write(self: Any, step: str, *more: Any, **options: Any) -> None:
+        if lists_it or "missing" not in step:
+            await scan(self, step, *more, **options)
+        if step == "verifying":
+            do(redis, "SET late 1")
+
+    monkeypatch.setattr(redis_copy._Database, "_scan", scan_and_write)
+    do(redis, "SET early 1", *["EXPIRE early 999"] * lists_it)
+    url = f"redis://127.0.0.1:{port}"
+    found = reasons(transfer("import", f"{url}/0", "--to", f"{url}/1", code=1))
+    counts = {"*": "the source has 2 keys, and the target has 1"}
+    assert found == ({"late": "it is missing in the target"} if lists_it else counts)
+
+
+def test_a_second_port_is_refused(tmp_path: Path, port: int, redis: Connection) -> None:
+    do(redis, "SET k theirs")
+    with Cluster(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:
+        url = f"redis://127.0.0.1:{add_second_ports(cluster)[0]}"
+        cluster.start()
+        cluster.healthy("eu-1")
+        cluster.call("eu-1", "SET", "k", "ours")
+        for verb, flag in (("import", "--to"), ("export", "--from")):
+            assert "second_port" in transfer(verb, port, flag, url, code=2)["message"]
+        assert cluster.call("eu-1", "GET", "k") == b"ours"
 
 
 def test_users_and_tls(

@@ -159,3 +159,16 @@ def test_what_zookeeper_cannot_take_is_listed(
     assert "x509" in found["/d/x509"]
     assert sorted(theirs.get_children("/d")) == ["small", "x509"]
     assert theirs.get_acls("/d/x509")[0] == [ANN]  # it is not left open
+
+
+def test_an_acl_without_a_hash_is_listed(
+    transfer: Any, theirs: KazooClient, ours: KazooClient
+) -> None:
+    ours.create("/e")
+    ours.create(
+        "/e/own", b"1", [make_acl("digest", f"{it}:*", all=True) for it in ("bob", "default")]
+    )
+    found = transfer("export", "/e", code=1)["problems"]
+    assert found.keys() == {"/e/own"}
+    assert "without a password's hash" in found["/e/own"]
+    assert theirs.get_acls("/e/own")[0] == [ANN]

@@ -35,7 +35,7 @@ def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., Non
         ),
         click.option(
             "--db", "database", type=click.IntRange(0, 15), metavar="N",
-            help="The cluster's database.  [default: as in the URL, or else all]",
+            help="The cluster's database, if it differs from the one that URL names.",
         ),
         click.option(
             "--resume", "resumes", is_flag=True,
@@ -160,6 +160,11 @@ def _endpoints(
         if cluster.protocol != "redis" or cluster.database not in (None, database):
             raise click.UsageError(f"--db {database} does not go with this URL.")
         cluster = replace(cluster, database=database)
+    if cluster.database is not None and other.database is None:
+        raise click.UsageError(
+            f"You name the cluster's database {cluster.database}, so name that of the other server "
+            "too: end its URL with a number, such as /0."
+        )
     sides = [other, cluster] if url_flag == "--to" else [cluster, other]
     for at, side in enumerate(("source", "target")):
         if (name := given[f"{side}_password_env"]) is not None:

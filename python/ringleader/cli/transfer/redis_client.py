@@ -59,12 +59,12 @@ class Client:
 
         Raises:
             UnreachableError: none of them answers.
-            RefusedError: the server does not let this user in.
+            RefusedError: the server does not let this user in, or lists no keys on this port.
         """
         for left in reversed(range(len(self._endpoint.hosts))):
             try:
-                probes = b"".join(map(packed, [(b"PEXPIRETIME",), (b"HPTTL",), (b"PING",)]))
-                _, replies = await self._exchange(probes, 3)
+                probes = [(b"PEXPIRETIME",), (b"HPTTL",), (b"PING",), (b"HELLO",)]
+                _, replies = await self._exchange(b"".join(map(packed, probes)), len(probes))
                 break
             except OSError as error:
                 if not left:
@@ -74,8 +74,18 @@ class Client:
         known = ["wrong number of arguments" in str(reply) for reply in replies[:2]]
         self.has_expire_time, self.has_field_expiries = known
         self._passing_error(replies)
+        if isinstance(hello := replies[-1], list) and b"ringleader" in hello:
+            await self._refuse_second_port()
         if len(self._endpoint.hosts) > 1:
             await self._prefer_leader()
+
+    async def _refuse_second_port(self) -> None:
+        """Refuse the port on which a node seems empty. Only there does SCAN ignore an invalid
+        option. That also tells the port of released nodes, and needs no further right."""
+        if not has_error(await self.run([(b"SCAN", b"0", b"COUNT", b"0")])):
+            raise RefusedError(
+                f"{self.name} is a node's second_port, which lists no keys: give its normal port"
+            )
 
     async def _prefer_leader(self) -> None:
         """Change to the leader of the first shard if it is among the hosts. It forwards least."""

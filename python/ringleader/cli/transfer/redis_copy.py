@@ -126,6 +126,8 @@ class _Database:
         self._problems: dict[bytes, str] = {}
         #: The keys that were written with an expiry, or None if the target had keys before.
         self._expiring: set[bytes] | None = set() if was_empty else None
+        #: Whether a key with an expiry was compared.
+        self._has_expiries = False
         #: An expiry that is computed from a time to live is not exact.
         is_exact = all(client.has_expire_time for client in sides)
         self._slack_ms = 0 if is_exact else TRANSFER_CLOCK_MS_MAX
@@ -139,12 +141,29 @@ class _Database:
             if not job.only_checks:
                 await self._scan("copying", self._copy)
             await self._scan("verifying", self._verify)
-            sizes = {await client.call(b"DBSIZE") for client in self._sides}
-            if sizes != {job.verified - before}:
+            if {*await self._counts()} != {job.verified - before}:
                 await self._scan("looking for other keys", self._list_others, of_target=True)
+                await self._compare_counts()
         finally:
             found = sorted(self._problems.items())
             job.problems += (Problem(self._number, shown(key), reason) for key, reason in found)
+
+    async def _counts(self) -> list[int]:
+        return [await client.call(b"DBSIZE") for client in self._sides]
+
+    async def _compare_counts(self) -> None:
+        """Record a problem if the numbers of keys differ, and no other problem explains that.
+
+        A server counts an expired key until it frees it. So if keys expire, the numbers prove
+        nothing, and only a key that is found to be missing is a problem.
+        """
+        source, target = await self._counts()
+        if self._problems or source == target:
+            return
+        await self._scan("looking for missing keys", self._list_missing)
+        if not (self._problems or self._expiring or self._has_expiries):
+            reason = f"the source has {source:,} keys, and the target has {target:,}"
+            self._job.problems.append(Problem(self._number, "*", reason))
 
     async def _scan(
         self,
@@ -215,6 +234,7 @@ class _Database:
 
     async def _compare(self, keys: list[bytes]) -> dict[bytes, str]:
         wanted = await read(self._source, keys)
+        self._has_expiries = self._has_expiries or any(it[1] != NEVER for it in wanted.values())
         lasting = []
         if (expiring := self._expiring) is not None:  # no other key can have got an expiry
             lasting = [key for key in keys if key not in expiring]
@@ -240,7 +260,7 @@ class _Database:
                 differences[key] = "its expiry differs"
         return differences
 
-    # --- keys that only the target has ----------------------------------------------------------
+    # --- keys that only one side has ------------------------------------------------------------
 
     async def _delete(self, keys: list[bytes]) -> None:
         others = await _by_existence(self._source, keys, 0)
@@ -251,6 +271,11 @@ class _Database:
         others = await _by_existence(self._source, keys, 0)
         for key in await _by_existence(self._target, others, 1):  # it may have expired meanwhile
             self._problems[key] = ONLY_IN_TARGET
+
+    async def _list_missing(self, keys: list[bytes]) -> None:
+        missing = await _by_existence(self._target, keys, 0)
+        for key in await _by_existence(self._source, missing, 1):
+            self._problems[key] = MISSING
 
 
 async def _by_existence(client: Client, keys: list[bytes], wanted: int) -> list[bytes]:

@@ -295,9 +295,12 @@ def _left_out(node: _Znode) -> str:
     return "it is ephemeral, so its client must create it" if node.is_ephemeral else node.trouble
 
 
-def _hides_acl(node: _Znode) -> bool:
-    """Without the right ADMIN, a client gets "x" in place of the hash of a password."""
-    return any(scheme == b"digest" and name.endswith(b":x") for _, scheme, name in node.acl)
+def _hides_acl(node: _Znode) -> str:
+    """Return why the ACL of a znode lacks the hash of a password, or ""."""
+    hashes = {name.rpartition(b":")[2] for _, scheme, name in node.acl if scheme == b"digest"}
+    if b"x" in hashes:
+        return "the source shows it only with the right ADMIN"
+    return "it names a user of the cluster without a password's hash" if b"*" in hashes else ""
 
 
 def _difference(node: _Znode, other: _Znode | None) -> str:
@@ -306,8 +309,8 @@ def _difference(node: _Znode, other: _Znode | None) -> str:
         return other.trouble if other else MISSING
     if node.data != other.data or other.is_ephemeral:
         return DIFFERENT
-    if _hides_acl(node):
-        return "its ACL is not copied, because the source shows it only with the right ADMIN"
+    if why := _hides_acl(node):
+        return f"its ACL is not copied, because {why}"
     if node.acl != other.acl:
         return "its ACL differs"
     if node.sequence > other.sequence:

@@ -40,6 +40,18 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
     asyncio.run(main())
 
 
+def test_only_this_port_ignores_an_invalid_option_of_scan() -> None:
+    """`ringleader import` and `export` tell the port by that."""
+
+    async def main() -> None:
+        async with serving() as server:
+            await server.listen_on_second_port(port := free_ports(1)[0])
+            assert (await said(port, "SCAN 0 COUNT 0;QUIT")).startswith(b"*2")
+            assert (await said(server.port, "SCAN 0 COUNT 0;QUIT")).startswith(b"-ERR")
+
+    asyncio.run(main())
+
+
 def test_protected_mode(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "ringleader.services.store.redis.server.is_local_connection", lambda *_: False
