@@ -37,6 +37,7 @@ def test_one_command_recovers_from_a_dead_and_a_damaged_node(
         for name in cluster.nodes:
             cluster.healthy(name)
         write(cluster, survivor, KEYS)
+        assert cluster.call(survivor, "ACL", "SETUSER", "ann") == b"OK"
         before = token(cluster, survivor)
         cluster.kill(damaged, dead)
         failed_s = time.monotonic()
@@ -49,6 +50,7 @@ def test_one_command_recovers_from_a_dead_and_a_damaged_node(
 
         wait_until(lambda: f"first start {dead}" in refusal(), "the dead node must be named")
         assert f"writes that {survivor} has not received will be lost" in refusal(dead)
+        assert "a revoked password may work again" in refusal(dead)
         assert cluster.admin(survivor, "recover", dead, "--dry-run")["plan"]["warnings"]
         assert not (cluster.nodes[damaged].directory / "refetch.json").exists()
 

@@ -130,6 +130,11 @@ def with_takeovers(
     ]
     if shards and len(map.slot_shards) > 1:
         warnings.append("a recent transaction over several shards may remain applied in part")
+    if map.users and any(map.groups[MAP_GROUP].title in groups for groups in titles.values()):
+        warnings.append(
+            "a recent change of users may be undone, so a revoked password may work again: check "
+            "`ACL LIST` afterwards"
+        )
     return map, tuple(warnings)
 
 
