@@ -119,6 +119,7 @@ def test_a_password_is_rotated_under_load_and_no_client_fails(cluster: Guarded) 
             cluster.admin("eu-2", "user", "default", "--password-file", both)
             cluster.password = "berry"
             let_all_work()
+            cluster.healthy("eu-1")
             assert cluster.call("eu-4", "ACL", "SETUSER", "default", "<apple") == b"OK"
             assert cluster.accepting("apple") == []
             let_all_work()
@@ -158,6 +159,21 @@ def test_a_revoked_password_admits_no_peer(cluster: Guarded) -> None:
         cluster.signal(name, signal.SIGHUP)
     cluster.launch("eu-3", options=["--refetch"])
     cluster.wait_ready("eu-3")
+    cluster.healthy("eu-3")
+
+
+def test_only_the_admin_key_admits_a_peer_while_default_is_off(cluster: Guarded) -> None:
+    assert cluster.call("eu-1", "ACL", "SETUSER", "default", "off") == b"OK"
+    says(cluster, "the user default is off")
+    cluster.stop("eu-2")
+    cluster.launch("eu-2")
+    cluster.healthy("eu-2")
+    cluster.stop("eu-3")
+    shutil.rmtree((node := cluster.nodes["eu-3"]).directory)
+    cluster.launch("eu-3", options=["--refetch"])
+    wait_until(lambda: "share no password" in node.log.read_text("utf-8"), "eu-3 is refused")
+    assert not (node.directory / "admin.key").exists()
+    cluster.admin("eu-1", "user", "default", "on")
     cluster.healthy("eu-3")
 
 
@@ -250,7 +266,11 @@ def test_the_status_shows_settings_that_are_not_in_effect(tmp_path: Path) -> Non
         cluster.call("eu-1", "ACL", "SETUSER", "default", ">berry")
         cluster.write_passwords("berry")
         cluster.signal("eu-1", signal.SIGHUP)
-        says(cluster, "still has a password that was removed from its password file")
+        wait_until(lambda: cluster.run("status", "--check")[0] == 1, "the check fails", 40, 1)
+        cluster.stop()
+        cluster.start()
+        says(cluster, "has a password that its password file lacks")
+        assert cluster.run("status", "--check")[0] == 1
 
 
 def test_users_wait_for_the_end_of_an_upgrade(tmp_path: Path) -> None:

@@ -129,7 +129,7 @@ class Reloader:
         node.observer.certificate_end_s = certificate.end_s
         node.users.use_files(config)
         logs.set_level(config.log_level)
-        for advice in (*certificate.advice, *node.users.warnings()):
+        for advice in (*certificate.advice, *node.users.problems(), *node.users.warnings()):
             logger.warning("advice on the cluster file", advice=advice)
         node.agent_host.warn_of_ignored_settings(config)
         others = self._report(config)

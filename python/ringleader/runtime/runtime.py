@@ -821,7 +821,9 @@ class Runtime:
             refused=refused,
             clock_ahead_s=self.clock.behind_ms / 1000,
             timing_warning=self.clock.warning or self.timing_warning,
-            settings_problem=self.settings_problem,
+            settings_problem="; ".join(
+                filter(None, [self.settings_problem, *self.users.problems()])
+            ),
             settings_warnings=[*filter(None, [self.settings_warning]), *self.users.warnings()],
             password_marks=self.users.password_marks(map.head.admin_key) if map else {},
             access_denied=self.users.denials.count,

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import hmac
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -25,7 +25,11 @@ from ringleader.runtime.config.password import hashed, hashes_of
 #: A password is compared with this if there is no other hash, so that all refusals take as long.
 _NO_HASH: Final = "-" * 64
 _SHOWN_CHARACTERS: Final = 128
-_FILES: Final = {DEFAULT: "password file", SUPER: "super_file"}
+#: The file with each user's passwords, and who logs in with them.
+_FILES: Final = {
+    DEFAULT: ("password file", "backups and peers without the admin key"),
+    SUPER: ("super_file", "backups"),
+}
 
 
 @dataclass(slots=True)
@@ -118,7 +122,8 @@ class Users:
     Attributes:
         file_hashes: the hashes of the passwords in this node's files, by user.
         listeners: each is called after a change. Its argument has the users whose connections must
-            be closed, because this node has accepted a password of theirs that was revoked.
+            be closed, because this node has accepted a password of theirs that was revoked, or has
+            missed that they were deleted before they were created again.
         needs_login: whether a new connection is refused until it logs in.
     """
 
@@ -136,8 +141,6 @@ class Users:
         #: The user and the hash of each login since the map was last known to be the newest. The
         #: hash is "" if any password was accepted.
         self._unconfirmed: set[tuple[str, str]] = set()
-        #: The hashes that the files have had since this node started.
-        self._once_in_files: set[str] = set()
         self._changed()
 
     def use_files(self, config: ClusterConfig) -> None:
@@ -146,14 +149,14 @@ class Users:
             DEFAULT: hashes_of(config.password, config.second_password),
             SUPER: hashes_of(config.super_password, config.second_super_password),
         }
-        self._once_in_files.update(*self.file_hashes.values())
         self._changed()
 
     def use_map(self, users: Mapping[str, User]) -> None:
         """Follow the users of a newer cluster map."""
         if users == self._mapped:
             return
-        self._mapped = users
+        before, self._mapped = self._mapped, users
+        recreated = {it for it in before.keys() & users if before[it].epoch != users[it].epoch}
         if not (self._is_current or self.needs_login):
             self._unconfirmed.add((DEFAULT, ""))
         revoked = {
@@ -162,7 +165,7 @@ class Users:
             if name in users and not _accepts(users[name], given)
         }
         self._unconfirmed -= revoked
-        self._changed({name for name, _ in revoked})
+        self._changed(recreated | {name for name, _ in revoked})
 
     def set_current(self, is_current: bool) -> None:
         """Note whether this node's map is known to be the cluster's newest."""
@@ -195,9 +198,9 @@ class Users:
         return is_right
 
     def not_revoked(self, *passwords: str) -> list[str]:
-        """Return those passwords of this node's file that the user "default" still has."""
+        """Return those passwords of this node's file with which "default" may log in."""
         user = self.all[DEFAULT]
-        return [it for it in passwords if user.is_open or {*hashes_of(it)} <= {*user.hashes}]
+        return [it for it in passwords if all(_accepts(user, each) for each in hashes_of(it))]
 
     # --- the lock service -----------------------------------------------------------------------
 
@@ -241,29 +244,44 @@ class Users:
             if name not in self._mapped
         }
 
+    def problems(self) -> list[str]:
+        """Return a sentence for each password file that is not in effect. These fail the check."""
+        return [text for text, is_problem in self._mismatches() if is_problem]
+
     def warnings(self) -> list[str]:
-        """Return a sentence for each way in which this node's files disagree with the map."""
-        found = []
-        for name, file in _FILES.items():
-            if (user := self._mapped.get(name)) is None or (user.is_open and user.is_on):
+        """Return a sentence for each other way in which this node's files differ from the map."""
+        return [text for text, is_problem in self._mismatches() if not is_problem]
+
+    def _mismatches(self) -> Iterator[tuple[str, bool]]:
+        """Yield how this node's files differ from the map, and whether that is a problem.
+
+        A user's hashes are in the order in which they were added. So a file that lacks the first
+        was meant to revoke it, whereas one that lacks a later one has yet to follow a rotation.
+        """
+        for name, (file, needs) in _FILES.items():
+            if (user := self._mapped.get(name)) is None:
                 continue
             own, stored = {*self.file_hashes[name]}, {*user.hashes}
-            if (stored - own) & self._once_in_files:
-                found.append(
-                    f"the user {name} still has a password that was removed from its {file}: run "
-                    f"`ringleader cluster user {name} --password-file FILE`"
-                )
-            elif name == DEFAULT and own.isdisjoint(stored) and not (own and user.is_open):
-                found.append(
-                    f"its {file} has no password of the user {name}, which backups and peers with "
-                    "empty directories need: put one there, and reload"
-                )
-            elif name == SUPER and user.is_on and own and own.isdisjoint(stored):
-                found.append(
-                    f"its {file} has no password of the user {name}, which backups need: put one "
-                    "there, and reload"
-                )
-        return found
+            lacks = f"its {file} has no password of the user {name}, which {needs} need"
+            remedy = (
+                f"run `ringleader cluster user {name} --password-file FILE`, or else correct the "
+                "file and reload"
+            )
+            if not user.is_on:
+                turn_on = f"run `ringleader cluster user {name} on`"
+                yield f"the user {name} is off, but {needs} need it: {turn_on}", False
+            elif not own:
+                if name == DEFAULT and not user.is_open:
+                    yield f"{lacks}: put one there, and reload", False
+            elif user.is_open:
+                yield f"the user {name} accepts any password, despite its {file}: {remedy}", True
+            elif own.isdisjoint(stored):
+                yield f"{lacks}: {remedy}", True
+            elif own - stored:
+                yield f"its {file} has a password that the user {name} lacks: {remedy}", True
+            elif stored - own:
+                is_oldest = user.hashes[0] not in own
+                yield f"the user {name} has a password that its {file} lacks: {remedy}", is_oldest
 
 
 def _accepts(user: User | None, given: str) -> bool:

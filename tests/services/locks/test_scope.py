@@ -96,6 +96,12 @@ def test_a_connection_follows_its_user() -> None:
     assert logged_in(lone).code(f.get("/apps")) == Code.NO_AUTH
 
 
+def test_a_connection_ends_if_its_user_was_created_again() -> None:
+    lone, admin, ann = cell()
+    lone.users.use_map({"ann": edited(User(epoch=9), ["on", "nopass", "alllocks"])})
+    assert (ann.is_closed, admin.is_closed) == (True, False)
+
+
 def test_a_user_without_a_subtree_gets_nothing() -> None:
     lone = Lone(password=b"sesame")
     set_user(lone, "on >secret +@all ~*")

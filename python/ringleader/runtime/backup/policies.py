@@ -74,6 +74,10 @@ class Policies(msgspec.Struct, frozen=True, omit_defaults=True):
             for name, it in sorted(map.nodes.items())
             if not it.leaving
         }
-        users = {name: user for name, user in map.users.items() if name not in FROM_FILES}
+        users = {
+            name: msgspec.structs.replace(user, epoch=0)  # a restored cluster counts epochs anew
+            for name, user in map.users.items()
+            if name not in FROM_FILES
+        }
         lock_policy = None if locks == LockPolicy() else locks
         return cls(own, lock_policy, policy if nodes else None, nodes, users)

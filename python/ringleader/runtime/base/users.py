@@ -49,6 +49,8 @@ class User(Struct, frozen=True, omit_defaults=True):
         databases: the numbers of the databases, or None for all.
         subtrees: the paths of the lock service at and below which the user may work.
         has_console: whether the console shows the user the keys and locks that it may read.
+        epoch: that of the map that first had the user, or 0 if a restore has made it. It tells the
+            user from a deleted one of the same name.
     """
 
     is_on: bool = False
@@ -60,6 +62,7 @@ class User(Struct, frozen=True, omit_defaults=True):
     databases: tuple[int, ...] | None = None
     subtrees: tuple[str, ...] = ()
     has_console: bool = False
+    epoch: int = 0
 
     def __repr__(self) -> str:
         return "User()"  # a hash lets its reader test guesses
@@ -86,7 +89,7 @@ def check_all(users: Mapping[str, User]) -> None:
         raise SettingError(f"a cluster has at most {USERS_MAX} users")
     for name, user in users.items():
         check_name(name)
-        if edited(User(), rules_of(user)) != user:
+        if edited(User(epoch=user.epoch), rules_of(user)) != user:
             raise SettingError(f"the rules of the user {name} contradict each other")
 
 
@@ -163,7 +166,7 @@ def _with_word(user: User, word: str) -> User | None:
         case "console" | "noconsole":
             return replace(user, has_console=word == "console")
         case "reset":
-            return User()
+            return User(epoch=user.epoch)
         case "sanitize-payload" | "skip-sanitize-payload" | "clearselectors":
             return user  # Redis's ACL files have these
     return None

@@ -115,7 +115,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         awaited_shards: the other shards of those transactions, which do not answer.
         resident_bytes: the resident memory of the process; 0 if unknown.
         cgroup_memory_bytes: the memory limit of its cgroup; 0 if there is none.
-        settings_problem: why it has refused to reload its settings.
+        settings_problem: why it has refused to reload its settings, or which of its password files
+            are not in effect.
         settings_warnings: sentences that say how its running settings differ from its files.
         password_marks: for each user whose passwords come from the node's own files, a keyed hash
             of each password.

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 import redis
 from cluster.processes import wait_until
+from msgspec.structs import replace
 from services.store.redis import nodes
 from services.store.redis.conversation import Error, Talk
 from services.store.redis.fake_router import FakeRouter
@@ -19,9 +20,14 @@ from support.ports import free_ports
 
 from ringleader.limits import DENIAL_LINES_MAX, DENIALS_KEPT_MAX, USER_RULES_MAX
 from ringleader.runtime.base import users
-from ringleader.runtime.config.password import hashed
+from ringleader.runtime.config.password import hashed, hashes_of, with_hashes
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, MapHeader
-from ringleader.runtime.membership.planner.requests import AdminReply, ChangePlan
+from ringleader.runtime.membership.planner.requests import (
+    AdminReply,
+    ChangePlan,
+    DeleteUsers,
+    SetUser,
+)
 from ringleader.runtime.membership.planner.users import decided
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 from ringleader.runtime.users import Users
@@ -302,15 +308,57 @@ def test_the_default_user_enters_the_map_with_the_password_of_the_file() -> None
     server.users.file_hashes["default"] = (hashed(b"old"),)
     server.set(">new", "default")
     assert [server.connect().line(f"AUTH {it}") for it in ("old", "new")] == [b"OK"] * 2
-    assert not server.users.warnings()
+    assert not server.users.problems()
     server.set("<old", "default")
     assert server.connect().line("AUTH old").startswith("WRONGPASS")
     assert server.connect().line("PING").startswith("NOAUTH")
-    assert "password file has no password" in server.users.warnings()[0]
+    assert "password file has no password" in server.users.problems()[0]
     assert server.users.not_revoked("old", "new") == ["new"]
     assert server.admin.line("ACL LIST") == [
         b"user default on #%b ~* &* locks=/ console +@all" % hashed(b"new").encode()
     ]
+
+
+@pytest.mark.parametrize("name", users.FROM_FILES)
+@pytest.mark.parametrize(
+    ("file", "rules", "problems", "warnings"),
+    [
+        ("old", ">old", 0, 0),
+        ("new old", ">old >new", 0, 0),
+        ("old", ">old >new", 0, 1),  # a rotation by command has begun
+        ("old new", ">old", 1, 0),  # the others were tried by editing the file
+        ("new", ">old >new", 1, 0),
+        ("new", ">old", 1, 0),
+        ("new", "nopass", 1, 0),
+        ("", "nopass", 0, 0),
+        ("old", ">old off", 0, 1),
+    ],
+)
+def test_a_node_that_has_just_started_reports_a_file_that_is_not_in_effect(
+    name: str, file: str, rules: str, problems: int, warnings: int
+) -> None:
+    known = Users()
+    known.file_hashes[name] = hashes_of(*file.split())
+    known.use_map({name: users.edited(users.initial(name), with_hashes(rules.split()))})
+    assert (len(known.problems()), len(known.warnings())) == (problems, warnings)
+
+
+def test_a_default_user_that_is_off_admits_no_peer() -> None:
+    server = Server()
+    server.set(">old off", "default")
+    assert (server.users.not_revoked("old"), server.users.needs_login) == ([], True)
+    server.set("on", "default")
+    assert server.users.not_revoked("old") == ["old"]
+
+
+def test_a_node_that_missed_a_deletion_closes_the_connections_of_the_old_user() -> None:
+    server = Server()
+    ann, bob = server.user("+@all"), server.user("+@all", "bob")
+    rules, map = with_hashes(["reset", "on", ">next", "+@all"]), server.map
+    for request in (DeleteUsers(("ann",)), SetUser("ann", rules), SetUser("bob", rules)):
+        map = decided(replace(map, epoch=map.epoch + 1), request)[0]
+    server.users.use_map(map.users)
+    assert (ann.session.closing, bob.session.closing) == (True, False)
 
 
 @pytest.mark.parametrize("change", [">next <secret", "off"])

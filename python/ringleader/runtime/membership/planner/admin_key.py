@@ -16,6 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import Observations
@@ -55,7 +56,13 @@ def rotated(map: ClusterMap, key: bytes, observed: Observations) -> tuple[Cluste
             f"unused secrets for joining stop working with the old key: invite {listed(unused)} "
             "again"
         )
-    if down := sorted(observed.down):
+    down, default = sorted(observed.down), map.users.get(DEFAULT)
+    if down and default and not default.is_on:
+        notes.append(
+            "the user default is off, so without tls.peers, nodes that are down cannot get the "
+            f"key, and must be replaced: {listed(down)}"
+        )
+    elif down:
         notes.append(
             f"nodes that are down get the key when they return, for which they need the cluster's "
             f"password if it has one: {listed(down)}"

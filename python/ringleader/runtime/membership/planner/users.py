@@ -52,4 +52,4 @@ def _new(map: ClusterMap, request: SetUser) -> users.User:
             f"the cluster does not know the passwords of {name} yet, because each node reads them "
             "from a file: give --password-file too, or the rule nopass"
         )
-    return users.initial(name, request.file_hashes or ())
+    return replace(users.initial(name, request.file_hashes or ()), epoch=map.epoch + 1)
