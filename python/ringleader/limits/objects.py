@@ -59,6 +59,11 @@ OBJECT_DEADLINE_S_MAX: Final = 86_400.0
 OBJECT_CONVERSION_S: Final = 600.0
 #: The event loop waits this long for a thread's methods, before it turns to other work.
 OBJECT_INLINE_S: Final = 0.002
+#: A method that can neither wait nor loop runs on the event loop, if its object and its arguments
+#: have at most these rows and bytes, and its batch has at most these calls.
+OBJECT_QUICK_ROWS: Final = 32
+OBJECT_QUICK_BYTES: Final = 2**12
+OBJECT_QUICK_CALLS: Final = 4
 #: The threads that run a member's queries. Further queries wait.
 OBJECT_QUERY_THREADS_MAX: Final = 32
 #: A query waits this long for another one that uses the object's live copy, and longer for each

@@ -21,6 +21,7 @@ fields        finds the changes of a field, with `pages` and `tracking`
 copies        runs a method on a live copy of an object
 readers       the copies of queries
 jobs          the work that runs on other threads, under the deadlines of `guard`
+bounded       the methods that need no other thread
 leader        the replica that runs jobs, and proposes their changes
 
 Under replay, every replica runs the commands:

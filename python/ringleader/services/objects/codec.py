@@ -200,6 +200,15 @@ _SINGLE: Final[dict[Any, Codec]] = {
 _NATIVE: Final = frozenset((_NONE, bool, int, float, str, bytes))
 
 
+def is_native(codec: Codec) -> bool:
+    """Return whether every value of the codec's only class is its own plain form."""
+    return (
+        codec.shape[0] != "Any"
+        and codec.classes[0] in _NATIVE
+        and codec is _SINGLE[codec.classes[0]]
+    )
+
+
 def _enum(kind: type[enum.Enum]) -> Codec:
     members: Mapping[str, Any] = kind.__members__
 
@@ -279,9 +288,9 @@ def _placement(kind: Any) -> Codec | None:
 
 def dump_all(codec: Codec, items: Iterable[Any], seen: Seen, keys: Any = None) -> list[Any]:
     """Dump the items of a container. An error names the position, or the key among `keys`."""
-    if len(codec.classes) == 1 and codec.classes[0] in _NATIVE and len(codec.shape) == 1:
+    if is_native(codec):
         items = list(items)
-        if codec is _SINGLE[codec.classes[0]] and {*map(type, items)} <= {*codec.classes}:
+        if {*map(type, items)} <= {*codec.classes}:
             return items
     dump = codec.dump
     plains: list[Any] = []

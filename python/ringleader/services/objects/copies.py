@@ -84,7 +84,8 @@ class LiveCopy:
                 result = results.refusal(StateError, f"{method.where} changed nothing: {error}")
             else:
                 if self.exists or edits or not result.startswith(results.FAILED):
-                    edits, self._unsaved, self.exists = self._unsaved | edits, {}, True
+                    if self._unsaved or not self.exists:
+                        edits, self._unsaved, self.exists = self._unsaved | edits, {}, True
                     return result, edits
                 return result, None  # a command that only raises makes no object
         self.undo()
@@ -132,12 +133,6 @@ class LiveCopy:
             return results.refusal(StateError, why), False
         return results.refusal(RemoteError, f"{method.where} ran, but its result {problem}"), False
 
-    def _values(self) -> list[Any]:
-        try:
-            return self.model.state(self.instance)
-        except Exception as error:
-            raise Misfit(f"the state of {self.model.name} cannot be read ({error!r})") from None
-
     def save(self) -> RowEdits:
         """Check the instance after a call, and return the rows that the call has changed.
 
@@ -145,13 +140,18 @@ class LiveCopy:
             Misfit: the instance cannot be saved. Call `undo` then.
         """
         model, instance = self.model, self.instance
-        model.check_attributes(instance)
+        try:
+            values = model.state(instance)
+        except Exception as error:
+            raise Misfit(f"the state of {model.name} cannot be read ({error!r})") from None
+        if not model.declared.issuperset(getattr(instance, "__dict__", ())):
+            model.check_attributes(instance)
         seen: dict[int, Any] = {}
         differences = []
         edits: RowEdits = {}
-        values, size = self._values(), 0
+        size = 0
         try:
-            for (slot, field), value in zip(self._fields, values, strict=True):
+            for (slot, field), value in zip(self._fields, values):  # noqa: B905, for speed
                 if (difference := field.compare(value, seen)) is not None:
                     differences.append((slot, field, difference))
             self.is_valid = False
@@ -171,7 +171,8 @@ class LiveCopy:
         except Exception as error:
             raise model.misfit(slot, error) from None
         self.is_valid = True
-        self.is_large |= len(edits) > OBJECT_SMALL_ROWS_MAX
+        if len(edits) > OBJECT_SMALL_ROWS_MAX:
+            self.is_large = True
         return edits
 
     def undo(self) -> None:
@@ -187,7 +188,8 @@ class LiveCopy:
             return
         for slot, field in self._fields:
             try:
-                if field.is_clean(getattr(instance, slot.name)):
+                value = getattr(instance, slot.name)
+                if (value is field.value and slot.codec.is_immutable) or field.is_clean(value):
                     continue
             except Exception:
                 pass

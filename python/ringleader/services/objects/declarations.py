@@ -315,7 +315,10 @@ class Declaration:
         """Return the parts of an instance's state, in the order of `fields`."""
         if self.is_custom:
             return [instance.snapshot()]
-        return [getattr(instance, name) for name in self.fields]
+        state = []
+        for name in self.fields:  # a comprehension is slower for a few fields
+            state.append(getattr(instance, name))
+        return state
 
     def build(self, state: list[Any]) -> Any:
         """Return the instance that has these parts as its state.

@@ -28,6 +28,7 @@ from ringleader.services.objects.codec import (
     Misfit,
     check_factory,
     check_mapping,
+    is_native,
     note,
     subscript,
 )
@@ -91,7 +92,7 @@ class WholeField(Field):
         self.codec, self._data = codec, rows[HEAD]
         self.undo()
 
-    def compare(self, value: Any, seen: dict[int, Any]) -> bytes | None:
+    def compare(self, value: Any, seen: dict[int, Any]) -> Any:
         """Return the value's encoding, unless it is the same object with the same encoding."""
         is_same = value is self.value
         if is_same and self.codec.is_immutable:
@@ -107,11 +108,31 @@ class WholeField(Field):
 
     def follow(self, rows: Edits) -> None:
         """Load the new head."""
-        self.save(rows[HEAD] or b"")
+        self._data = rows[HEAD] or b""
+        self.undo()
 
     def undo(self) -> None:
         """Load the head again."""
         self.value = self.codec.load(decode(self._data))
+
+
+class ScalarField(WholeField):
+    """A field of a type that MessagePack has. A value of exactly that type needs no loading."""
+
+    __slots__ = ()
+
+    def compare(self, value: Any, seen: dict[int, Any]) -> Any:
+        """Return the value and its encoding, unless it is the same object."""
+        if value is self.value:
+            return None
+        if type(value) is not self.codec.classes[0]:
+            value = self.codec.dump(value, seen)
+        return value, encode(value)
+
+    def save(self, difference: Any) -> Edits:
+        """Adopt the value."""
+        before, (self.value, self._data) = self._data, difference
+        return {} if before == self._data else {HEAD: self._data}
 
 
 class _PagedField(Field):
@@ -474,7 +495,7 @@ def field_class(codec: Codec, default: Any) -> MakeField:
     ):
         factory = getattr(default, "default_factory", None) if kind is defaultdict else None
         return lambda codec, rows: DictField(codec, rows, factory)
-    return WholeField
+    return ScalarField if is_native(codec) else WholeField
 
 
 def rows_of(
@@ -485,7 +506,7 @@ def rows_of(
     Raises:
         Misfit: the value does not fit the annotation.
     """
-    if make is WholeField:
+    if make in (WholeField, ScalarField):
         yield {HEAD: encode(codec.dump(value, seen))}
         return
     field = make(codec, {})

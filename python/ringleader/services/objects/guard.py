@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from ringleader.errors import DeadlineExceeded
 from ringleader.services.objects import results
@@ -12,6 +12,8 @@ from ringleader.services.objects.copies import Abandoned
 
 #: A running method: when it began, its deadline in seconds, and its name for messages.
 Ticket: TypeAlias = tuple[float, float, str]
+
+_FAILED: Final = results.FAILED[0]
 
 
 @dataclass(slots=True)
@@ -25,7 +27,8 @@ class MethodCounters:
     def add(self, result: bytes, seconds: float) -> None:
         """Count one call."""
         self.calls += 1
-        self.errors += result.startswith(results.FAILED)
+        if result[0] == _FAILED:
+            self.errors += 1
         self.seconds += seconds
 
 
@@ -84,6 +87,11 @@ class Job(Protocol):
 
     #: Whether this is a query, of which only so many run at once.
     is_query: bool
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether the job certainly ends at once, so that it needs no other thread."""
+        ...
 
     def run(self, guard: Guard) -> None:
         """Do the work. After `give_up`, this is called again on another thread, and goes on."""

@@ -12,7 +12,12 @@ from typing import Any
 
 from ringleader.errors import ArgumentError, RemoteError, SnapshotRefused, VersionError
 from ringleader.kernels import hashing
-from ringleader.limits import OBJECT_BATCH_BYTES, OBJECT_BATCH_S, OBJECT_CONVERSION_S
+from ringleader.limits import (
+    OBJECT_BATCH_BYTES,
+    OBJECT_BATCH_S,
+    OBJECT_CONVERSION_S,
+    OBJECT_QUICK_CALLS,
+)
 from ringleader.runtime.groups.sessions import Session, SessionId
 from ringleader.services.objects import entries, results, rows
 from ringleader.services.objects.context import CommandContext, current
@@ -91,6 +96,18 @@ class CommandJob:
         self._seconds = 0.0
         #: The result of the next call, after that was stopped.
         self._stopped: bytes | None = None
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether there are few calls, which all end at once on the committed state."""
+        if self._draft.ahead or len(self.runs) > OBJECT_QUICK_CALLS:
+            return False
+        left, is_quick = OBJECT_QUICK_CALLS, self._machine.is_quick
+        for run in self.runs:
+            for _, name, fingerprint, _, arguments in run.calls:
+                if (left := left - 1) < 0 or not is_quick(fingerprint, name, arguments):
+                    return False
+        return True
 
     def run(self, guard: Guard) -> None:
         """Run the commands that are left."""
@@ -201,12 +218,12 @@ class CommandJob:
         earlier = self.changes.get((kind, name))
         if earlier is None or earlier[3] is None or is_new or edits is None:
             self.changes[kind, name] = kind, name, is_new, edits
-        else:
-            for key in edits:
-                self._size -= len(earlier[3].get(key) or b"")
-            earlier[3].update(edits)
-        for data in edits.values() if edits else ():
-            self._size += len(data) if data else 0
+            self._size += rows.size_of(edits or {})
+            return
+        merged = earlier[3]
+        for key, data in edits.items():
+            self._size += len(data or b"") - len(merged.get(key) or b"")
+            merged[key] = data
 
     def _rows(self, kind: str, name: str) -> ObjectRows | None:
         """Return a copy of an object's rows in the draft, or None if it does not exist there.
@@ -235,6 +252,13 @@ class QueryJob:
         self.result: bytes | None = None
         self._machine, self._fields = machine, fields
 
+    @property
+    def is_quick(self) -> bool:
+        """Whether the query ends at once, and its object's copy is at hand."""
+        return self._machine.is_quick(*self._fields) and self._machine.readers.is_idle(
+            self._fields[0], self._fields[1]
+        )
+
     def run(self, guard: Guard) -> None:
         """Run the query, unless it was stopped."""
         if self.result is None:
@@ -252,7 +276,7 @@ class UpgradeJob:
         failure: the reply if a conversion has failed, or None.
     """
 
-    is_query = False
+    is_query = is_quick = False
 
     def __init__(self, machine: ObjectMachine, draft: Draft, old: Model, new: Model) -> None:
         self.old, self.new = old, new

@@ -246,6 +246,7 @@ class ObjectReplica(Replica):
                 return None
             binding = self.machine.admit()
             draft = self.draft = Draft(core.term, rows, binding, rows.last, binding.news)
+            self.machine.proposed = draft.ahead
         if not draft.ahead:
             draft.sessions.clear()
         draft.now_ms = max(draft.now_ms, self.time_ms())

@@ -12,7 +12,7 @@ Whatever a caller sends, and whatever a method raises, becomes a reply. A replic
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Generator, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from ringleader.errors import (
@@ -25,6 +25,8 @@ from ringleader.errors import (
 from ringleader.kernels import hashing
 from ringleader.limits import (
     OBJECT_COMPARED_BYTES_MAX,
+    OBJECT_QUICK_BYTES,
+    OBJECT_QUICK_ROWS,
     OBJECT_RESULT_BYTES_MAX,
     OBJECT_RUN_CALLS_MAX,
     OBJECT_SLICE_BYTES,
@@ -37,11 +39,20 @@ from ringleader.services.objects import entries, results, snapshots
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.copies import may_be_signal
 from ringleader.services.objects.declarations import Signature, fingerprint_of
-from ringleader.services.objects.entries import AGAIN, Args, Batch, Checkpoint, RunCall, Switch
+from ringleader.services.objects.entries import (
+    AGAIN,
+    Args,
+    Batch,
+    BatchId,
+    Change,
+    Checkpoint,
+    RunCall,
+    Switch,
+)
 from ringleader.services.objects.guard import Guard, MethodCounters
 from ringleader.services.objects.models import Binding, Catalog, Model
 from ringleader.services.objects.readers import Readers
-from ringleader.services.objects.rows import STAGED, Rows, is_class
+from ringleader.services.objects.rows import STAGED, Rows, is_class, size_of
 from ringleader.services.objects.schema import Method, Schema, Version
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
@@ -89,6 +100,8 @@ class ObjectMachine(ReplicaMachine):
         version: under replay, the active version. The first entry sets it to the leader's newest.
         why_replayed: why the shard has not switched when it was asked to, or "".
         is_admitted: whether this member's classes have fitted the shard while it was current.
+        proposed: the changes of this leader's batches in flight. Storing those instead of their
+            decoded copies lets the rows share their bytes with the leader's live copies.
         index: the last applied entry that holds a batch.
         upgraded_index: the entry of the last upgrade, or 0.
         converted_index: the last entry that ran conversions here, even if they failed, or 0. A
@@ -117,6 +130,7 @@ class ObjectMachine(ReplicaMachine):
         self.rows: Rows | None = None
         self.why_replayed = ""
         self.is_admitted = False
+        self.proposed: Mapping[BatchId, Mapping[tuple[str, str], Change]] = {}
         self._may_switch = may_switch
         self._readers: Readers | None = None
         self._may_retry_switch = False
@@ -223,7 +237,11 @@ class ObjectMachine(ReplicaMachine):
 
     # --- queries -------------------------------------------------------------------------------
 
-    def _current_readers(self) -> Readers:
+    @property
+    def readers(self) -> Readers:
+        """Return what answers the queries. The shard must have switched."""
+        if (readers := self._readers) is not None:
+            return readers
         with self.lock:
             if self._readers is None:
                 assert self.rows is not None
@@ -234,13 +252,22 @@ class ObjectMachine(ReplicaMachine):
     @property
     def binding(self) -> Binding:
         """Return this member's models for the stored rows. The shard must have switched."""
-        return (self._readers or self._current_readers()).binding
+        return self.readers.binding
 
     def admit(self) -> Binding:
         """Return `binding` for a replica that is current, and note if the classes fit."""
         binding = self.binding
         self.is_admitted |= not binding.problem
         return binding
+
+    def is_quick(self, fingerprint: int, name: str, arguments: bytes) -> bool:
+        """Return whether a call certainly ends at once. Only the applying thread may ask."""
+        model, _ = self.binding.forms.get(fingerprint, (None, None))
+        if model is None or self.rows is None or fingerprint not in model.bounded:
+            return False
+        stored = self.rows.get(model.kind, name) or {}
+        size = len(arguments) + model.default_bytes
+        return len(stored) <= OBJECT_QUICK_ROWS and size + size_of(stored) <= OBJECT_QUICK_BYTES
 
     def query(
         self, fingerprint: int, name: str, arguments: bytes, guard: Guard | None = None
@@ -255,8 +282,7 @@ class ObjectMachine(ReplicaMachine):
                     return self._query(version, fingerprint, name, arguments)
         if self.rows is None or self.diverged is not None:
             return AGAIN
-        readers = self._readers or self._current_readers()
-        return readers.query(
+        return self.readers.query(
             fingerprint, name, arguments, guard or Guard(self._timer, is_local=True)
         )
 
@@ -475,7 +501,8 @@ class ObjectMachine(ReplicaMachine):
         if batch.stage <= 1 and STAGED in rows.tables:
             rows.drop(STAGED)
         rows.expire_keys(self._now_ms, len(batch.changes) + OBJECT_RUN_CALLS_MAX)
-        rows.apply(batch.changes)
+        own = self.proposed.get(batch.id)
+        rows.apply(own.values() if own else batch.changes)
         for kind, name, _, _ in batch.changes:
             if is_class(kind):
                 self._touched[name] = None

@@ -43,6 +43,7 @@ class CodedMethod(Signature):
         kind: the name under which the class is stored.
 
     Attributes:
+        shapes: those of the parameters and of the result.
         released: the released form, or None if that lacks one of the types.
     """
 
@@ -60,6 +61,7 @@ class CodedMethod(Signature):
             for key, annotation in self.types.items()
         }
         self._result = codec_of(self.returns, f"the result of {self.where}")
+        self.shapes = [codec.shape for codec in (*self._codecs.values(), self._result)]
         listed = ", ".join(f"{key}: {text_of(it.shape)}" for key, it in self._codecs.items())
         self.description = (
             f"{'command' if self.is_command else 'query'} {kind}{'.' * bool(kind)}{name}({listed}) "

@@ -18,6 +18,7 @@ import msgspec
 from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
+from ringleader.services.objects.bounded import is_bounded
 from ringleader.services.objects.codec import Codec, Misfit, codec_of
 from ringleader.services.objects.declarations import (
     Declaration,
@@ -75,6 +76,7 @@ class Model(Declaration):
 
     Attributes:
         forms: all forms of all methods, by fingerprint.
+        bounded: the fingerprints of the methods that can neither wait nor loop.
         delete, names: the built-in methods.
         stored: the encoded `outline`.
 
@@ -92,6 +94,13 @@ class Model(Declaration):
         self.delete, self.names = built_in("delete", kind), built_in("names", kind)
         forms = [*coded, *(it.fallback for it in coded if it.fallback), self.delete, self.names]
         self.forms: dict[int, Signature] = {form.fingerprint: form for form in forms}
+        state = [codec.shape for codec in codecs]
+        self.bounded = {
+            form.fingerprint
+            for method in ([] if self.is_custom else coded)
+            if is_bounded(method.function, cls, self.fields, state + method.shapes)
+            for form in (method, method.preferred)
+        }
         first, second = self.new_pair()
         self.slots = [
             Slot(name, records.key_of(name, it), codec, fields.field_class(codec, default), {})
@@ -108,6 +117,7 @@ class Model(Declaration):
             ["record", self._read_defaults(first, second)],
             sorted(method.description for method in coded if method.is_command),
         )
+        self.default_bytes = sum(len(data) for it in self.slots for data in it.default.values())
         self.stored = encode(outline)
         self.outline: Outline = _decode_outline(self.stored)
         if len(self.stored) > OBJECT_DESCRIPTION_BYTES_MAX:

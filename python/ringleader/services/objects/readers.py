@@ -66,6 +66,11 @@ class Readers:
             else:
                 reader.pending.update(edits)
 
+    def is_idle(self, fingerprint: int, name: str) -> bool:
+        """Return whether a query of a known method would find a small copy that is not in use."""
+        reader = self._readers.get((self.binding.forms[fingerprint][0].kind, name))
+        return reader is not None and reader.copy is not None and not reader.is_large
+
     def query(self, fingerprint: int, name: str, arguments: bytes, guard: Guard) -> bytes:
         """Run a query, and return its result, or `AGAIN` if this member cannot answer it."""
         model, method = self.binding.forms.get(fingerprint, (None, None))

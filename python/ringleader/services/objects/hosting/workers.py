@@ -1,7 +1,8 @@
 """The threads that run a user's methods, so that no method can hold up consensus.
 
 Waking the event loop for a result costs more than most methods do. So the loop waits for a job for
-`OBJECT_INLINE_S`, and turns to other work only if the job takes longer.
+`OBJECT_INLINE_S`, and turns to other work only if the job takes longer. A job that certainly ends
+at once (`bounded.py`) runs on the loop itself.
 
 A thread whose method exceeds its deadline loses its job (`guard.py`), and gets an asynchronous
 exception. That ends a loop in Python at once, and a wait or a call into C when it returns.
@@ -18,7 +19,7 @@ import time
 import traceback
 from collections import deque
 from collections.abc import Callable
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from ringleader.limits import OBJECT_INLINE_S, OBJECT_QUERY_THREADS_MAX
 from ringleader.runtime.monitor.logs import Logger
@@ -27,6 +28,8 @@ from ringleader.services.objects.copies import Abandoned
 from ringleader.services.objects.guard import Guard, Job
 
 _Done: TypeAlias = Callable[[Exception | None], None]
+
+_FAILED: Final = "a job has failed outside the class's methods"
 
 
 class _Worker(threading.Thread):
@@ -88,6 +91,7 @@ class Workers:
         self.stuck: dict[_Worker, str] = {}
         self._name = f"ringleader methods of {name}"
         self._loop, self._wake, self._logger = loop, wake, logger
+        self._guard = Guard(time.perf_counter)
         self._idle: list[_Worker] = []
         self._busy: dict[_Worker, _Done] = {}
         self._queries = 0
@@ -96,11 +100,21 @@ class Workers:
 
     def run(self, job: Job, done: _Done) -> None:
         """Run a job. Call `done` at once or in a later turn, with the job's own error or None."""
-        if job.is_query and self._queries >= OBJECT_QUERY_THREADS_MAX:
+        if job.is_quick:
+            done(self._run_here(job))
+        elif job.is_query and self._queries >= OBJECT_QUERY_THREADS_MAX:
             self._waiting.append((job, done))
         else:
             # Beside a slow query, each further one would keep the loop waiting in vain.
             self._start(job, done, waits=not (job.is_query and self._queries))
+
+    def _run_here(self, job: Job) -> Exception | None:
+        try:
+            job.run(self._guard)
+        except Exception as error:
+            self._logger.error(_FAILED, exc_info=error)
+            return error
+        return None
 
     def _start(self, job: Job, done: _Done, *, waits: bool) -> None:
         if self._idle:
@@ -143,7 +157,7 @@ class Workers:
         self._queries -= job.is_query
         self._idle.append(worker)
         if error is not None:
-            self._logger.error("a job has failed outside the class's methods", exc_info=error)
+            self._logger.error(_FAILED, exc_info=error)
         self._busy.pop(worker)(error)
 
     def poll(self) -> None:
