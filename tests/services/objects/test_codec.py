@@ -182,6 +182,10 @@ def test_arguments_are_converted_as_released_programs_expect_but_lose_nothing() 
         stored_and_loaded(datetime, datetime(2027, 1, 1, tzinfo=Nameless()))
 
 
+def test_literals_of_a_union_are_joined() -> None:
+    assert stored_and_loaded(Literal["a"] | Literal["b"], "b") == "b"
+
+
 def test_constraints_and_shared_memory_are_checked() -> None:
     with pytest.raises(Misfit, match="constraint"):
         codec_of(Annotated[int, msgspec.Meta(ge=0)], "x").dump(-1, {})

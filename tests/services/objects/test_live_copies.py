@@ -51,6 +51,7 @@ class State:
     heap: list[Job] = field(default_factory=list)
     recent: deque[int] = field(default_factory=lambda: deque(maxlen=9))
     seen: set[int] = field(default_factory=set)
+    rates: set[Decimal] = field(default_factory=set)
     tally: Counter[int] = field(default_factory=Counter)
     loose: dict[str, Any] = field(default_factory=dict)
 
@@ -171,6 +172,9 @@ CHANGES: list[Callable[[State, int], Any]] = [
     lambda s, n: s.groups.pop(n % 9, None),
     lambda s, n: s.prices.__setitem__(Decimal(f"{n % 3}." + "0" * (n % 4)), n),
     lambda s, n: s.prices.pop(Decimal(n % 3), None),
+    lambda s, n: setattr(s, "prices", {key + Decimal("0.00"): n for key in s.prices}),
+    lambda s, n: s.rates.discard(n % 3) or s.rates.add(Decimal(f"{n % 3}." + "0" * (n % 4))),
+    lambda s, n: setattr(s, "rates", {Decimal(int(rate)) for rate in s.rates}),
     lambda s, n: s.numbers.append(n),
     lambda s, n: s.numbers.extend([n] * (n % 11)),
     lambda s, n: s.numbers.__delitem__(slice(n % 5)),
@@ -314,6 +318,55 @@ def test_a_value_becomes_at_once_what_every_member_loads() -> None:
     stored = Stored()
     stored.do(lambda it: (it.total, setattr(it, "share", 1), setattr(it, "numbers", (3, 4))))
     assert stored.do(lambda it: (it.share, it.numbers, it.total), "look") == "(1.0, [3, 4], 7)"
+
+
+def test_fields_may_swap_their_values() -> None:
+    @dataclass(slots=True)
+    class Pair:
+        left: dict[int, list[int]] = field(default_factory=lambda: {1: [1]})
+        right: dict[int, list[int]] = field(default_factory=dict)
+
+        @command
+        def run(self) -> None:
+            self.left, self.right = self.right, self.left
+            self.left.setdefault(1, []).append(2)
+
+    stored = Stored(Model(Pair, ""))
+    for _ in range(3):
+        stored.call("run")
+    assert stored.loaded().instance == stored.writer.instance == Pair({1: [2, 2]}, {1: [1, 2]})
+
+
+class Words:
+    """Saves itself. Its `restore` consumes the list that it gets."""
+
+    def __init__(self) -> None:
+        self.text = ""
+
+    def snapshot(self) -> list[str]:
+        return self.text.split()
+
+    def restore(self, words: list[str]) -> None:
+        while words:
+            self.text += words.pop(0) + " "
+
+    @command
+    def add(self, word: str | None) -> None:
+        self.text = word and self.text + word  # type: ignore[assignment]
+
+    @query
+    def take(self) -> str:
+        text, self.text = self.text, ""
+        return text
+
+
+def test_a_class_with_its_own_snapshot_has_the_same_guarantees() -> None:
+    stored = Stored(Model(Words, ""))
+    for word in "abc":
+        stored.call("add", word)
+    with pytest.raises(StateError, match="cannot be read"):
+        stored.call("add", None)
+    assert stored.call("take") == stored.call("take") == stored.loaded().instance.text == "a b c "
 
 
 def test_a_tracked_dict_passes_for_a_dict() -> None:

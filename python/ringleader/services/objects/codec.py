@@ -672,7 +672,9 @@ class _Compiler(NamedTuple):
 
     def _union(self, args: tuple[Any, ...]) -> Codec:
         options: dict[str, Codec] = {}
-        pending = list(args)
+        pending = [arg for arg in args if typing.get_origin(arg) is not typing.Literal]
+        if literals := [it for arg in args if arg not in pending for it in typing.get_args(arg)]:
+            options["Literal"] = _literal(tuple(literals))
         for arg in pending:
             codec = self.compile(arg)
             if codec is ANY:

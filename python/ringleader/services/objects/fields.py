@@ -312,8 +312,12 @@ class SetField(_PagedField):
         else:
             self.codec.dump(value, {})  # this raises, unless it is something like a frozenset
         item, numbers = self.codec.parts[0], self._numbers
-        added = value.difference(numbers)
-        gone = numbers.keys() - value if len(value) - len(added) < len(numbers) else ()
+        if item.classes in ((str,), (bytes,), (int,)):
+            added = value.difference(numbers)
+        else:  # an item may have been replaced by an equal one that is saved differently
+            own = {*map(id, numbers)}
+            added = {each for each in value if id(each) not in own}
+        gone = numbers.keys() - (value - added) if len(value) - len(added) < len(numbers) else ()
         if not added and not gone and value is self.value:
             return None
         edits: Edits = dict.fromkeys(numbers[each] for each in gone)
@@ -392,8 +396,6 @@ class DictField(_PagedField):
         try:
             for key in kept:
                 data: Any = _split_pair(self._pages.item(numbers[key]))[0]
-                if not found:
-                    data = encode(key_codec.dump(key, seen))
                 plain = item.dump(dict.__getitem__(value, key), seen)
                 edits[numbers[key]] = b"".join((_PAIR, data, encode(plain)))
             for number, key in enumerate(added, self._head):
@@ -426,11 +428,19 @@ class DictField(_PagedField):
         """Return the same for any dict. Keys keep their place until one is out of order."""
         keys, numbers, last, stay = list(value), self._numbers, -1, 0
         for key in keys:
-            if (number := numbers.get(key, -1)) <= last:
+            if (number := numbers.get(key, -1)) <= last or not self._is_stored_key(key, number):
                 break
             last, stay = number, stay + 1
         gone = {*numbers.values()}.difference(map(numbers.__getitem__, keys[:stay]))
         return keys[:stay], gone, keys[stay:]
+
+    def _is_stored_key(self, key: Any, number: int) -> bool:
+        """Return whether a key is saved like the stored one, to which it is equal."""
+        try:
+            data = encode(self.codec.parts[0].dump(key, None))
+        except Misfit:
+            return False
+        return data == bytes(_split_pair(self._pages.item(number))[0])
 
     def save(self, difference: Any) -> Edits:
         """Replace all touched values by loaded ones, so that no reference to them is left."""

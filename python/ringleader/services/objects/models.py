@@ -222,7 +222,7 @@ class Catalog:
         self.choice: bool | None = getattr(cls, "__replay__", None)
         if self.choice not in (None, True, False):
             raise SchemaError(f"__replay__ must be True or False, not {self.choice!r}")
-        if isinstance(others, type) or not all(isinstance(other, type) for other in others):
+        if not isinstance(others, Sequence) or not all(isinstance(it, type) for it in others):
             raise SchemaError(f"others must be a list of classes, not {others!r}")
         self.versions: dict[str, tuple[Model, ...]] = {}
         self._schema: Schema | None = None
