@@ -4,6 +4,7 @@ Commands change the ring through consensus. Each router keeps a copy for its own
 watch hands it every new ring. Here three members run in one process.
 """
 
+import logging
 from dataclasses import dataclass, field
 
 from ringleader import HashRing, Node
@@ -29,6 +30,7 @@ class Caches:
 
 
 def main() -> None:
+    logging.getLogger("ringleader").setLevel(logging.ERROR)  # members warn of each one that stops
     keys = [f"user:{number}" for number in range(1000)]
     with local_members(Caches) as (operator, router, other):
         for name in ("cache-1", "cache-2", "cache-3"):

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, Self
@@ -506,7 +507,9 @@ def test_a_lost_disk_does_not_go_back_to_the_backup(tmp_path: Path, consensus: s
         members.start("c", directory=tmp_path / "newer disk", refetch="new disk")
         members["c"].wait_ready(60)
         wait_for(lambda: 0 in members["c"]._calls.machines, "the replica")
-        wait_for(lambda: machine_of(members["c"]).objects == {"": Tally(6)}, "the data")
+        value = Catalog(Tally).newest.methods["value"]
+        read = partial(machine_of(members["c"]).query, value.fingerprint, "", value.pack((), {}))
+        wait_for(lambda: read() == value.encode_result(6), "the data")
 
 
 @pytest.mark.soak
