@@ -441,3 +441,87 @@ def test_a_class_without_replay_waits_for_the_feature_level(level_5: None) -> No
             member.get(timeout=1).add("a")
         finish_upgrade(member)
         assert member.get().add("b") == 1
+
+
+@pytest.mark.parametrize("reached", [5, level.NEWEST])
+def test_commands_in_both_forms_keep_their_order(
+    reached: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(level, "bootstrap_level", lambda own, peers: reached)
+
+    async def together(diary: Any) -> list[int]:
+        calls = [diary.write.aio(BERLIN) if at % 2 == 0 else diary.skip.aio() for at in range(6)]
+        return await asyncio.gather(*calls)
+
+    with replicate(Diary) as member:
+        assert asyncio.run(together(member.get())) == [1, 2, 3, 4, 5, 6]
+        assert replays(member) == (reached == 5)
+
+
+@dataclass
+class Diary:
+    pages: int = 0
+
+    @command
+    def write(self, at: datetime) -> int:
+        return self.skip()
+
+    @command
+    def skip(self) -> int:
+        self.pages += 1
+        return self.pages
+
+
+class Database:
+    """Its state works only on the thread that has made it."""
+
+    def __init__(self) -> None:
+        self.thread, self.total = threading.get_ident(), 0
+
+    def snapshot(self) -> int:
+        return self.total
+
+    def restore(self, total: int) -> None:
+        self.total = total
+
+    @command
+    def is_at_home(self) -> bool:
+        return self.thread == threading.get_ident()
+
+
+class Willing(Database):
+    __replay__ = False
+
+
+def test_a_class_with_its_own_snapshot_is_replayed_unless_it_opts_out() -> None:
+    with replicate(Database) as member:
+        assert (member.get().is_at_home(), replays(member)) == (True, True)
+        assert member.status()["warnings"] == []
+    with replicate(Willing) as member:
+        member.get().is_at_home()
+        assert not replays(member)
+
+
+@dataclass
+class Kept(Account):
+    __replay__ = False
+
+
+@pytest.mark.parametrize(("cls", "count"), [(Account, 3), (Kept, 8)])
+def test_objects_that_are_reset_do_not_pile_up(
+    cls: type[Account], count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(jobs, "OBJECT_DEFAULTS_KEPT", 3)
+    with replicate(cls, directory=tmp_path) as member:
+        for name in "abcdefgh":
+            account = member.get(name)
+            assert (account.add(5), account.add(-5), account.show.local()[0]) == (5, 0, 0)
+        assert len(member.names()) <= count <= len(member.names()) + 1
+        assert member.get("h").add(1) == 1
+    with replicate(Account2, directory=tmp_path) as member:
+        if cls is Account:  # the dropped accounts would get 100 credits
+            with pytest.raises(RemoteError, match="has dropped objects"):
+                member.upgrade()
+        else:
+            member.upgrade()
+        assert member.get("g").show()[0] == 0

@@ -77,10 +77,12 @@ OBJECT_SMALL_ROWS_MAX: Final = 256
 #: An idempotency key, and how long its result is kept. The time is a part of the format.
 OBJECT_KEY_BYTES_MAX: Final = 256
 OBJECT_KEY_MS: Final = 24 * 3600 * 1000
+#: A shard with this many objects drops each further one that a command leaves at its defaults.
+OBJECT_DEFAULTS_KEPT: Final = 10_000
 #: The names in one reply of a listing.
 OBJECT_NAMES_MAX: Final = 4096
-#: A replayed shard goes on with replay if an object has more bytes than this in fields that each
-#: call would have to compare. It is a part of the format.
+#: A replayed shard goes on with replay if an object has more bytes than this in fields that a
+#: cheap call may have to encode. It is a part of the format.
 OBJECT_COMPARED_BYTES_MAX: Final = 2**18
 #: After a leader has not known a method's newer form, a caller uses the older one for this long.
 OBJECT_FALLBACK_S: Final = 1.0

@@ -104,7 +104,7 @@ class BoundMethod:
             )
 
     def older_form(self, arguments: bytes) -> tuple[BoundMethod, bytes]:
-        """Return this method in the form that a replaying shard knows, and its arguments."""
+        """Return this query in the form that a replaying shard knows, and its arguments."""
         method, timeout_s = self.method, self._timeout_s if self._has_timeout else None
         assert method.fallback is not None
         older = BoundMethod(self.channel, method.fallback, self.name, timeout_s, self._claim)
@@ -118,7 +118,7 @@ class BoundMethod:
 
     def reply(self, arguments: bytes) -> bytes:
         """Send packed arguments, block until the call has an outcome, and return its raw result."""
-        if self.method.fallback is None:
+        if self.method.fallback is None or self.method.is_command:  # a session falls back in order
             return self._reply(arguments)
         is_known = self.method.fallback_until_s < monotonic()
         if is_known and (reply := self._reply(arguments)) != NO_METHOD:
@@ -140,7 +140,9 @@ class BoundMethod:
 
     def reply_aio(self, arguments: bytes) -> Awaitable[bytes]:
         """Send packed arguments, await the call's outcome, and return its raw result."""
-        return (self._reply_aio if self.method.fallback is None else self._in_any_form)(arguments)
+        if self.method.fallback is None or self.method.is_command:
+            return self._reply_aio(arguments)
+        return self._in_any_form(arguments)
 
     async def _in_any_form(self, arguments: bytes) -> bytes:
         is_known = self.method.fallback_until_s < monotonic()

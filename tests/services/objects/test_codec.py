@@ -182,6 +182,10 @@ def test_arguments_are_converted_as_released_programs_expect_but_lose_nothing() 
         stored_and_loaded(datetime, datetime(2027, 1, 1, tzinfo=Nameless()))
 
 
+def test_an_int_may_stand_for_a_decimal() -> None:
+    assert codec_of(Decimal, "x").dump(sum([]), {}) == "0"
+
+
 def test_literals_of_a_union_are_joined() -> None:
     assert stored_and_loaded(Literal["a"] | Literal["b"], "b") == "b"
 

@@ -369,6 +369,56 @@ def test_a_class_with_its_own_snapshot_has_the_same_guarantees() -> None:
     assert stored.call("take") == stored.call("take") == stored.loaded().instance.text == "a b c "
 
 
+class Indexed:
+    """Its `restore` builds an index that refers to the values of its dict."""
+
+    def __init__(self) -> None:
+        self.restore({1: Job(7)})
+
+    def snapshot(self) -> dict[int, Job]:
+        return self.jobs
+
+    def restore(self, jobs: dict[int, Job]) -> None:
+        self.jobs, self.by_rank = jobs, {job.rank: job for job in jobs.values()}
+
+    @command
+    def note(self, text: str) -> None:
+        self.by_rank[7].notes += [text] if text else []
+
+
+def test_what_restore_has_built_is_renewed_after_a_command_without_changes() -> None:
+    stored = Stored(Model(Indexed, ""))
+    for note in ("", "a", "", "b"):
+        stored.call("note", note)
+    assert stored.loaded().instance.jobs == {1: Job(7, ["a", "b"])}
+
+
+@dataclass
+class Twins:
+    first: Job = field(default_factory=lambda: Job(1))
+    second: Job = field(default_factory=lambda: Job(2))
+    run, look = State.run, State.look
+
+
+def test_an_undone_call_leaves_no_shared_value_behind() -> None:
+    stored = Stored(Model(Twins, ""))
+    with pytest.raises(StateError, match="the same list"):
+        stored.do(lambda it: setattr(it.first, "notes", it.second.notes))
+    stored.do(lambda it: setattr(it.second, "notes", it.first.notes), "look")
+    stored.do(lambda it: it.first.notes.append("a"))
+    assert stored.loaded().instance == Twins(Job(1, ["a"]), Job(2))
+
+
+def test_the_cost_of_a_switch_counts_the_mutable_values_of_dicts() -> None:
+    def cost(step: Any) -> int:
+        stored = Stored()
+        stored.do(step)
+        return MODEL.compared_bytes(stored.rows or {})
+
+    assert cost(lambda it: it.groups[1].extend(range(5000))) > 10_000
+    assert cost(lambda it: it.counts.update(dict.fromkeys(range(5000), 0))) < 100
+
+
 def test_a_tracked_dict_passes_for_a_dict() -> None:
     stored, plain = Stored(), State()
 

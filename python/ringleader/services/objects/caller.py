@@ -8,6 +8,10 @@ lose, delay and reorder requests, but it must execute each of them at most once.
 
 After a failure, no command is sent until all runs in flight have an outcome. Then all unanswered
 commands are sent again, in order. So a command is never in two requests at once.
+
+A shard that replays its commands does not know their coded form (`methods.py`). Until a result has
+shown that it does, the commands after a coded one wait. If that is refused, its released form takes
+its place, so the order holds.
 """
 
 from __future__ import annotations
@@ -19,6 +23,7 @@ from typing import Any
 
 from ringleader.errors import MisuseError, OutcomeUnknown, Unavailable
 from ringleader.limits import (
+    OBJECT_FALLBACK_S,
     OBJECT_RETRY_DOUBLINGS_MAX,
     OBJECT_RETRY_S,
     OBJECT_RUN_BYTES,
@@ -29,6 +34,7 @@ from ringleader.runtime.groups.sessions import SessionId
 from ringleader.services.objects import entries
 from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.entries import OMITTED, Args, RunCall, Verb
+from ringleader.services.objects.results import NO_METHOD
 from ringleader.services.objects.values import DECODE_ERRORS
 
 
@@ -96,6 +102,18 @@ class Call:
         return self.method.unpack(self.reply)
 
 
+def _fall_back(call: Call) -> bool:
+    """Give a call the released form of its method, and return whether its arguments allow that."""
+    method, older = call.method, call.method.fallback
+    assert older is not None
+    try:
+        call.arguments = older.pack_all(tuple(method.arguments(call.arguments)))
+    except Exception:
+        return False
+    call.method = older
+    return True
+
+
 class Request:
     """One attempt to execute a routed command on the shard's leader."""
 
@@ -155,6 +173,11 @@ class ClientSession:
         self._paused_until_s = -math.inf
         self._failures = 0
         self._reason = ""
+        #: Whether the shard knows the coded form, until when it is taken not to, and the command
+        #: that will show it.
+        self._knows_coded = False
+        self._replays_until_s = -math.inf
+        self._probe: Call | None = None
 
     # --- calls ---------------------------------------------------------------------------------
 
@@ -275,8 +298,13 @@ class ClientSession:
         while watermark < number and watermark not in numbered:
             watermark += 1
         while queue and number < watermark + SESSION_RESULTS_MAX:
+            if (probe := self._probe) is not None and probe.number and not probe.is_ended:
+                break
             call = queue.popleft()
             if not call.is_ended:
+                is_doubtful = not self._knows_coded and call.method.fallback is not None
+                if is_doubtful and not (now_s < self._replays_until_s and _fall_back(call)):
+                    self._probe = call
                 call.number = number
                 numbered[number] = call
                 calls.append(call)
@@ -360,6 +388,8 @@ class ClientSession:
                 has_gap = True
             elif result == OMITTED:
                 call.may_have_applied = self._must_resend = True
+            elif call is self._probe and self._repeats_probe(call, result, now_s):
+                continue
             else:
                 call.reply = result
                 call.index = index
@@ -374,6 +404,20 @@ class ClientSession:
             self._pause(now_s, "")
         for call in answered:
             call.done(call)
+
+    def _repeats_probe(self, call: Call, result: bytes, now_s: float) -> bool:
+        """Learn the shard's mode from a result of the probe. Return whether it is sent again."""
+        if result != NO_METHOD and call.method.fallback is None:
+            self._replays_until_s = now_s + OBJECT_FALLBACK_S  # only the released form has worked
+        elif result != NO_METHOD:
+            self._knows_coded = True
+        if result != NO_METHOD or call.method.fallback is None or not _fall_back(call):
+            self._probe = None
+            return False
+        del self._numbered[call.number]
+        call.number, call.may_have_applied = 0, False
+        self._queue.appendleft(call)
+        return True
 
     def refused(self, request: Request, now_s: float, reason: str = "") -> None:
         """Note that a request was not executed and never will be. Its calls are sent again."""

@@ -177,6 +177,13 @@ def _moment(kind: Any) -> Codec:
     return _converted(kind, _dump_moment, load)
 
 
+_DECIMAL: Final = _converted(Decimal, str, lambda plain: Decimal(_expect(str, plain)))
+
+
+def _dump_decimal(value: Any, seen: Seen) -> Any:
+    return str(value) if type(value) is int else _DECIMAL.dump(value, seen)  # as from `sum([])`
+
+
 _SINGLE: Final[dict[Any, Codec]] = {
     _NONE: _native(_NONE),
     bool: _native(bool),
@@ -188,7 +195,7 @@ _SINGLE: Final[dict[Any, Codec]] = {
         bytearray, bytes, lambda plain: bytearray(_expect(bytes, plain)), is_immutable=False
     ),
     complex: _converted(complex, lambda it: [it.real, it.imag], lambda plain: complex(*plain)),
-    Decimal: _converted(Decimal, str, lambda plain: Decimal(_expect(str, plain))),
+    Decimal: _DECIMAL._replace(dump=_dump_decimal),
     UUID: _converted(UUID, lambda it: it.bytes, lambda plain: UUID(bytes=plain)),
     datetime: _moment(datetime),
     time: _moment(time),

@@ -41,18 +41,29 @@ class LiveCopy:
     Attributes:
         is_valid: becomes False when the copy must be loaded again, instead of being used.
         is_large: whether loading it takes long.
+        is_complete: whether the model knows all stored fields.
 
     Raises:
         VersionError: the rows hold a value that this version of the class does not know.
     """
 
-    __slots__ = ("_fields", "_unsaved", "exists", "instance", "is_large", "is_valid", "model")
+    __slots__ = (
+        "_fields",
+        "_unsaved",
+        "exists",
+        "instance",
+        "is_complete",
+        "is_large",
+        "is_valid",
+        "model",
+    )
 
     def __init__(self, model: Model, rows: ObjectRows | None) -> None:
         self.model = model
         self.exists, self.is_valid = rows is not None, True
         self.is_large = len(rows or ()) > OBJECT_SMALL_ROWS_MAX
         stored = _by_field(rows or {})
+        self.is_complete = stored.keys() <= {slot.key for slot in model.slots}
         #: The rows of the defaults that are not stored yet.
         self._unsaved: RowEdits = {}
         self._fields = []
@@ -166,7 +177,7 @@ class LiveCopy:
                         f"changes by more than {OBJECT_CHANGE_BYTES_MAX} bytes: use several "
                         "commands, and keep large data in a dict that is a field of its own"
                     )
-            if model.is_custom and edits:
+            if model.is_custom and differences:  # `restore` may refer to the replaced values
                 self.instance = model.build([field.value])
         except Exception as error:
             raise model.misfit(slot, error) from None
@@ -186,10 +197,13 @@ class LiveCopy:
             except Misfit:
                 self.is_valid = False
             return
+        seen: dict[int, Any] = {}
         for slot, field in self._fields:
             try:
                 value = getattr(instance, slot.name)
-                if (value is field.value and slot.codec.is_immutable) or field.is_clean(value):
+                if (value is field.value and slot.codec.is_immutable) or field.is_clean(
+                    value, seen
+                ):
                     continue
             except Exception:
                 pass

@@ -74,7 +74,7 @@ class Signature(ABC):
         arguments: decodes what `pack` returned. It may raise any exception for other bytes.
         encode_result: encodes what the function returned.
         fallback: the form of this method to call if the leader does not know this one, or None.
-        fallback_until_s: until this `time.monotonic()`, callers use `fallback` at once.
+        fallback_until_s: until this `time.monotonic()`, a query uses `fallback` at once.
     """
 
     description: str

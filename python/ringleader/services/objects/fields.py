@@ -78,9 +78,9 @@ class Field(ABC):
     def undo(self) -> None:
         """Make `value` equal to the rows again, whatever a call has done to it."""
 
-    def is_clean(self, value: Any) -> bool:
+    def is_clean(self, value: Any, seen: dict[int, Any]) -> bool:
         """Return whether the attribute's value certainly needs no `undo`. This may raise."""
-        return self.compare(value, {}) is None
+        return self.compare(value, seen) is None
 
 
 class WholeField(Field):
@@ -468,9 +468,9 @@ class DictField(_PagedField):
                 dict.__setitem__(value, key, item.load(plain))
         value.touched, value.removed = set(), set()
 
-    def is_clean(self, value: Any) -> bool:
+    def is_clean(self, value: Any, seen: dict[int, Any]) -> bool:
         """Return whether no key was touched. Loading those again is cheaper than comparing them."""
-        return value is self.value and not value.touched and self.compare(value, {}) is None
+        return value is self.value and not value.touched and self.compare(value, seen) is None
 
     def undo(self) -> None:
         """Load the touched keys again, or all pages if a key has lost its place."""

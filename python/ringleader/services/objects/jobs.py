@@ -16,6 +16,7 @@ from ringleader.limits import (
     OBJECT_BATCH_BYTES,
     OBJECT_BATCH_S,
     OBJECT_CONVERSION_S,
+    OBJECT_DEFAULTS_KEPT,
     OBJECT_QUICK_CALLS,
 )
 from ringleader.runtime.groups.sessions import Session, SessionId
@@ -27,7 +28,7 @@ from ringleader.services.objects.guard import Guard, Ticket, overdue
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.methods import KEYED, decode_keyed
 from ringleader.services.objects.models import Binding, Model
-from ringleader.services.objects.rows import KEY_ROW, KEYS, STAGED, ObjectRows, Rows
+from ringleader.services.objects.rows import DROPPED, KEY_ROW, KEYS, STAGED, ObjectRows, Rows
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 
@@ -92,6 +93,8 @@ class CommandJob:
         self._machine, self._draft = machine, draft
         self._newest_claim = machine.claim
         self._ahead = [*draft.ahead.values(), self.changes]
+        #: Released programs free an object by resetting it, so there must be a limit to those.
+        self._drops = machine.catalog.drops_defaults and draft.rows.count >= OBJECT_DEFAULTS_KEPT
         self._position = self._size = 0
         self._seconds = 0.0
         #: The result of the next call, after that was stopped.
@@ -205,9 +208,19 @@ class CommandJob:
         is_new = not copy.exists
         ticket = guard.begin(method.deadline_s, method.where)
         result, edits = copy.command(name, method, arguments)
+        is_dropped = (
+            self._drops
+            and edits is not None
+            and copy.is_complete
+            and model.has_defaults(copy.instance)
+        )
         seconds = guard.end(ticket) - ticket[0]
         self._seconds += seconds
         self._machine.counters_of(model, method).add(result, seconds)
+        if is_dropped:
+            self._record(*key, True, None)
+            self._record(DROPPED, model.kind, True, {})
+            return result, True
         if copy.is_valid:
             copies[key] = copy
         if edits or (is_new and copy.exists):
@@ -290,6 +303,9 @@ class UpgradeJob:
         lock, committed, now_ms = self._machine.lock, self._draft.rows, self._draft.now_ms
         with lock:
             names = sorted(committed.tables.get(self.old.kind, ()))
+            has_dropped = committed.get(DROPPED, self.old.kind) is not None
+        if has_dropped and self.failure is None and self._machine.catalog.choice is not False:
+            self._check_defaults(guard)
         for position, name in enumerate(names):
             if self.failure is not None:
                 return
@@ -304,6 +320,22 @@ class UpgradeJob:
                 self._fail(f"raised {outcome}")
             else:
                 self._converted[name] = outcome
+
+    def _check_defaults(self, guard: Guard) -> None:
+        """Fail if the objects that were dropped would not have become new ones."""
+        ticket = guard.begin(OBJECT_CONVERSION_S, f"{self.new.name}.upgrade")
+        outcome = self._convert("", {}, CommandContext(self._draft.now_ms, 0, b""))
+        differs = not isinstance(outcome, str) and not self.new.has_defaults(
+            LiveCopy(self.new, outcome).instance
+        )
+        guard.end(ticket)
+        if differs:
+            self.failure = results.refusal(
+                RemoteError,
+                "the shard was not upgraded, because it has dropped objects that equalled their "
+                f"defaults, and `upgrade` does not turn those into a new {self.new.name}. Make it "
+                "do so, or give that class `__replay__ = False` to let them have its defaults",
+            )
 
     def _convert(self, name: str, stored: ObjectRows, context: CommandContext) -> ObjectRows | str:
         """Return the rows of the converted object, or else the exception as text."""

@@ -718,8 +718,8 @@ class ObjectMachine(ReplicaMachine):
                     and model.compared_bytes(stored) > OBJECT_COMPARED_BYTES_MAX
                 ):
                     self.why_replayed = (
-                        f"the object {name!r} has large fields that are not dicts, which each call "
-                        "would have to compare. Choose with `__replay__ = True` or `False`"
+                        f"the object {name!r} has large fields, which even a cheap call "
+                        "may have to encode. Choose with `__replay__ = True` or `False`"
                     )
                     self._may_retry_switch = False
                     return

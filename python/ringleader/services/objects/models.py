@@ -141,6 +141,8 @@ class Model(Declaration):
                 "annotated type"
             ) from None
         described = {}
+        #: The encoding of each field's default, and its length if it is a container.
+        self._defaults: list[tuple[bytes, int | None]] = []
         for slot, value in zip(self.slots, self.state(first), strict=True):
             slot.default.update({id: data for (key, id), data in one.items() if key == slot.key})
             if slot.default != {id: data for (key, id), data in other.items() if key == slot.key}:
@@ -148,7 +150,9 @@ class Model(Declaration):
                     f"the default of {self.name}.{slot.name} differs between two instances, so it "
                     "would differ between members: use a constant, and set the value in a command"
                 )
-            described[slot.key] = [slot.codec.shape, encode(slot.codec.dump(value, None))]
+            data = encode(slot.codec.dump(value, None))
+            described[slot.key] = [slot.codec.shape, data]
+            self._defaults.append((data, len(value) if slot.codec.parts else None))
         return dict(sorted(described.items()))
 
     def check_attributes(self, instance: Any) -> None:
@@ -178,12 +182,25 @@ class Model(Declaration):
             except Exception as error:
                 raise self.misfit(slot, error) from None
 
+    def has_defaults(self, instance: Any) -> bool:
+        """Return whether an instance that can be saved equals a new one."""
+        for slot, value, (default, size) in zip(
+            self.slots, self.state(instance), self._defaults, strict=True
+        ):
+            if (size is not None and len(value) != size) or encode(
+                slot.codec.dump(value, None)
+            ) != default:
+                return False
+        return True
+
     def compared_bytes(self, rows: ObjectRows) -> int:
-        """Return the size of those of an object's fields that every call compares in full."""
+        """Return the size of those of an object's fields that a cheap call may have to encode."""
         keys = {
             slot.key
             for slot in self.slots
-            if self.is_custom or (slot.make in fields.UNTRACKED and not slot.codec.is_immutable)
+            if self.is_custom
+            or slot.make in fields.UNTRACKED
+            or not _has_immutable_items(slot.codec)
         }
         return sum(len(data) for (key, _), data in rows.items() if key in keys)
 
@@ -211,6 +228,8 @@ class Catalog:
         versions: the models of each kind, the oldest first. It is empty if only replay supports the
             class.
         newest: the first class, as callers use it.
+        wants_replay: whether a shard that replays the class should go on with that.
+        drops_defaults: whether a shard with many objects drops those that equal their defaults.
         choice: the class's `__replay__`, or None if it has none.
         why_replayed: why the class must be replayed although it has not asked for that, or "".
 
@@ -239,7 +258,11 @@ class Catalog:
             if self._schema is None or others or self.choice is False:
                 raise
             self.why_replayed = str(error)
-        self.wants_replay = bool(self.choice or self.why_replayed)
+        # A class that a released program could have, and that has not chosen, keeps its promises.
+        may_be_released = self._schema is not None and self.choice is None and not others
+        is_custom = may_be_released and any(it.is_custom for it in self.schema.versions)
+        self.wants_replay = bool(self.choice or self.why_replayed or is_custom)
+        self.drops_defaults = may_be_released
         self.newest: Declaration = (
             self.schema.newest if self.wants_replay else self.versions[""][-1]
         )
@@ -343,6 +366,10 @@ class Catalog:
         except (LookupError, AttributeError, StopIteration, *DECODE_ERRORS) as error:
             return Binding({}, {}, {}, f"the stored outline of a class is invalid: {error!r}")
         return binding
+
+
+def _has_immutable_items(codec: Codec) -> bool:
+    return all(part.is_immutable for part in codec.parts)
 
 
 def _kind_of(cls: type) -> str:

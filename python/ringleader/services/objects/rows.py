@@ -19,9 +19,11 @@ from ringleader.services.objects.values import DECODE_ERRORS, decoder
 ObjectRows: TypeAlias = dict[tuple[str, int], bytes]
 Tables: TypeAlias = dict[str, dict[str, ObjectRows]]
 
-#: The kinds that are no classes: the results of idempotency keys, and an unfinished upgrade.
+#: The kinds that are no classes: the results of idempotency keys, an unfinished upgrade, and the
+#: mark that objects were dropped because they equalled their defaults.
 KEYS: Final = "-keys"
 STAGED: Final = "-staged"
+DROPPED: Final = "-dropped"
 #: The only row of an idempotency key. It holds the time, a hash of the call, and the result.
 KEY_ROW: Final = ("", -1)
 decode_key_row: Final = decoder(tuple[Number, int, bytes])
@@ -149,7 +151,7 @@ class Rows:
 
 def is_class(kind: str) -> bool:
     """Return whether a kind is that of a user's class."""
-    return kind not in (KEYS, STAGED)
+    return kind not in (KEYS, STAGED, DROPPED)
 
 
 def pieces(tables: Tables, piece_bytes: int = OBJECT_SLICE_BYTES) -> Iterator[list[Change]]:
