@@ -29,7 +29,8 @@ def test_each_key_once(tmp_path: Path) -> None:
             rows = cluster.call("eu-1", "CLUSTER", "SLOTS")
             return {node[1] for row in rows for node in row[2:]}
 
-        cluster.start("eu-2", "eu-3")
+        cluster.start()
+        cluster.stop("eu-1")
         ports = add_second_ports(cluster)
         cluster.start("eu-1")
         plain = {node.port for name, node in cluster.nodes.items() if name != "eu-1"}

@@ -233,8 +233,9 @@ def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensu
 @pytest.mark.soak
 def test_a_new_cluster_begins_at_the_newest_level(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 2}) as cluster:
-        cluster.start("eu-1", "eu-2")
-        assert cluster.call("eu-1", "CLUSTER", "LEVEL") == 1, "who knows what eu-3 will run?"
+        cluster.launch("eu-1", "eu-2")
+        level = wait_until(lambda: cluster.call("eu-1", "CLUSTER", "LEVEL"), "it answers")
+        assert level == 1, "who knows what eu-3 will run?"
         cluster.start("eu-3")
         wait_until(lambda: levels(cluster) == {NEWEST}, "all begin at the newest level")
         assert upgrade(cluster)[0] == 0

@@ -22,6 +22,7 @@ was rebuilt by a refetch. A new node may vote in one of these cases:
   - A member lists this node's disk among those with which the cluster was bootstrapped.
   - In each of its groups, more than half of the other replicas are members and confirm it. Any two
     such sets overlap, so they cannot confirm two disks of one name.
+  - A majority of each group has just been restored from the same backup, which no accident does.
   - The operator asserts that the name is new (`--new`), and a majority of each group is up. If none
     of those nodes is a member, that asserts that the whole cluster has never run.
 
@@ -318,6 +319,8 @@ class Disks:
         def suffice(replicas: Sequence[str]) -> bool:
             if self.is_new:
                 return 2 * len((members | new | silent).intersection(replicas)) > len(replicas)
+            if self.restored and 2 * len(new.intersection(replicas)) > len(replicas):
+                return True
             if len(replicas) == 1:  # any member would know of an earlier disk, if one can
                 return any(it and it.state == MEMBER for it in peers.values())
             return 2 * len(members.intersection(replicas)) > len(replicas) - 1
@@ -381,7 +384,8 @@ class Disks:
         if self._state == MEMBER:
             return
         initial = self._bootstrapped_with(peers) if self._state == NEW else ()
-        if self.is_new and not any(it and it.state == MEMBER for it in peers.values()):
+        is_first = not any(it and it.state == MEMBER for it in peers.values())
+        if is_first and not initial and (self.is_new or self.restored):
             initial = (
                 self.id,
                 *(self.seen[name] for name in sorted(self._together & {*self.seen})),
