@@ -462,13 +462,14 @@ class AgentHost:
             self._peers.send_data(node, PREFIX + data)
             self._wake()
 
-    def has_lost_data(self, node: str) -> bool:
+    def has_lost_data(self, node: str, *, or_waits: bool = False) -> bool:
         """Return whether a node is connected, and says that it runs no replica of its own.
 
-        A node that waits to refetch shows no disk, and does not count: it may still have data.
+        A node that waits to refetch shows no disk, and may still have data. It counts only with
+        `or_waits`.
         """
         about = self._peers.abouts().get(node)
-        return about is not None and about.state == disks.LOST and bool(about.disk)
+        return about is not None and about.state == disks.LOST and bool(or_waits or about.disk)
 
     def position(self, group: int) -> tuple[int, int, int]:
         """Return the commit index, the last term and the last index of a group's log here."""

@@ -145,7 +145,7 @@ class AgentEnvironment:
         self.disks.pop(group, None)
         done()
 
-    def has_lost_data(self, node):
+    def has_lost_data(self, node, *, or_waits=False):
         return False
 
     def position(self, group):

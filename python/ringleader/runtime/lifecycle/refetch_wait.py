@@ -75,6 +75,8 @@ class RefetchWaiter:
         #: The map group assigns new replica ids, so it needs a quorum too.
         self._map_group = [layout_of(map.groups[MAP_GROUP])] if map else []
         self.has_log = any((directory / "log").glob("[!.]*.log"))
+        #: Whether the node has decided on this refetch by itself.
+        self.is_automatic = False
         self._has_begun = bool(Refetch(directory, starts_over=True).shards)
         #: The shards that each connected peer leads.
         self._led: dict[str, list[int]] = {}
@@ -160,6 +162,8 @@ class RefetchWaiter:
         why = rejoin.describe(lacking, self.groups)
         if full:
             why += f"; disk full or failed: {', '.join(sorted(full))}"
+        if self.is_automatic:
+            return f"it has lost its data, and {why}"
         option = "refetch=" if self.config.is_embedded else "--refetch"
         if self._has_begun:
             return f"{why}. To continue the unfinished earlier refetch, start without {option}"
@@ -210,6 +214,7 @@ async def wait(
     if unfetchable_group(config_at_start(config, name, directory, refetch=True), name, directory):
         return True  # `Runtime` refuses, and says why
     waiter = RefetchWaiter(config, name, directory, services, host)
+    waiter.is_automatic = is_automatic
     if not await name_wait.wait(waiter.own, logger, stop, host=host):
         return False
     async with contextlib.AsyncExitStack() as stack:

@@ -15,6 +15,11 @@ def test_empty_volumes_bootstrap_no_second_cluster(seed: int) -> None:
     sound(settings(seed, faults="none"), EmptyVolumes)
 
 
+@pytest.mark.soak
+def test_a_takeover_does_not_wait_for_a_node_that_waits_for_a_leader() -> None:
+    sound(settings(1197, faults="all,rollback"), LostMajority)
+
+
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=48))
 def test_the_survivors_take_over(seed: int) -> None:
     assert sound(settings(seed), LostMajority).coverage["groups taken over"]

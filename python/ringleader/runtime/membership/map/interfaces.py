@@ -101,8 +101,11 @@ class AgentEnvironment(Protocol):
     def restart(self) -> None:
         """Stop the node, and start it again from its disk."""
 
-    def has_lost_data(self, node: str) -> bool:
-        """Return whether a node is connected, and says that it runs no replica of its own."""
+    def has_lost_data(self, node: str, *, or_waits: bool = False) -> bool:
+        """Return whether a node is connected, and says that it runs no replica of its own.
+
+        A node that waits to refetch counts only with `or_waits`.
+        """
 
     def position(self, group: int) -> tuple[int, int, int]:
         """Return the commit index, the last term and the last index of a group's log here."""

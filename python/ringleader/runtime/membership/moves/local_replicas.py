@@ -222,7 +222,12 @@ class LocalReplicas:
         takeovers, epoch = self._awaited
         if not takeovers or self._map is None:
             return
-        remaining = [name for name, node in self._map.nodes.items() if not node.is_gone]
+        # A node without data runs no replica, and may wait for a leader before it reports again.
+        remaining = [
+            name
+            for name, node in self._map.nodes.items()
+            if not (node.is_gone or self.host.has_lost_data(name, or_waits=True))
+        ]
         if all(it in reports and reports[it].saved >= epoch for it in remaining):
             self._awaited = {}, 0
             for number, id in takeovers.items():
