@@ -22,7 +22,7 @@ from ringleader.services.store.machine.commands import check_arity
 from ringleader.services.store.machine.rights import Rights, check_commands, rights_of
 from ringleader.services.store.redis.access import refusal_of
 from ringleader.services.store.redis.commands.connection import integer, text_of
-from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, unknown_subcommand
+from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
@@ -162,7 +162,7 @@ def getuser(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
 def cat(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run ACL CAT: return the names of the categories, or of the commands in one."""
     if len(args) > 3:
-        raise unknown_subcommand(args)
+        raise _too_many(args)
     if len(args) == 2:
         return [name.encode() for name in categories.NAMES]
     if (wanted := text_of(args[2][:32]).lower()) not in categories.NAMES:
@@ -187,10 +187,17 @@ def dryrun(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     return refusal.text(name).encode(errors="surrogateescape") if refusal else OK
 
 
+def _too_many(args: list[bytes]) -> CommandError:
+    """Return Redis's error for a subcommand with more than its optional arguments."""
+    return CommandError(
+        f"ERR unknown subcommand or wrong number of arguments for '{shown(args[1])}'. Try ACL HELP."
+    )
+
+
 def genpass(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run ACL GENPASS: return a random password of 256 bits, or of the given number."""
     if len(args) > 3:
-        raise unknown_subcommand(args)
+        raise _too_many(args)
     bits = integer(args[2]) if len(args) == 3 else 256
     if not 0 < bits <= _GENPASS_BITS_MAX:
         raise CommandError(
@@ -204,7 +211,7 @@ def log(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run ACL LOG: return this node's latest refusals, or forget them."""
     denials, now_s = session.state.users.denials, session.state.clock_s()
     if len(args) > 3:
-        raise unknown_subcommand(args)
+        raise _too_many(args)
     if len(args) == 3 and args[2].upper() == b"RESET":
         denials.clear()
         return OK
