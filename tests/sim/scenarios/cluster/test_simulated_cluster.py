@@ -127,7 +127,7 @@ def test_a_node_without_its_directory_waits_and_is_fetched_again(seed: int) -> N
 
 @pytest.mark.parametrize("seed", seeds(range(4, 6), soak=24))
 def test_lost_replicas_rejoin_their_groups_before_there_is_a_map(seed: int) -> None:
-    assert sound(settings(seed, faults="none"), FirstRelease).coverage["damaged disks refused"] == 2
+    assert sound(settings(seed, faults="none"), FirstRelease).coverage["losses noticed"] == 2
 
 
 def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:

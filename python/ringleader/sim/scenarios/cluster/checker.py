@@ -37,7 +37,8 @@ INVARIANTS: Final = {
     4: "a replica is deleted only after its group has confirmed that it is out",
     5: "no replica id is used twice, and no member comes back with an empty disk",
     6: "a term has one leader, and a shard's replicas end with the same keys: those of its slots",
-    7: "if nothing fails, clients get no errors but those of a change of leader",
+    7: "if nothing fails, clients get no errors but those of a change of leader, or of their own "
+    "node's removal",
     8: "the status is healthy only if every replica works and is up to date, and calls a stop safe "
     "only if every group keeps a majority of such replicas",
     9: "the current admin key was in no map that a removed node belonged to",

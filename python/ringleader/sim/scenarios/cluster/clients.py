@@ -14,7 +14,7 @@ from typing import Any, Final
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Origin
-from ringleader.runtime.routing.pending import UNANSWERED, UNCERTAIN
+from ringleader.runtime.routing.pending import REMOVED, UNANSWERED, UNCERTAIN
 from ringleader.services.store.machine import commands
 from ringleader.sim.linearizability import Operation, RegisterModel, check
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
@@ -49,6 +49,7 @@ class ClientCall:
     returned_us: int | None = None
     reply: Any = UNCERTAIN
     followers: list[list[ClientCall]] | None = None
+    node: str = ""
 
     def __str__(self) -> str:
         what = f"APPEND {self.key!r} {self.word!r}" if self.word else f"GET {self.key!r}"
@@ -149,6 +150,7 @@ class AppendClients:
             before = calls[-1] if calls else None
             at_us = site.clock.now_us + delay_us
             calls.append(ClientCall(site.checker, client, database, key, word, before, at_us))
+            calls[-1].node = node.id
             self.calls.append(calls[-1])
             together.append(calls[-1])
             may_join = self.together_rate and writes[at : at + 2] == [True, True]
@@ -251,6 +253,8 @@ class AppendClients:
         site = self.site
         site.checker.coverage[f"replies -{call.reply.text.split()[0]}"] += 1
         is_bootstrapped = call.invoked_us > 3 * site.election_us
+        if call.reply is REMOVED and call.node in site.checker.map.removed:
+            return  # its client must go to another node
         if site.is_calm and is_bootstrapped and call.reply not in (UNCERTAIN, UNANSWERED):
             site.checker.violate(7, f"{call} is refused")
 
