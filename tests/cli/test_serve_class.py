@@ -244,7 +244,7 @@ def test_members_with_their_own_certificates_join_refetch_and_replace(start: Sta
     kill(c)
     shutil.rmtree("c")
     c = serve("c", "abc")
-    wait_for(lambda: "--refetch-label" in invoke("status --dir a").output, "the remedy")
+    assert logs(c, b"votes in all its shards"), "it fetches its data by itself"
     kill(c)
     c = serve("c", "abc", "--refetch-label disk")
     assert logs(c, b"votes in all its shards")

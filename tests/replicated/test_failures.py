@@ -137,20 +137,14 @@ def test_without_a_majority(tmp_path: Path, consensus: str) -> None:
         assert notes in (["acknowledged", *some, "later", "last"] for some in ([], ["unknown"]))
 
 
-@pytest.mark.parametrize(
-    ("replicas", "said"),
-    [
-        (3, "{}: waiting for other members: {} cannot reach c"),
-        pytest.param(2, "{}: this program is done, but it stays", marks=pytest.mark.soak),
-    ],
-)
+@pytest.mark.parametrize("replicas", [3, pytest.param(2, marks=pytest.mark.soak)])
 def test_the_first_call_waits_for_the_others_and_says_so(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     caplog: pytest.LogCaptureFixture,
     replicas: int,
-    said: str,
 ) -> None:
+    said = "{}: waiting for other members: {} cannot reach c"
     monkeypatch.setattr(service, "OBJECT_WAITING_QUIET_S", 0.1)
     monkeypatch.setattr("ringleader.replicated.calls.OBJECT_CALL_TIMEOUT_S", 0.2)
     cluster = Cluster(tmp_path, replicas=replicas)

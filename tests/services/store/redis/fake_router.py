@@ -14,6 +14,7 @@ from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.machine import NO_BATCH
 from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
+from ringleader.runtime.membership.planner.requests import AdminReply
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.internal import exec_args
@@ -230,6 +231,9 @@ class FakeRouter:
                 replies = self._apply(number, [args for args, _ in queue])
                 for (_, waiter), reply in zip(queue, replies, strict=True):
                     waiter.resolve(reply)
+
+    def change_users(self, request: Any, done: Callable[[AdminReply], None]) -> None:
+        done(AdminReply("refused", "this router has no cluster map"))
 
     def topology(self) -> Topology:
         nodes = tuple(
