@@ -107,6 +107,34 @@ def test_only_straight_code_on_built_in_values_is_bounded() -> None:
     assert bounded(Hooked) == bounded(WithRecord) == set()
 
 
+@dataclass
+class Shown:
+    total: int = 0
+
+    @command
+    def show(self) -> str:
+        return f"{self}"
+
+
+@dataclass
+class SlowlyShown(Shown):
+    def __repr__(self) -> str:
+        sleep(1)
+        return "late"
+
+
+@dataclass
+class SlowlyCompared(Shown):
+    def __eq__(self, other: object) -> bool:
+        sleep(1)
+        return False
+
+
+def test_only_the_generated_repr_and_eq_are_harmless() -> None:
+    assert bounded(Shown) == {"show"}
+    assert bounded(SlowlyShown) == bounded(SlowlyCompared) == set()
+
+
 @pytest.mark.parametrize(
     ("name", "arguments", "is_quick"),
     [("é", b"", True), ("new", b"", True), ("é", bytes(5000), False), ("", b"", False)],

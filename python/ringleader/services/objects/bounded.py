@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import builtins
 import dis
+import inspect
 from collections.abc import Callable, Collection, Iterator
 from types import FunctionType, MemberDescriptorType
 from typing import Any, Final
@@ -34,8 +35,10 @@ _FORBIDDEN: Final = (
 )
 #: Through any other special method, a class could run its own code where none is visible.
 _SPECIAL_METHODS: Final = frozenset(
-    ("__init__", "__post_init__", "__eq__", "__repr__", "__replace__", "__annotate_func__")
+    ("__init__", "__post_init__", "__replace__", "__annotate_func__")
 )
+#: `self == other` and `f"{self}"` run these, so they are harmless only as `dataclass` writes them.
+_GENERATED_METHODS: Final = frozenset(("__eq__", "__repr__"))
 
 
 def _type_names(shape: list[Any]) -> Iterator[str]:
@@ -46,6 +49,13 @@ def _type_names(shape: list[Any]) -> Iterator[str]:
             yield from _type_names(part)
 
 
+def _is_harmless_special(name: str, method: Any) -> bool:
+    if name not in _GENERATED_METHODS:
+        return name in _SPECIAL_METHODS
+    code = getattr(inspect.unwrap(method), "__code__", None)
+    return code is not None and code.co_qualname.startswith("__create_fn__.")
+
+
 def _is_plain_class(cls: type, fields: Collection[str]) -> bool:
     """Return whether reading and setting an instance's attributes runs none of the user's code."""
     for base in cls.__mro__[:-1]:
@@ -53,7 +63,7 @@ def _is_plain_class(cls: type, fields: Collection[str]) -> bool:
             is_active = hasattr(value, "__get__") and not isinstance(value, MemberDescriptorType)
             if is_active and name in fields:
                 return False
-            if name.startswith("__") and callable(value) and name not in _SPECIAL_METHODS:
+            if name.startswith("__") and callable(value) and not _is_harmless_special(name, value):
                 return False
     return True
 
