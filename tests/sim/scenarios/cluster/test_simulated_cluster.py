@@ -105,6 +105,11 @@ def test_a_node_that_restarts_in_its_process_closes_its_connections() -> None:
     sound(settings(216, faults="all,rollback", duration_us=12 * SECOND))
 
 
+def test_overlapping_delays_keep_the_order_of_a_connection() -> None:
+    """The simulator delivered a client's last command first."""
+    sound(settings(1716, faults="all,rollback", duration_us=8 * SECOND))
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

@@ -6,6 +6,7 @@ and in which order, and the check knows the outcome of every write.
 
 from __future__ import annotations
 
+from collections import deque
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -144,6 +145,8 @@ class AppendClients:
         origin = old[2] if old and old[1] is runtime else Origin(0.0)
         calls: list[ClientCall] = []
         together: list[ClientCall] = []
+        # Two overlapping delays of a node can swap its events, but a connection keeps its order.
+        sent: deque[list[ClientCall]] = deque()
         delay_us = 0
         for at, is_write in enumerate(writes):
             word = b"%d " % len(self.calls) if is_write else b""
@@ -156,21 +159,23 @@ class AppendClients:
             may_join = self.together_rate and writes[at : at + 2] == [True, True]
             if may_join and self.random.random() < self.together_rate:
                 continue
-            node.later(delay_us, self._execute, node, runtime, origin, together)
+            sent.append(together)
+            node.later(delay_us, self._execute, node, runtime, origin, sent)
             together = []
             delay_us += self.random.choice((0, 300, 30_000))
         self._open[client] = node, runtime, origin, calls
         return calls
 
     def _execute(
-        self, node: Computer, runtime: object, origin: Origin, calls: list[ClientCall]
+        self, node: Computer, runtime: object, origin: Origin, sent: deque[list[ClientCall]]
     ) -> None:
-        """Execute one command, or several writes of one key, as a session does.
+        """Execute the next command, or several writes of one key, as a session does.
 
         If their database is not open, they wait for that, and so do their connection's later ones.
         """
         if not _serves(node, runtime):
             return
+        calls = sent.popleft()
         database, router = calls[0].database, node.process.runtime.router
         before = calls[0].after
         if not database:
