@@ -416,7 +416,12 @@ def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
         browser.open(ports[3], "key")  # which a member does not have
         browser.sees(WELL, "#headline")
         assert "key" not in browser.text("nav")
-        browser.sees("add 5 5 5 0", '[aria-label="Calls"]')
+
+        def calls_of_add() -> list[list[str]]:
+            return [sorted(row[1:4]) for row in browser.rows("Calls") if row[0] == "add"]
+
+        browser.sees("add", '[aria-label="Calls"]')
+        wait_until(lambda: calls_of_add() == [["0", "0", "5"]], "only the leader has run it")
         assert [row[:4] for row in browser.rows("Members")] == [
             [name, "Counter", "Counter", "1"] for name in "abc"
         ]

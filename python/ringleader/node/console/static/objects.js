@@ -22,7 +22,7 @@ export function objectCards({ objects: { members, methods }, nodes }) {
       [">Client sessions", own((it) => count(it.sessions))],
       [">Pending calls", own((it) => count(it.pending))],
     ], [{ items: nodes }], (it) => it.name)),
-    card("Calls", "Since each member started. A command runs on every replica, and a query on one.",
+    card("Calls", "Since each member started. A method runs on one member. Under replay, a command runs on all.",
       methods.length === 0 ? empty("No method has been called.") : table("Calls", [
         ["Method", (it) => it.name],
         ...calls,
