@@ -42,6 +42,7 @@ from ringleader.runtime.start import waiting_ports, waiting_status
 
 #: The fields of the handshake which say that this node has no data and does not vote.
 _WITHOUT_DATA = {"state": disks.LOST, "refetched": True, "made_at": level.FIRST}
+_AUTOMATIC_WAIT_S = 10.0
 
 
 class RefetchWaiter:
@@ -207,7 +208,8 @@ async def wait(
     """Wait until the node may discard its log and fetch its data again from its peers.
 
     Return False if `stop` came first. A refetch that the node has decided on by itself is also
-    given up if other nodes fail meanwhile, because the node must follow a forced recovery.
+    given up if other nodes fail, or after `_AUTOMATIC_WAIT_S`. This wait ignores newer cluster
+    maps, so the node must start again to learn of moves and of a forced recovery.
 
     The peer port and the HTTP port are open meanwhile. The errors are those of `Runtime`.
     """
@@ -222,8 +224,9 @@ async def wait(
             stack.enter_context(host.lock_log(directory / "log"))
         await stack.enter_async_context(waiter.ports())
         logged, quiet_until_s = "", host.monotonic_s() + QUIET_WAIT_S
+        give_up_s = host.monotonic_s() + _AUTOMATIC_WAIT_S
         while not stop.is_set() and (why := waiter.waiting):
-            if is_automatic and waiter.lacks_replicas:
+            if is_automatic and (waiter.lacks_replicas or host.monotonic_s() > give_up_s):
                 return False
             if why != logged and host.monotonic_s() > quiet_until_s:
                 logger.warning("this node votes in no shard", who=name, why=why)

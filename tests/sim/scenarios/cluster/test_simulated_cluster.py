@@ -110,6 +110,19 @@ def test_overlapping_delays_keep_the_order_of_a_connection() -> None:
     sound(settings(1716, faults="all,rollback", duration_us=8 * SECOND))
 
 
+@pytest.mark.soak
+@pytest.mark.parametrize("is_unattended", [False, True])
+def test_a_refetch_ends_although_its_peers_have_left(is_unattended: bool) -> None:
+    """The node waited for replicas that its old cluster map named."""
+
+    class Scenario(ClusterScenario):
+        def play(self) -> None:
+            self.site.is_unattended = is_unattended
+            super().play()
+
+    sound(settings(2041, faults="all,rollback", duration_us=8 * SECOND), Scenario)
+
+
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 

@@ -253,6 +253,14 @@ class Computer:
         if not self.site.is_unattended and (not can_refetch or self.random.random() < 0.2):
             self.refetches, self.power = True, False
             self.restart_after(self.random.randrange(4 * self.site.election_us))
+            if can_refetch:
+                self.site.clock.after(30_000_000, self._start_without_refetch)
+
+    def _start_without_refetch(self, _: None) -> None:
+        """Follow the advice of a node that still waits, because its cluster map is out of date."""
+        if self.refetches and self.up:
+            self.refetches = self.power = False
+            self.crash(0)
 
     def restart_after(self, delay_us: int) -> None:
         """Kill the present process after a delay, and start another."""
