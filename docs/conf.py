@@ -1,13 +1,16 @@
 """How `make docs` builds the pages."""
 
 import re
+import tomllib
+from pathlib import Path
 
 project = "ringleader"
 author = "the ringleader developers"
-extensions = ["myst_parser"]
+extensions = ["myst_parser", "sphinx_reredirects"]
 html_theme = "furo"
-exclude_patterns = ["requirements.txt"]
 myst_heading_anchors = 4  # methods and subcommands have headings of the fourth level
+moved = tomllib.loads(Path(__file__).with_name("redirects.toml").read_text(encoding="utf-8"))
+redirects = {old: f"/{new}.html" for old, new in moved.items()}
 
 
 def add_toctrees(app, name, source):
