@@ -19,25 +19,24 @@ from generators.simulator import invariants, profile_table
 from ringleader.consensus.paxos import core as paxos
 
 DOCS = Path(__file__).resolve().parent
+CONSENSUS = "../python/ringleader/consensus"
 
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "howto/availability.md": {"better": better_placements},
     "reference/algorithms.md": {"comparison": comparison},
     "reference/cluster-file.md": settings.CLUSTER_FILE,
     "reference/environment.md": settings.ENVIRONMENT,
-    "design/raft.md": {"roles": roles},
-    "design/paxos.md": {
-        "roles": lambda: roles(paxos),
-        "compared": compared,
-    },
-    "design/simulator.md": {
+    "reference/driver.md": {"compared": compared},
+    f"{CONSENSUS}/raft/README.md": {"roles": roles},
+    f"{CONSENSUS}/paxos/README.md": {"roles": lambda: roles(paxos)},
+    "internals/simulator.md": {
         "invariants": invariants,
         "profiles": profile_table,
     },
 }
 FILES: dict[str, Callable[[], str]] = {
-    "design/raft-roles.svg": roles_svg,
-    "design/paxos-roles.svg": lambda: roles_svg(paxos),
+    f"{CONSENSUS}/raft/roles.svg": roles_svg,
+    f"{CONSENSUS}/paxos/roles.svg": lambda: roles_svg(paxos),
     "reference/cli.md": cli.page,
 }
 

@@ -1,6 +1,6 @@
 """A counter on three processes, with `Driver`, a log on disk, and a transport of its own.
 
-docs/howto/driver.md explains it. It has no authentication, so it listens on loopback only.
+docs/reference/driver.md explains it. It has no authentication, so it listens on loopback only.
 """
 
 import argparse

@@ -54,7 +54,7 @@ def run_examples(path: Path) -> None:
 @pytest.mark.skipif(
     kernels.PURE, reason="the simulator takes long on the reference implementations"
 )
-@pytest.mark.parametrize("page", ["README.md", "docs/howto/test.md", "docs/design/simulator.md"])
+@pytest.mark.parametrize("page", ["README.md", "docs/howto/test.md", "docs/internals/simulator.md"])
 def test_the_python_of_a_page(page: str) -> None:
     run_examples(ROOT / page)
 
@@ -63,16 +63,14 @@ def test_the_python_of_a_page(page: str) -> None:
     "page",
     [
         "concepts.md",
-        "design/paxos.md",
-        "design/raft.md",
         "howto/availability.md",
         "howto/choose.md",
-        "howto/compiled.md",
         "howto/files.md",
         "howto/move-data.md",
         "howto/replicas.md",
         "howto/router.md",
         "howto/switch.md",
+        "reference/compiled.md",
         "start/ring.md",
     ],
 )
@@ -100,7 +98,20 @@ def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
         assert done.stdout == shown, done.stderr
 
 
-PAGES = [*sorted(DOCS.rglob("*.md")), *sorted(ROOT.glob("*.md"))]
+#: The designs that stand beside their code.
+READMES = sorted((ROOT / "python").rglob("README.md"))
+PAGES = [*sorted(DOCS.rglob("*.md")), *sorted(ROOT.glob("*.md")), *READMES]
+
+
+@pytest.mark.parametrize("core", ["raft", "paxos"])
+def test_the_python_of_a_readme(core: str) -> None:
+    run_examples(ROOT / "python" / "ringleader" / "consensus" / core / "README.md")
+
+
+def test_the_architecture_names_every_readme() -> None:
+    page = (DOCS / "internals" / "architecture.md").read_text(encoding="utf-8")
+    named = set(re.findall(r"`([\w/]+/README\.md)`", page))
+    assert named == {path.relative_to(ROOT / "python/ringleader").as_posix() for path in READMES}
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.relative_to(ROOT).as_posix())
@@ -123,7 +134,8 @@ def test_a_page_is_whole(path: Path) -> None:
             file, _, anchor = target.partition("#")
             page = path.parent / file if file else path
             assert page.exists(), target
-            assert path.parent == ROOT or DOCS in page.resolve().parents, f"{target}: not in docs/"
+            if DOCS in path.parents:  # the built manual has only these files
+                assert DOCS in page.resolve().parents, f"{target}: not in docs/"
             assert not anchor or anchor in anchors(page), target
 
 
@@ -181,8 +193,8 @@ def test_what_is_compared_line_by_line_is_there() -> None:
 
 
 def test_the_way_of_a_set_leads_through_code_that_is_there() -> None:
-    """docs/design/node.md: each step names a file and a method of a class in it."""
-    page = (DOCS / "design" / "node.md").read_text(encoding="utf-8")
+    """docs/internals/node.md: each step names a file and a method of a class in it."""
+    page = (DOCS / "internals" / "node.md").read_text(encoding="utf-8")
     steps = re.findall(r"^\| \d+ \| `([\w/]+\.py)`: `(\w+)\.(\w+)` \|", page, re.MULTILINE)
     assert len(steps) == 10
     for file, owner, method in steps:
@@ -197,9 +209,9 @@ def test_the_way_of_a_set_leads_through_code_that_is_there() -> None:
 
 def test_the_design_names_files_that_are_there() -> None:
     files = {path.relative_to(ROOT).as_posix() for path in ROOT.glob("[cept]*/**/*.*")}
-    files |= {path.name for path in ROOT.glob("*.py")}
-    for page in (DOCS / "design").glob("*.md"):
-        for name in re.findall(r"`([\w/]+\.(?:py|pyx|pyi|pxd|[ch]))`", page.read_text("utf-8")):
+    files |= {path.name for path in ROOT.glob("*.*")}
+    for page in [*(DOCS / "internals").glob("*.md"), *READMES]:
+        for name in re.findall(r"`([\w/]+\.(?:py|pyx|pyi|pxd|md|[ch]))`", page.read_text("utf-8")):
             assert any(file.endswith(f"/{name}") or file == name for file in files), name
 
 
@@ -210,7 +222,11 @@ def test_the_manuals_name_what_there_is() -> None:
     from ringleader.cli.app import app
 
     options = CliRunner().invoke(app, ["simulate", "--help"]).output
-    named = ("design/raft.md", "design/simulator.md", "howto/test.md")
+    named = (
+        "internals/simulator.md",
+        "../python/ringleader/sim/scenarios/README.md",
+        "howto/test.md",
+    )
     pages = "".join((DOCS / page).read_text("utf-8") for page in named)
     for option in re.findall(r"(?<=[ `])--[a-z][a-z-]+", pages):
         assert option.replace("--no-", "--") in options, option
@@ -221,7 +237,7 @@ def test_the_manuals_name_what_there_is() -> None:
 def test_every_set_of_faults_is_described() -> None:
     from ringleader.sim.profiles import FAULTS
 
-    page = (DOCS / "design" / "simulator.md").read_text(encoding="utf-8")
+    page = (DOCS / "internals" / "simulator.md").read_text(encoding="utf-8")
     assert {"none", "all", *re.findall(r"^- `(\w+)`: ", page, re.M)} == set(FAULTS)
 
 

@@ -103,7 +103,7 @@ PAGES = (
                     Entry("ringleader.numba.snapshot_type"),
                 ),
                 "Every locator has the method `snapshot`. See [how to use it from compiled "
-                "code](../../howto/compiled.md), and [the functions of the C API](../c-api.md).",
+                "code](../compiled.md).",
             ),
             Section(
                 "Mapped ring files",
@@ -113,7 +113,7 @@ PAGES = (
                     Entry("ringleader.MappedRing", "latest path", constructor=False),
                     Entry("ringleader.get_c_sources"),
                 ),
-                "See [how to share a ring between processes](../../howto/compiled.md).",
+                "See [how to share a ring](../compiled.md#share-a-ring-between-processes).",
             ),
             Section(
                 "Moving data",
@@ -343,7 +343,7 @@ PAGES = (
         "ringleader.consensus",
         summary="This package has what Raft and Multi-Paxos share: the driver, the log, the "
         "quorums and the settings.",
-        guides="See [how to use your own transport or storage](../../howto/driver.md).",
+        guides="See [how to use your own transport or storage](../driver.md).",
         module="ringleader.consensus",
         sections=(
             Section(
@@ -398,7 +398,7 @@ PAGES = (
         "ringleader.consensus.raft",
         summary="This package is the Raft algorithm, as a core that does no input or output "
         "itself.",
-        guides="See [the design of Raft](../../design/raft.md) and [the settings of all "
+        guides="See [how to run Raft](../driver.md) and [the settings of all "
         "cores](consensus.md#coreconfig).",
         module="ringleader.consensus.raft",
         sections=(
@@ -435,7 +435,7 @@ PAGES = (
         "paxos",
         "ringleader.consensus.paxos",
         summary="This package has Multi-Paxos for a log, and single-decree Paxos for one value.",
-        guides="See [the design of Paxos](../../design/paxos.md).",
+        guides="See [when to choose Multi-Paxos](../driver.md#multi-paxos).",
         module="ringleader.consensus.paxos",
         sections=(
             Section(
@@ -526,7 +526,7 @@ PAGES = (
         "ringleader.storage",
         summary="This package keeps the logs and snapshots of consensus groups on disk or in "
         "memory.",
-        guides="See [how to use your own transport or storage](../../howto/driver.md).",
+        guides="See [how to use your own transport or storage](../driver.md).",
         module="ringleader.storage",
         sections=(
             Section(

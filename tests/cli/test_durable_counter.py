@@ -1,4 +1,4 @@
-"""examples/durable_counter.py does what docs/howto/driver.md says."""
+"""examples/durable_counter.py does what docs/reference/driver.md says."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from support.ports import free_ports
 
 ROOT = Path(__file__).parents[2]
 EXAMPLE = ROOT / "examples" / "durable_counter.py"
-PAGE = (ROOT / "docs" / "howto" / "driver.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "reference" / "driver.md").read_text(encoding="utf-8")
 
 
 def test_the_page_quotes_the_example() -> None:

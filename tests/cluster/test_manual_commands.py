@@ -37,7 +37,7 @@ NOT_RUN = {
     r"ringleader up$": "the fixture runs it, once for all pages",
 }
 PAGES_NOT_RUN = {
-    "docs/howto/driver.md": "it starts its own nodes: cli/test_durable_counter.py runs it",
+    "docs/reference/driver.md": "it starts its own nodes: cli/test_durable_counter.py runs it",
     "docs/start/consensus.md": "it needs several terminals: replicated/test_manual.py runs it",
     "docs/howto/clients.md": "it starts its own members: replicated/test_manual.py runs it",
     "docs/howto/members.md": "it needs members: replicated/test_backups.py runs its command",
@@ -49,7 +49,7 @@ PAGES_NOT_RUN = {
         f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"
         for page in ("availability", "files", "move-data")
     },
-    "docs/howto/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
+    "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
     "docs/howto/router.md": "it needs model servers: compat/test_llm_router.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
     "docs/howto/import.md": "it needs Redis and ZooKeeper: test_transfer_*.py have these commands",

@@ -1,4 +1,4 @@
-"""What a group with witnesses survives: docs/design/raft.md, "Witnesses"."""
+"""What a group with witnesses survives: consensus/raft/README.md, "Witnesses"."""
 
 from __future__ import annotations
 

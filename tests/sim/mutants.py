@@ -986,7 +986,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {1, 4, 7, 13},
         "a node whose disk was lost starts again under its old id: it votes for those who lack "
         "what it had stored",
-        "Raft §5.1 (persistent state); docs/design/raft.md, Recovery",
+        "Raft §5.1 (persistent state); docs/reference/driver.md, Lost data",
         RETURNS,
         setting=FORGETFUL,
     ),

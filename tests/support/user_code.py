@@ -1,4 +1,4 @@
-"""The files of docs/howto/compiled.md, and a way to run Python beside them as their user would."""
+"""The files of docs/reference/compiled.md, and a way to run Python beside them as a user would."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import ringleader
 
-PAGE = Path(__file__).parents[2] / "docs" / "howto" / "compiled.md"
+PAGE = Path(__file__).parents[2] / "docs" / "reference" / "compiled.md"
 #: A block of code that has the name of its file in its first line, and its output if that follows.
 FILE = re.compile(
     r"^```\w+\n((?:#|/\*) (\w+\.\w+)\b.*?)^```\n(?:\n```text\n(.*?)^```$)?", re.M | re.S

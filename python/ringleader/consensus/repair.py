@@ -73,7 +73,7 @@ member under repair has.
 Acknowledged entries can still be lost in these cases:
 
   - The leader cannot notice the loss, or the member votes before it is told.
-    docs/design/repair.md lists those cases.
+    docs/internals/recovery.md lists those cases.
   - All copies of an entry were lost. For a change of members, the copies on the former voters
     count. A copy on a member under repair is sure to count only if that member knows the entry to
     be committed.

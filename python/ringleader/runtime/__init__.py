@@ -8,5 +8,5 @@
     premap          starts and refetches replicas until the node has adopted the cluster map
     agent_host      runs the membership agent, which starts and drops replicas from then on
 
-The subfolders hold the parts that these modules assemble: see `docs/design/overview.md`.
+The subfolders hold the parts that these modules assemble: see docs/internals/architecture.md.
 """

@@ -236,8 +236,8 @@ class Cluster(World):
         """Return whether the other members can elect and commit without the leader. This must hold
         under the current and the pending membership, and under an older one that a voter has.
 
-        With witnesses, this needs a full replica that is in step (docs/design/raft.md). A replica
-        whose disk was recently slow is not.
+        With witnesses, this needs a full replica that is in step (consensus/raft/README.md). A
+        replica whose disk was recently slow is not.
         """
         core = leader.core
         membership = core.membership

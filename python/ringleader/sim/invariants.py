@@ -25,7 +25,7 @@ COMMON: tuple[Invariant, ...] = (
         "no unexpected error",
         "only documented exceptions are raised, and no message of an honest peer is rejected as "
         "malformed",
-        "docs/design/overview.md",
+        "docs/internals/architecture.md",
     ),
     Invariant(
         15,

@@ -6,7 +6,7 @@ the last batch that took effect, and ignores a batch that names another predeces
 
 An id is the leader's term and the log index at which it proposed the batch. A leader begins a chain
 only when it has applied its whole log. It begins again after a split, and after any batch that was
-not applied. docs/design/queues.md gives the reasons.
+not applied. docs/internals/requests.md gives the reasons.
 """
 
 from __future__ import annotations

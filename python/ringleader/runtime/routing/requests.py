@@ -8,7 +8,7 @@ A connection's commands are *held* from its first such write until the end of th
 
 While a request is in flight, its connection's later commands are held. So a repeat never takes
 effect after a later command. A request keeps its id and its shard until the outcome is known.
-docs/design/queues.md gives the reasons, and `request_ids.py` the commands that carry the ids.
+docs/internals/requests.md gives the reasons, and `groups/request_ids.py` the commands with ids.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Mistakes in two-phase commit and its locks, put in one by one.
 
 The simulator must find each. A name that begins with a rule breaks that rule of
-docs/design/transactions.md. tests/support/mutants.py describes the command line.
+services/store/transactions/README.md. tests/support/mutants.py describes the command line.
 """
 
 from __future__ import annotations

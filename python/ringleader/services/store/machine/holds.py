@@ -6,7 +6,7 @@ transaction's commit or abort releases them.
 Commands pass through here just before they are proposed, unless nothing is locked or being locked.
 The chain of batches lets a batch take effect only after those that its leader proposed before it.
 So a prepare counts as a lock, and a commit or an abort as its release, once it is *admitted* to the
-log. docs/design/transactions.md gives the reasons.
+log. ../transactions/README.md gives the reasons.
 
 A pop that does not block also *yields* here to the clients that already wait for its key. It is
 held until the earlier commands are applied, and those clients have taken what is due to them.

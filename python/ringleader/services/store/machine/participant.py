@@ -1,6 +1,6 @@
 """Runs the commands of two-phase commit (`two_phase.py`) on one shard's store.
 
-Rules, besides those of docs/design/transactions.md:
+Rules, besides those of ../transactions/README.md:
 
     P1  From a prepare until its commit or abort, nothing changes a key in its slots. No command
         runs there (`meets_lock`), and no key expires there (`Transactions.spare_locked`).

@@ -4,7 +4,7 @@ A leader's store holds only committed batches. Its *trial copy* also holds those
 has the state that the next batch will meet. The chain of batches guarantees that the batch takes
 effect on that state or not at all. So the logged writes are right, and so is the logged reply.
 
-This module does no I/O and knows no Lua. docs/design/queues.md gives the reasons for the design.
+This module does no I/O and knows no Lua. ../README.md gives the reasons for the design.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ gets one of three answers:
 
 A transaction waits here while an older one of this node has an attempt on one of its slots, because
 the shard would abort it. It holds no lock meanwhile. Nothing in this package does I/O or has a
-clock of its own. docs/design/transactions.md gives the reasons.
+clock of its own. README.md in this folder gives the reasons.
 """
 
 from __future__ import annotations
