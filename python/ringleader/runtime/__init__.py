@@ -1,12 +1,31 @@
 """The runtime: it runs consensus groups on real disks and sockets, and imports no service.
 
-    service         the interface that a service implements
-    runtime         one node: its log, peers, replicas and router, and the turn that drives them
-    lifecycle       the description of a node, and the one sequence that starts and stops it
-    admission       whether the node may vote, given the history of its data directory
-    registry        the replicas that run on the node
-    premap          starts and refetches replicas until the node has adopted the cluster map
-    agent_host      runs the membership agent, which starts and drops replicas from then on
+Each of these folders imports only those above it:
 
-The subfolders hold the parts that these modules assemble: see docs/internals/architecture.md.
+    base        the clock, the scheduler of long jobs, replies, streams and the rights of users
+    datadir     a data directory's identity, disk id and feature level
+    config      the cluster file, the environment variables, and the first layout of shards
+    net         listeners, name lookups and TLS
+    monitor     the HTTP port, health, metrics and logs
+    peers       connections and RPCs between nodes
+    groups      replicas, their proposals and reads, and the table of client sessions
+    routing     the way of a command to its leader, with retries and request ids
+    membership  the cluster map, the planner, moves, joins and admin requests
+    backup      the backup file, the transfer of snapshots for it, and restores
+
+These modules assemble them:
+
+    service     the interfaces that a service implements
+    host        the node's only way to clocks, randomness, files, threads and sockets
+    runtime     one node: its log, peers, replicas and router, and the turn that drives them
+    lifecycle   the description of a node, and the one sequence that starts and stops it
+    admission   whether the node may vote, given the history of its data directory
+    registry    the replicas that run on the node
+    premap      starts and refetches replicas until the node has adopted the cluster map
+    agent_host  runs the membership agent, which starts and drops replicas from then on
+    memory      which writes the leaders refuse because memory is short
+    users       who may log in
+    observer    logs changes of leaders, faults of replicas and shortages
+
+docs/internals/node.md explains how they work together.
 """
