@@ -173,6 +173,22 @@ def test_a_method_is_stopped_at_its_deadline(member: Member[Account], released: 
     assert (account.add(1), account.show()) == (3, (3, {}))
 
 
+def test_a_raised_deadline_raises_the_default_timeout(
+    member: Member[Account], released: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    member.wait_ready()
+    monkeypatch.setattr("ringleader.replicated.calls.OBJECT_CALL_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("ringleader.replicated.calls.OBJECT_CALL_GRACE_S", 0.01)
+    with ThreadPoolExecutor() as pool:
+        patient = pool.submit(member.get("patient").watch)
+        try:
+            with pytest.raises(Unavailable):
+                member.get("patient", timeout=0.2).watch()
+        finally:
+            released.set()
+        assert patient.result() == 0
+
+
 @pytest.mark.parametrize("is_local", [False, True])
 def test_a_slow_query_holds_up_no_other_call(
     member: Member[Account], released: Any, is_local: bool

@@ -14,6 +14,7 @@ from ringleader.errors import LeadershipLost, MisuseError, OutcomeUnknown, Unava
 from ringleader.limits import (
     OBJECT_CALL_GRACE_S,
     OBJECT_CALL_TIMEOUT_S,
+    OBJECT_DEADLINE_S,
     OBJECT_FALLBACK_S,
     OBJECT_PENDING_CALLS_MAX,
 )
@@ -39,8 +40,8 @@ class BoundMethod:
     """A command or query of one replicated object. Calling it blocks, and `aio` is awaited.
 
     Args:
-        timeout_s: how long a call waits. With None it waits `OBJECT_CALL_TIMEOUT_S`, and before
-            that for the channel to open.
+        timeout_s: how long a call waits. With None it waits for the channel to open, and then for
+            `OBJECT_CALL_TIMEOUT_S` plus the time by which the method's deadline was raised.
     """
 
     __slots__ = ("_claim", "_has_timeout", "_timeout_s", "channel", "method", "name")
@@ -57,7 +58,9 @@ class BoundMethod:
         self.method = method
         self.name = name
         self._has_timeout = timeout_s is not None
-        self._timeout_s = OBJECT_CALL_TIMEOUT_S if timeout_s is None else timeout_s
+        if timeout_s is None:
+            timeout_s = OBJECT_CALL_TIMEOUT_S + max(0.0, method.deadline_s - OBJECT_DEADLINE_S)
+        self._timeout_s = timeout_s
         self._claim = claim if method.is_command else None
 
     def __repr__(self) -> str:

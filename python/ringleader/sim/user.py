@@ -288,6 +288,11 @@ def simulate(
     finds a machine that depends on `hash()` of a string or on the order of a set. `machine` and
     `state` are pickled for this. Where that fails, `Findings.unchecked` says why.
 
+    This check applies up to about 5,000 commands. With four hash seeds, it misses one in eight of
+    the bugs that depend on the order of just two strings. A class from a script, a notebook or a
+    function needs the extra `sim` to be pickled, and takes the values of its global variables
+    along. So define the class in a module if such a variable may depend on the hash seed.
+
     Args:
         machine: creates an empty state machine.
         commands: returns a client's next command. It must use only the given random generator.

@@ -147,6 +147,7 @@ def command(function: Any = None, *, deadline: float = OBJECT_DEADLINE_S) -> Any
 
     Args:
         deadline: the seconds after which the method is stopped, as in `@command(deadline=30)`.
+            If you raise it, the default timeout of its calls rises by as much.
     """
     return partial(Command, deadline=deadline) if function is None else Command(function, deadline)
 
@@ -162,5 +163,6 @@ def query(function: Any = None, *, deadline: float = OBJECT_DEADLINE_S) -> Any:
 
     Args:
         deadline: the seconds after which the method is stopped, as in `@query(deadline=30)`.
+            If you raise it, the default timeout of its calls rises by as much.
     """
     return partial(Query, deadline=deadline) if function is None else Query(function, deadline)

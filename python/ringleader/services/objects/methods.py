@@ -149,7 +149,7 @@ class KeyedMethod:
             raise ArgumentError(f"an idempotency key must be a str with content, not {key!a:.60}")
         if (size := len(key.encode())) > OBJECT_KEY_BYTES_MAX:
             raise LimitError(f"the key has {size} bytes: use at most {OBJECT_KEY_BYTES_MAX}")
-        self.name = method.name
+        self.name, self.deadline_s = method.name, method.deadline_s
         self._method, self._key = method, key
 
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
