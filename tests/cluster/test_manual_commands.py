@@ -39,7 +39,7 @@ NOT_RUN = {
 PAGES_NOT_RUN = {
     "docs/reference/driver.md": "it starts its own nodes: cli/test_durable_counter.py runs it",
     "docs/start/consensus.md": "it needs several terminals: replicated/test_manual.py runs it",
-    "docs/howto/clients.md": "it starts its own members: replicated/test_manual.py runs it",
+    "docs/howto/objects.md": "it starts its own members: replicated/test_manual.py runs it",
     "docs/howto/members.md": "it needs members: replicated/test_backups.py runs its command",
     "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
     "docs/howto/grow.md": "it starts its own cluster: test_manual_trials.py runs it",
