@@ -1,6 +1,6 @@
 """Writes the generated parts of the manual: `python docs/generate.py`.
 
-The references of the API and of the command line, and the diagrams of roles, are whole files. In
+The references of the API, the command line and the limits, and the diagrams, are whole files. In
 other pages, the text between `<!-- NAME: begin -->` and `<!-- NAME: end -->` is replaced. A test
 fails when any of it is out of date.
 """
@@ -11,8 +11,9 @@ import argparse
 from collections.abc import Callable
 from pathlib import Path
 
-from generators import api, cli, settings
+from generators import api, cli, commands, limits, settings
 from generators.consensus import compared, keep_compared
+from generators.metrics import metrics
 from generators.placement import better_placements, comparison
 from generators.roles import roles, roles_svg
 from generators.simulator import invariants, profile_table
@@ -25,7 +26,9 @@ PARTS: dict[str, dict[str, Callable[[], str]]] = {
     "howto/availability.md": {"better": better_placements},
     "reference/algorithms.md": {"comparison": comparison},
     "reference/cluster-file.md": settings.CLUSTER_FILE,
+    "reference/commands.md": commands.PARTS,
     "reference/environment.md": settings.ENVIRONMENT,
+    "reference/metrics.md": {"metrics": metrics},
     "reference/driver.md": {"compared": compared},
     f"{CONSENSUS}/raft/README.md": {"roles": roles},
     f"{CONSENSUS}/paxos/README.md": {"roles": lambda: roles(paxos)},
@@ -38,6 +41,7 @@ FILES: dict[str, Callable[[], str]] = {
     f"{CONSENSUS}/raft/roles.svg": roles_svg,
     f"{CONSENSUS}/paxos/roles.svg": lambda: roles_svg(paxos),
     "reference/cli.md": cli.page,
+    "reference/limits.md": limits.page,
 }
 
 

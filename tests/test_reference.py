@@ -1,4 +1,4 @@
-"""The generated reference lists and describes every public name, command and option.
+"""The generated reference lists and describes every public name, command, option and metric.
 
 tests/test_docs.py checks that its pages are up to date, and that their links resolve.
 """
@@ -6,6 +6,7 @@ tests/test_docs.py checks that its pages are up to date, and that their links re
 from __future__ import annotations
 
 import inspect
+import json
 import pkgutil
 import re
 from collections.abc import Iterator
@@ -15,13 +16,14 @@ import click
 import pytest
 
 import ringleader
-from generators import api, markup, source
+from generators import api, limits, markup, source
 from generators.public import Entry, Page, Section
 from generators.signatures import signature
 from ringleader import placement
 from ringleader.cli.app import app
 
-REFERENCE = Path(__file__).parent.parent / "docs" / "reference"
+TESTS = Path(__file__).parent
+REFERENCE = TESTS.parent / "docs" / "reference"
 #: These modules import large packages that the tests do not require.
 OPTIONAL = ("ringleader.dask", "ringleader.numba", "ringleader.spark")
 
@@ -95,6 +97,40 @@ def test_every_command_and_option_is_in_the_reference() -> None:
         for option in options:
             assert option.help, f"{path} {option.opts} has no help"
             assert set(option.opts) <= set(re.findall(r"-[\w-]+", rows)), path
+
+
+def test_every_metric_of_a_real_node_is_in_the_reference() -> None:
+    """tests/cluster/test_output_names.py has recorded these names from a running cluster."""
+    recorded = json.loads((TESTS / "vectors" / "output-names.json").read_text(encoding="utf-8"))
+    page = (REFERENCE / "metrics.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| `(ringleader_\w+)` \| (\w+) \|.*\| (.*) \|$", page, re.M)
+    listed = {
+        f"{name.removesuffix('_total')} {kind.replace('info', 'gauge')}" for name, kind, _ in rows
+    }
+    assert {name for name in recorded["/metrics"] if " " in name} <= listed
+    assert [name for name, _, meaning in rows if not meaning.endswith(".")] == []
+
+
+@pytest.mark.parametrize(
+    ("name", "shown"),
+    [
+        ("STORE_KEY_BYTES_MAX", "64 KiB"),
+        ("CELL_LISTING_BYTES_MAX", "1,000,000 bytes"),
+        ("LUA_STRETCH_SECONDS_MAX", "10 ms"),
+        ("OBJECT_KEY_MS", "24 hours"),
+        ("SHARDS_MAX", "4,096"),
+    ],
+)
+def test_a_limit_is_shown_in_its_unit(name: str, shown: str) -> None:
+    assert limits.shown(name) == shown
+
+
+def test_the_guarantees_name_tests_that_are_there() -> None:
+    page = (REFERENCE / "guarantees.md").read_text(encoding="utf-8")
+    table = page.partition("| promise | method | tests |")[2].partition("\n\n")[0]
+    paths = re.findall(r"`([\w/]+(?:\.py|/))`", table)
+    assert paths
+    assert [path for path in paths if not (TESTS / path).exists()] == []
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,5 @@
 """The example in docs/operations.md is a valid cluster file, and docs/reference/cluster-file.md has
-every key and metric."""
+every key."""
 
 from __future__ import annotations
 
@@ -10,13 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from ringleader.node.backup.schedule import ScheduledBackups
-from ringleader.node.node import replicated_services
 from ringleader.runtime.config.cluster import Limits, Locks
 from ringleader.runtime.config.parse import load_config, parse_config
-from ringleader.runtime.monitor.health import TransactionsStatus
-from ringleader.runtime.monitor.metrics import Metrics
-from ringleader.runtime.service_set import ServiceSet
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -76,32 +71,3 @@ def test_defaults_of_limits_are_right(page: str) -> None:
         "uncommitted_bytes_max",
     ):
         assert rows[name] == f"{getattr(default, name) // 2**20} MiB"
-
-
-def test_metrics_of_the_table_exist(page: str) -> None:
-    status = {
-        "shards": [{"id": 0, "role": "leader", "term": 1, "commit": 1, "applied": 1, "lag": {}}],
-        "peers": {"b": {"connected": True, "rtt_ms": 1.0, "level": 1, "messages_dropped": 0}},
-        "clients": dict.fromkeys(("connected", "failed", "failed_authentications", "unanswered"), 0)
-        | {"refused": {"x": 1}},
-        "locks": {"leader": "b"},
-        "name": "a",
-        "backups": {"interval_s": 1, "age_s": 1, "bytes": 1, "failed": None},
-        "transactions": dict.fromkeys(TransactionsStatus.__annotations__, 0),
-        "databases": [
-            dict.fromkeys(("group", "number", "is_open", "memory_bytes", "keys", "bytes"), 1)
-            | {"replicas": {"a": ("eu", "")}, "leader": "a"}
-        ],
-        **dict.fromkeys(("disk_low", "disk_free_bytes", "disk_size_bytes"), 1),
-        **dict.fromkeys(("refuses_writes", "certificate_left_s", "access_denied"), 1),
-        "wal": {"batches": 1, "bytes": 1, "syncs": 1, "segments": 1},
-    }
-    services = ServiceSet([*replicated_services(), ScheduledBackups()])
-    told = Metrics(lambda: status, services.metrics).page().decode()  # type: ignore[arg-type,return-value]
-    rows = re.findall(r"^\| (`ringleader_[^|]+) \|", page, re.MULTILINE)
-    assert len(rows) > 15
-    for row in rows:
-        first, *others = re.findall(r"`([\w]+)`", row)
-        assert f"# TYPE {first} " in told, first
-        for suffix in others:
-            assert re.search(rf"# TYPE \w*{suffix} ", told), suffix

@@ -101,7 +101,10 @@ def replicate(
         config: the path of a cluster file, in place of `members`. The file can also set
             datacenters, timing and limits.
         shards: the number of consensus groups over which the objects are spread by name.
-        replicas: the number of members that hold each shard.
+        replicas: the number of members that hold each shard. The others forward their calls. By
+            default, each initial member holds a replica, up to five, and a member that joins adds
+            one while there are fewer than three. To get more, start the joining members with
+            `replicas`. A new cluster cannot have more replicas than members.
         consensus: "raft" or "paxos".
         bind: the address to listen on, if others reach this member at another one.
         port: the port for the clients of `connect`. By default there is none.

@@ -92,8 +92,8 @@ class Limits:
     peer_queue_bytes_max: int = setting(256 * 2**20, (2**20, 2**40),
         "The data that waits to be sent to a slow peer.")
     memory_bytes_max: int = setting(0, (0, 2**50),
-        "All data of a node. Near it, the node's shards [refuse new data](commands.md#memory), and "
-        "[no replica moves to the node](moves.md#memory-and-disk-space). 0 means no limit, of "
+        "All data of a node. Near it, the node's shards [refuse new data](guarantees.md#memory), "
+        "and [no replica moves to it](guarantees.md#memory-and-disk-space). 0 means no limit, of "
         "which `ringleader status` warns.")
 
 

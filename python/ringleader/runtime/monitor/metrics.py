@@ -41,6 +41,37 @@ OUTCOMES = ("ok", "error", "refused", "unknown")
 #: Fields of a peer's status that can decrease, and fields that are not metrics.
 _PEER_GAUGES = {"level", "queued_bytes", "waiting_calls"}
 _NO_COUNTERS = {"connected", "knows", "rtt_ms", "rtt_max_ms", "skew_ms", "incarnation", "dc"}
+#: The help texts of the metrics of one peer, and of all clients, by the keys of the status.
+_PEER_HELP = {
+    "level": "The active feature level on the peer.",
+    "queued_bytes": "Bytes that wait to be sent to the peer.",
+    "waiting_calls": "Requests that wait for the peer's response.",
+    "bytes_in": "Bytes received from the peer.",
+    "bytes_out": "Bytes sent to the peer.",
+    "frames_in": "Frames received from the peer.",
+    "messages_in": "Consensus messages received from the peer.",
+    "messages_out": "Consensus messages sent to the peer.",
+    "messages_dropped": "Consensus messages that could not be sent to the peer.",
+    "requests_in": "Requests received from the peer.",
+    "requests_out": "Requests sent to the peer.",
+    "requests_unsent": "Requests that could not be sent to the peer.",
+    "requests_lost": "Requests to the peer whose responses were given up.",
+    "requests_refused": "Requests refused because the peer does not read its responses.",
+    "responses_in": "Responses received from the peer.",
+    "responses_out": "Responses sent to the peer.",
+    "responses_dropped": "Responses that could not be sent to the peer.",
+    "responses_late": "Responses of the peer to requests that were given up.",
+    "connects": "Connections made to the peer.",
+    "failures": "Attempts to connect to the peer that failed.",
+    "silent": "Connections closed because nothing arrived from the peer.",
+}
+_CLIENTS_HELP = {
+    "accepted": "Connections of clients that the node has accepted.",
+    "commands": "Commands that clients have sent.",
+    "failed_authentications": "Wrong passwords of clients.",
+    "failed": "Connections of clients that a bug in ringleader has ended.",
+    "unanswered": "Connections closed because the cluster did not answer a command.",
+}
 #: The help texts of the gauges of databases, by the end of their names.
 _DATABASE_GAUGES = {
     "open": "1 once the database has its first replicas, and takes commands.",
@@ -219,17 +250,21 @@ class _Collector:
         """Yield the results of the health probes, and the counts of replicas with faults."""
         own, lags = node_state(status), status.get("lagging", [])
         for name, words, least in (
-            ("ready", "1 if the node works and reaches a leader.", Severity.UNREADY),
+            (
+                "ready",
+                "1 if /ready succeeds: the node works and reaches a leader.",
+                Severity.UNREADY,
+            ),
             (
                 "healthy",
-                "1 if it is ready, and its replicas are up to date and led.",
+                "1 if /health succeeds: the node is ready, and its replicas are current and led.",
                 Severity.UNHEALTHY,
             ),
         ):
             yield gauge(name, words, not verdict.probe(own, lags, least))
         faults = verdict.own_faults(own, lags)
         counts = Counter(fault.kind for fault in faults.values())
-        words = "The node's replicas with a fault, those of the map and the lock service included."
+        words = f"The node's replicas of any group with a fault: {', '.join(state.KINDS)}."
         yield gauges("replica_faults", words, ["kind"], [(it, counts[it]) for it in state.KINDS])
         counts = Counter(
             fault.kind for n, fault in faults.items() if n < SHARDS_MAX and n not in own.databases
@@ -260,7 +295,9 @@ class _Collector:
         """Yield the counts and latencies of client commands, and the counts of invalid input."""
         metrics = self._metrics
         outcomes = [(*labels, count) for labels, count in sorted(metrics._outcomes.items())]
-        yield counters("commands", "Commands of clients.", ["kind", "outcome"], outcomes)
+        words = f"Commands of clients by kind ({', '.join(KINDS)}) and by outcome "
+        words += f"({', '.join(OUTCOMES)})."
+        yield counters("commands", words, ["kind", "outcome"], outcomes)
         seconds = HistogramMetricFamily(
             "ringleader_command_seconds",
             "Latency of commands that go through the log, at the leader: from the proposal of a "
@@ -272,7 +309,7 @@ class _Collector:
         yield seconds
         reasons = metrics._refused + Counter(status.get("refused", {}))
         most = sorted(reasons.most_common(REASONS_MAX))
-        yield counters("refused", "Invalid input from clients and peers.", ["reason"], most)
+        yield counters("refused", "Refusals of input, and of or by peers.", ["reason"], most)
 
     def _shards(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the log positions, sizes and replication lag of the node's shards."""
@@ -355,7 +392,7 @@ class _Collector:
         yield gauges("peer_connected", "1 if the peer is connected.", by, columns.pop("connected"))
         yield gauges("peer_rtt_seconds", "Round trip to the peer.", by, columns.pop("rtt_ms"))
         for key, rows in columns.items():
-            words = f"{key.replace('_', ' ')}, of one peer.".capitalize()
+            words = _PEER_HELP.get(key, key)
             yield (gauges if key in _PEER_GAUGES else counters)(f"peer_{key}", words, by, rows)
 
     def _clients(self, status: LocalNodeStatus) -> Iterator[Metric]:
@@ -369,8 +406,7 @@ class _Collector:
         )
         for key, value in clients.items():
             if key not in ("connected", "held_bytes") and _is_count(value):
-                words = f"{key.replace('_', ' ')}, of all clients.".capitalize()
-                yield counter(f"clients_{key}", words, value)
+                yield counter(f"clients_{key}", _CLIENTS_HELP.get(key, key), value)
         if isinstance(refused := clients.get("refused"), dict):
             most = sorted(refused.items())[:REASONS_MAX]
             yield counters("clients_refused", "Connections refused or closed.", ["reason"], most)
@@ -391,7 +427,7 @@ class _Collector:
             "Seconds for which the disk has had work and completed none of it.",
             status.get("disk_silent_s", 0.0),
         )
-        yield gauge("wal_segments", "Files of the write-ahead log.", wal.get("segments", 0))
+        yield gauge("wal_segments", "Files of the log that are in use.", wal.get("segments", 0))
         syncs = HistogramMetricFamily(
             "ringleader_wal_sync_duration_seconds", "Duration of each sync of the write-ahead log."
         )

@@ -307,14 +307,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             return
         for key, words in (
             ("committed", "Transactions across shards of this node's clients that committed."),
-            ("retried", "Attempts of those transactions that were aborted and repeated."),
+            ("retried", "Attempts of transactions across shards that were aborted and repeated."),
             ("recovered", "Prepared transactions that this node's leaders resolved by queries."),
         ):
             yield counter(f"transactions_{key}", words, counts[key])
         for key, name, words in (
             ("open", "open", "Unfinished transactions across shards of this node's clients."),
             ("prepared", "prepared", "Transactions prepared on the shards that this node leads."),
-            ("oldest_s", "oldest_seconds", "Time for which the oldest of them has been prepared."),
+            ("oldest_s", "oldest_seconds", "Age of the oldest lock in the shards led here."),
         ):
             yield gauge(f"transactions_{name}", words, counts[key])
 

@@ -3,7 +3,6 @@ hangs on time."""
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -622,11 +621,3 @@ def test_a_watch_that_ended_does_not_come_back(shard: Shard) -> None:
     shard.line("SET k unseen")
     shard.line("WATCH k")
     assert execute(shard, [(b"k", version)]) is NULL_ARRAY
-
-
-def test_every_command_is_on_its_page() -> None:
-    page = (Path(__file__).parents[4] / "docs" / "reference" / "commands.md").read_text(
-        encoding="utf-8"
-    )
-    named = set(re.findall(r"[A-Z_]+", page))
-    assert {name.decode() for name in commands.COMMANDS} <= named

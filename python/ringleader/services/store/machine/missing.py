@@ -6,10 +6,10 @@ from typing import Final
 
 _BY_HAND: Final = "read the value, and write it with another command"
 _OWN_LOG: Final = "each database has its own log"
-_MANUAL: Final = "see the differences from Redis in the manual's page of commands"
+SEE_MANUAL: Final = "see the differences from Redis in the manual's page of commands"
 
 #: The names by advice. "A|B" is the subcommand B of A.
-_MISSING: Final = {
+MISSING: Final = {
     "read the strings with GET, and compute the result in the client": "BITOP BITPOS LCS",
     "use LPOP or RPOP, which take a count": "LMPOP",
     "use BLPOP or BRPOP": "BLMPOP",
@@ -53,13 +53,13 @@ _MISSING: Final = {
     "use INFO memory or MEMORY USAGE": "MEMORY|DOCTOR MEMORY|MALLOC-STATS MEMORY|STATS",
     "use CLIENT KILL": "CLIENT|UNBLOCK",
     "use COMMAND GETKEYS": "COMMAND|GETKEYSANDFLAGS",
-    _MANUAL: (
+    SEE_MANUAL: (
         "DEBUG LOLWUT MODULE PFDEBUG PFSELFTEST CLIENT|CACHING CLIENT|PAUSE CLIENT|UNPAUSE "
         "MEMORY|PURGE SCRIPT|DEBUG"
     ),
 }
 _ADVICE: Final = {
-    name.encode(): advice for advice, names in _MISSING.items() for name in names.split()
+    name.encode(): advice for advice, names in MISSING.items() for name in names.split()
 }
 
 
