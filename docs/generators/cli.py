@@ -21,7 +21,11 @@ HEAD = """\
 This page lists every command of `ringleader` with its options. `python -m ringleader` is the same
 program. Every command prints its part of this page when you give it `-h` or `--help`, and
 `ringleader --version` prints the version. [Install](../install.md) explains which extras the
-commands need."""
+commands need.
+
+A command that prints a table prints JSON if you pass `--json`, with `null` for a figure that cannot
+be computed. If standard error is a terminal, a command shows its progress there after one second.
+The environment variable `NO_COLOR=1` turns colours off, both in commands and in the nodes' logs."""
 
 #: An option, a placeholder or a quoted command in a text of `--help`.
 OPTION = re.compile(r"(`[^`]*`)|(?<![\w-])(--[a-z][a-z-]*[a-z]|\$[A-Z_]+)")
