@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from difflib import unified_diff
 from functools import partial
@@ -29,8 +29,8 @@ Check = tuple[str, Callable[[], str]]
 
 DIGESTS = "tests/vectors/digests.py"
 WRITTEN = HOME / "written"
-#: The seconds after which one program has failed. The full list of tests is slow in an emulator.
-TIMEOUT_S, FULL_TIMEOUT_S = 1800, 4 * 3600
+#: The seconds after which a script, or a list of tests, has failed.
+TIMEOUT_S, TESTS_TIMEOUT_S = 1800, 2 * 3600
 
 EVERYWHERE = ["tests/platforms/test_everywhere.py"]
 #: What CI runs, with the compiled Python modules run from their source.
@@ -42,7 +42,13 @@ QUICK = {
 PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/test_keys.py"]
 PORTABLE += ["tests/consensus", "tests/storage", "tests/locks", "tests/sim/test_transcripts.py"]
 NODES = ["tests/platforms/test_nodes.py", "-m", "soak"]
-FULL = [*PORTABLE, "-m", "not slow"]
+#: QEMU is more than ten times as slow, so ARM runs the tests of what the processor can change: all
+#: kernels, the logs on disk, and a member. It leaves out the cases that run only plain Python, and
+#: the harness that this machine's compiler builds.
+EMULATED = ["tests/native", "--ignore=tests/native/test_c_harness.py", *EVERYWHERE]
+EMULATED += ["tests/storage/test_directory.py", "tests/storage/test_shared.py"]
+EMULATED += ["-k", "not reference] and not reference-"]
+FULL = dict.fromkeys(TARGETS, (*PORTABLE, "-m", "not slow")) | {"arm": tuple(EMULATED)}
 
 
 def python(target: Target | None, *words: object, timeout_s: int = TIMEOUT_S, **env: str) -> str:
@@ -90,11 +96,10 @@ def read(target: Target | None) -> str:
     return f"the rings and logs of {', '.join(path.name for path in folders)} open"
 
 
-def test(target: Target, arguments: list[str], **env: str) -> str:
+def test(target: Target, arguments: Sequence[str], **env: str) -> str:
     pytest = ["-m", "pytest", "-q", "-p", "no:cacheprovider", "--tb=short"]
-    timeout_s = FULL_TIMEOUT_S if arguments == FULL else TIMEOUT_S
-    output = python(target, *pytest, *arguments, timeout_s=timeout_s, RINGLEADER_QUICK="1", **env)
-    return output.splitlines()[-1]
+    env["RINGLEADER_QUICK"] = "1"
+    return python(target, *pytest, *arguments, timeout_s=TESTS_TIMEOUT_S, **env).splitlines()[-1]
 
 
 def test_nodes(target: Target) -> str:
@@ -104,8 +109,8 @@ def test_nodes(target: Target) -> str:
         return test(target, NODES, NODES_BASE_PORT=str(port))
 
 
-def run_all(checks: list[Check], jobs: int) -> None:
-    """Run checks side by side, and exit if any of them has failed."""
+def run_all(checks: list[Check], jobs: int) -> bool:
+    """Run checks side by side, and return whether all of them have passed."""
 
     def passes(check: Check) -> bool:
         began_s = time.monotonic()
@@ -117,24 +122,24 @@ def run_all(checks: list[Check], jobs: int) -> None:
         return has_passed
 
     with ThreadPoolExecutor(jobs) as pool:
-        if not all(list(pool.map(passes, checks))):
-            sys.exit(1)
+        return all(list(pool.map(passes, checks)))
 
 
-def check(targets: list[Target], is_quick: bool, tests: list[str] | None) -> None:
+def check(targets: list[Target], is_quick: bool, tests: list[str] | None) -> bool:
+    """Return whether all checks pass. Only a build that fails keeps the others from running."""
     install_programs([name for each in targets for name in each.programs])
-    run_all([(it.name, partial(build, it, with_cores=not is_quick)) for it in targets], 1)
+    if not run_all([(it.name, partial(build, it, with_cores=not is_quick)) for it in targets], 1):
+        return False
     if is_quick:
         os.environ["RINGLEADER_PURE"] = "cores"
-    lists = QUICK if is_quick else dict.fromkeys(TARGETS, FULL)
+    lists = QUICK if is_quick else FULL
     checks: list[Check] = [
         (it.name, partial(test, it, tests or lists[it.name]))
         for it in targets
         if tests or lists[it.name]
     ]
     if tests:
-        run_all(checks, JOBS)
-        return
+        return run_all(checks, JOBS)
     running = [it for it in targets if it.runs]
     expected = python(None, DIGESTS).splitlines()
     checks += [(it.name, partial(compare_owners, it, expected)) for it in running]
@@ -142,11 +147,14 @@ def check(targets: list[Target], is_quick: bool, tests: list[str] | None) -> Non
         more = [] if is_quick else [arm.check_crc, arm.count_instructions]
         checks += [("arm", partial(each, on_arm)) for each in (arm.check_rounding, *more)]
     shutil.rmtree(WRITTEN, ignore_errors=True)
+    has_passed = True
     for step, others in ((write, checks), (read, [])):
         steps = [(it.name if it else "here", partial(step, it)) for it in (*running, None)]
-        run_all([*others, *steps], JOBS)
+        has_passed &= run_all([*others, *steps], JOBS)
     if not is_quick:  # one at a time, because a busy machine causes elections
-        run_all([(f"{it.name}, with nodes", partial(test_nodes, it)) for it in targets], 1)
+        checks = [(f"{it.name}, with nodes", partial(test_nodes, it)) for it in targets]
+        has_passed &= run_all(checks, 1)
+    return has_passed
 
 
 def main() -> None:
@@ -164,11 +172,12 @@ def main() -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # an emulator would compile each import again
     if options.threads:
         free = TARGETS["3.14t"]
-        run_all([(free.name, partial(build, free, with_cores=False))], 1)
+        if not run_all([(free.name, partial(build, free, with_cores=False))], 1):
+            sys.exit(1)
         sys.exit(subprocess.run([*free.command(), CHECKOUT / "bench/threads.py"]).returncode)
     targets = [TARGETS[name] for name in options.names or known]
     try:
-        check(targets, options.quick, options.tests)
+        sys.exit(not check(targets, options.quick, options.tests))
     finally:
         for target in targets:
             target.stop()
