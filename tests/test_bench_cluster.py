@@ -183,7 +183,7 @@ def flaky(bench: Bench, kind: str, step: str, *errors: Exception) -> Any:
 
         def load(self, work: Any, seconds: float) -> Any:
             self._take("load")
-            return bench("generator").Sample(100.0, 1.0, 2.0)
+            return bench("generator").Sample(100.0, 1.0, 2.0, 40)
 
         def fail_over(self) -> float:
             self._take("fail_over")

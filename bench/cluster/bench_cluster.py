@@ -9,14 +9,15 @@ import time
 from collections import defaultdict
 from operator import methodcaller
 from pathlib import Path
+from statistics import mean
 
 import pytest
 
 from bench.cluster import heartbeats, loads
-from bench.cluster.generator import KEY_BYTES, VALUE_BYTES, Work
+from bench.cluster.generator import KEY_BYTES, KEYS, VALUE_BYTES, Work
 from bench.cluster.lineup import Lineup
 from bench.cluster.loads import AtLeast, AtMost, Times
-from bench.cluster.machine import CpuMeter
+from bench.cluster.machine import CpuMeter, resident_bytes
 from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.floor import Floor
 from bench.cluster.stores.ours import PlainClient, Ringleader
@@ -60,6 +61,9 @@ LOADS = [
         id="set-pipelined",
     ),
     pytest.param(
+        "linearizable GET, 1 connection", Work("get", 1), [AtLeast(1, VALKEY.name)], id="get-1"
+    ),
+    pytest.param(
         "linearizable GET, 32 connections",
         Work("get", 32),
         [AtLeast(0.9, VALKEY.name)],
@@ -99,6 +103,19 @@ def test_idle(record: Record, lineup: Lineup) -> None:
     goals = AtMost(1), AtMost(1.1, ETCD.name)
     title = "CPU of an idle node"
     result = loads.compare_times(title, "% of a core", entries, entered.absent, goals)
+    record("times", result.as_json())
+
+
+def test_idle_memory(record: Record, lineup: Lineup) -> None:
+    """The stores are new, because they keep memory that a load has made them allocate."""
+    lineup.close()
+    entered = lineup.enter(OURS, VALKEY, ETCD, ZOOKEEPER, is_warm=False)
+    time.sleep(REST_SECONDS)
+    entries = [
+        Times.of(each, [mean(map(resident_bytes, each.pids())) / 1e6]) for each in entered.present
+    ]
+    title = f"memory of an idle node with {KEYS:,} keys"
+    result = loads.compare_times(title, "MB", entries, entered.absent, [AtMost(50)])
     record("times", result.as_json())
 
 

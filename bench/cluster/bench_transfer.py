@@ -31,8 +31,8 @@ from bench.support.cases import scaled
 from bench.support.harness import Record
 from ringleader.node.local import SHARDS, SHARDS_OF_LARGER
 
-#: The rounds for each number of keys.
-ROUNDS = scaled({100_000: 3, 1_000_000: 1}, {2000: 2})
+#: The shards, the keys and the rounds of each case.
+SIZES = scaled([(SHARDS_OF_LARGER, 100_000, 3), (SHARDS, 1_000_000, 1)], [(SHARDS, 2000, 2)])
 IMPORT, PIPE = "ringleader import", "redis-cli --pipe"
 
 
@@ -56,9 +56,10 @@ def filled_redis(directory: Path, keys: int) -> Iterator[tuple[int, Path]]:
         yield port, path
 
 
-@pytest.mark.parametrize("keys", ROUNDS, ids="{}-keys".format)
-@pytest.mark.parametrize("shards", scaled([SHARDS, SHARDS_OF_LARGER], [SHARDS]))
-def test_import(record: Record, shards: int, keys: int) -> None:
+@pytest.mark.parametrize(
+    ("shards", "keys", "rounds"), SIZES, ids=[f"{shards}-{keys}-keys" for shards, keys, _ in SIZES]
+)
+def test_import(record: Record, shards: int, keys: int, rounds: int) -> None:
     if not shutil.which("redis-server"):
         pytest.skip("redis-server is not on the PATH (Debian's redis-server has it)")
     with (
@@ -88,8 +89,10 @@ def test_import(record: Record, shards: int, keys: int) -> None:
             own = os.times()
             return own.children_user + own.children_system + cpu_seconds(pids)
 
-        elapsed, used = ([Times(IMPORT, [], kind="ours"), Times(PIPE, [])] for _ in range(2))
-        for at in loads.in_turns(len(elapsed), ROUNDS[keys]):
+        elapsed, used = (
+            [Times(IMPORT, [], kind="ours"), Times(PIPE, [], kind="floor")] for _ in range(2)
+        )
+        for at in loads.in_turns(len(elapsed), rounds):
             cluster.call("eu-1", "FLUSHALL", seconds=60)
             wait_until_idle(pids)
             began_s, before_s = time.perf_counter(), used_s()
@@ -97,9 +100,11 @@ def test_import(record: Record, shards: int, keys: int) -> None:
             elapsed[at].values.append(time.perf_counter() - began_s)
             used[at].values.append(used_s() - before_s)
             assert cluster.call("eu-1", "DBSIZE") == keys
-    title = f"{keys:,} strings of {VALUE_BYTES} bytes into {shards} shard{'s' * (shards > 1)}"
-    for result in (
-        loads.compare_times(title, "s", elapsed, goals=[AtMost(2, PIPE)]),
-        loads.compare_times(f"{title}: CPU time", "s", used),
-    ):
-        record("times", result.as_json(), result.seconds())
+    title = f"import {keys:,} strings of {VALUE_BYTES} bytes into {shards} shard"
+    title += "s" * (shards > 1)
+    results = {
+        "times": loads.compare_times(title, "s", elapsed, goals=[AtMost(2, PIPE)]),
+        "times of the CPU": loads.compare_times(f"{title}, in CPU time", "s", used),
+    }
+    for key, result in results.items():
+        record(key, result.as_json(), result.seconds())

@@ -52,13 +52,14 @@ class Sample:
     rate: float  # operations a second
     p50_ms: float
     p99_ms: float
+    count: int
 
     @classmethod
     def of(cls, waits_s: Sequence[float], seconds: float | None = None) -> Sample:
         """Sum up operations that took `seconds` together, or that ran one after another."""
         waits_ms, count = sorted(1e3 * wait_s for wait_s in waits_s), len(waits_s)
         rate = count / (seconds or sum(waits_s))
-        return cls(rate, waits_ms[count // 2], waits_ms[count * 99 // 100])
+        return cls(rate, waits_ms[count // 2], waits_ms[count * 99 // 100], count)
 
 
 @cache
@@ -134,7 +135,8 @@ def _run(
     said = json.loads(output)
     if said["failed"]:
         raise RuntimeError(f"{said['failed']} of {said['count']} replies were wrong. {complaint}")
-    return Sample(said["count"] / said["seconds"], said["p50_us"] / 1e3, said["p99_us"] / 1e3)
+    count = said["count"]
+    return Sample(count / said["seconds"], said["p50_us"] / 1e3, said["p99_us"] / 1e3, count)
 
 
 def pause_after(

@@ -15,7 +15,7 @@ from typing import Any
 
 from bench.cluster.generator import KEYS, VALUE_BYTES, NoPauseError, Sample, Work
 from bench.cluster.lineup import Field
-from bench.cluster.machine import CpuMeter, wait_until_idle
+from bench.cluster.machine import CpuMeter, cpu_seconds, wait_until_idle
 from bench.cluster.stores.service import Service, retried
 from bench.support.cases import HEADLINES, scaled
 from bench.support.harness import Absent, Seconds, Spread, Verdict, factor
@@ -48,6 +48,7 @@ class Score:
     Attributes:
         rates: operations a second in each round.
         ratio: our rate divided by its rate, within a round.
+        cpu_us: the CPU time of all its servers for one operation, without that of the clients.
         idle_percent: the share of a core that the other stores took during its turns.
     """
 
@@ -62,7 +63,17 @@ class Score:
     ratio: Spread
     p50_ms: float
     p99_ms: float
+    cpu_us: float
     idle_percent: float
+
+
+@dataclass(frozen=True)
+class Turn:
+    """What a load measured, with the CPU time of its servers and the share that the others took."""
+
+    sample: Sample
+    cpu_s: float
+    share_of_others: float
 
 
 @dataclass(frozen=True)
@@ -101,10 +112,10 @@ def measure(
     pids = sorted({pid for service in services for pid in service.pids()})
     for service in services:
         _turn(service, work, pids)
-    turns: list[list[tuple[Sample, float]]] = [[] for _ in services]
+    turns: list[list[Turn]] = [[] for _ in services]
     for at in in_turns(len(services), ROUNDS):
         turns[at].append(_turn(services[at], work, pids))
-    ours = [sample.rate for sample, _ in turns[0]]
+    ours = [turn.sample.rate for turn in turns[0]]
     scores = [_score(service, own, ours) for service, own in zip(services, turns, strict=True)]
     ratios = {score.name: score.ratio.median for score in scores}
     absent = {each.name for each in entered.absent}
@@ -118,19 +129,19 @@ def measure(
     return Result(title, setting, scores, entered.absent, verdicts)
 
 
-def _turn(service: Service, work: Work, pids: Sequence[int]) -> tuple[Sample, float]:
-    """Return what a load measured, and the share of a core that the other stores took."""
-
-    def take() -> tuple[Sample, float]:
+def _turn(service: Service, work: Work, pids: Sequence[int]) -> Turn:
+    def take() -> Turn:
         wait_until_idle(pids)
-        others = CpuMeter(set(pids) - set(service.pids()))
-        return service.load(work, TURN_SECONDS), others.share()
+        own = service.pids()
+        others, before_s = CpuMeter(set(pids) - set(own)), cpu_seconds(own)
+        sample = service.load(work, TURN_SECONDS)
+        return Turn(sample, cpu_seconds(own) - before_s, others.share())
 
     return retried(service, take)
 
 
-def _score(service: Service, turns: list[tuple[Sample, float]], ours: list[float]) -> Score:
-    rates = [sample.rate for sample, _ in turns]
+def _score(service: Service, turns: list[Turn], ours: list[float]) -> Score:
+    rates = [turn.sample.rate for turn in turns]
     return Score(
         name=service.name,
         kind=service.kind,
@@ -141,9 +152,10 @@ def _score(service: Service, turns: list[tuple[Sample, float]], ours: list[float
         rate=Spread.of(rates),
         rates=rates,
         ratio=Spread.of([first / own for first, own in zip(ours, rates, strict=True)]),
-        p50_ms=median(sample.p50_ms for sample, _ in turns),
-        p99_ms=median(sample.p99_ms for sample, _ in turns),
-        idle_percent=100 * median(share for _, share in turns),
+        p50_ms=median(turn.sample.p50_ms for turn in turns),
+        p99_ms=median(turn.sample.p99_ms for turn in turns),
+        cpu_us=1e6 * median(turn.cpu_s / turn.sample.count for turn in turns),
+        idle_percent=100 * median(turn.share_of_others for turn in turns),
     )
 
 

@@ -69,11 +69,13 @@ def load(data: Data) -> list[str]:
             label(score),
             spread(score["rate"], figure),
             *(duration(score[key] * 1e6) for key in ("p50_ms", "p99_ms")),
+            duration(score["cpu_us"] * 1e3),
             spread(score["ratio"], factor) if at else "",
         ]
         for at, score in enumerate(data["scores"])
     ]
-    return [table(["contestant", "operations a second", "p50", "p99", "time against ours"], rows)]
+    head = ["contestant", "operations a second", "p50", "p99", "CPU for one", "time against ours"]
+    return [table(head, rows)]
 
 
 def times(data: Data) -> list[str]:
