@@ -5,7 +5,7 @@
     python -m bench --all                        run every case with every peer
     python -m bench compare OLD [NEW]            compare two commits in turns
 
-Options that begin with --benchmark- go to pytest-benchmark. See docs/howto/benchmarks.md.
+Options that begin with --benchmark- go to pytest-benchmark. See bench/README.md.
 """
 
 from __future__ import annotations
@@ -17,11 +17,12 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from itertools import groupby
 from pathlib import Path
-from time import monotonic
+from time import monotonic, time
 from typing import Any
 
+from bench.page.contents import rank
 from bench.support import builds, environment, report, runner, terminal, versus
-from bench.support.journal import POSITION
+from bench.support.journal import DEADLINE, POSITION
 from bench.support.runner import Listed, UsageError
 
 
@@ -48,14 +49,18 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("--only", **several, help="these suites")
     amount = parser.add_mutually_exclusive_group()
     amount.add_argument("--all", action="store_true", help="every case")
-    amount.add_argument("--page", action="store_true", help="the cases of docs/performance.md")
+    amount.add_argument("--page", action="store_true", help="the cases of bench/RESULTS.md")
     add("--small", action="store_true", help="prove that all run; measures nothing")
+    add("--minutes", type=float, help="end after this time, and keep what has been measured")
     add("--output", type=Path, default=report.RESULTS, help="folder of the raw results")
     passed_on = [word for word in arguments if word.startswith("--benchmark-")]
     chosen, unknown = parser.parse_known_args([word for word in arguments if word not in passed_on])
     if unknown:
         hint = " (write --benchmark-NAME=VALUE, with the sign =)" if passed_on else ""
         parser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
+    if chosen.minutes is not None and not chosen.minutes > 0:
+        parser.error("--minutes must be more than 0")
+    chosen.deadline_s = chosen.minutes and time() + 60 * chosen.minutes
     chosen.passed_on = passed_on
     narrowed = chosen.all or chosen.page or chosen.only or chosen.small or chosen.case
     chosen.headlines = not (narrowed or chosen.list)
@@ -70,6 +75,8 @@ def variables_of(chosen: argparse.Namespace) -> dict[str, str]:
         "HEADLINES": chosen.headlines,
     }
     variables = {f"RINGLEADER_BENCH_{name}": "1" for name, is_on in switches.items() if is_on}
+    if chosen.deadline_s:
+        variables[DEADLINE] = str(chosen.deadline_s)
     return variables | runner.peers_variable(chosen.peer)
 
 
@@ -80,8 +87,8 @@ def select(chosen: argparse.Namespace, variables: dict[str, str]) -> list[Listed
     if chosen.page or chosen.headlines:
         cases = [case for case in cases if ("page" if chosen.page else "headline") in case.marks]
     if not cases:
-        raise UsageError("docs/performance.md shows none of the chosen cases.")
-    return cases
+        raise UsageError("bench/RESULTS.md shows none of the chosen cases.")
+    return sorted(cases, key=lambda case: rank(case.suite)) if chosen.page else cases
 
 
 def listing(cases: Sequence[Listed]) -> str:
@@ -124,6 +131,9 @@ def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str
     groups = [list(own) for _, own in groupby(cases, lambda case: is_one_process or case.suite)]
     status, offered = 0, set()
     for group in groups:
+        if chosen.deadline_s and time() >= chosen.deadline_s:
+            status = 1
+            break
         position = {POSITION: f"{cases.index(group[0])}/{len(cases)}"}
         options = chosen.passed_on or ["--benchmark-quiet"]
         addresses = [case.address for case in group]

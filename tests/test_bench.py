@@ -114,24 +114,37 @@ def test_results_name_no_host_and_no_folder(results: Path) -> None:
 
 def test_results_become_a_page(results: Path, tmp_path: Path) -> None:
     """Every case that the page names exists, and every peer on the page has a version."""
-    (tmp_path / "docs").mkdir()
-    for name in ("README.md", "docs/performance.md"):
+    for name in ("README.md", "docs/performance.md", "bench/RESULTS.md"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     clean = tmp_path / "raw.json"  # The tree of a developer has changes.
     run = json.loads(results.read_text("utf-8")) | {"commit": "0123456789ab"}
     clean.write_text(json.dumps(run), encoding="utf-8")
-    without = [f"--without={suite}" for suite, reason in LACKING.items() if reason()]
-    # These two cases need numba and a free-threaded Python, which `make build` does not install.
-    if {"compiled/one_key[numba]", "compiled/second_thread"} & set(run["skipped"]):
-        without.append("--without=compiled")
-    done = run_module("bench.page", str(clean), "--root", str(tmp_path), *without)
+    done = run_module("bench.page", str(clean), "--root", str(tmp_path), "--partial")
     assert done.returncode == 0, done.stderr
-    page = (tmp_path / "docs" / "performance.md").read_text("utf-8")
+    page = (tmp_path / "bench" / "RESULTS.md").read_text("utf-8")
+    left_out = re.findall(r"`(\w+)\S*`", "".join(re.findall("This run did not measure .*", page)))
+    # Two cases of `compiled` need numba and a free-threaded Python, which `make build` lacks.
+    assert {*left_out} <= {"compiled", *(suite for suite, reason in LACKING.items() if reason())}
     tables = [part.splitlines() for part in page.split("\n\n") if "| Best peer |" in part]
     peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
     peers -= {"none", "a loop over `ring[key]`"}  # That loop is ringleader's own code.
     assert peers
     assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
+
+
+@pytest.mark.skipif(no_load() is not None, reason="the suites of whole clusters cannot run")
+def test_a_run_that_is_cut_off_keeps_what_it_has_measured(tmp_path: Path) -> None:
+    """The loads of the clusters alone take more than a minute."""
+    cases = ["--case", "scalar/subscript[arriving]", "cluster", "transfer", "--peer", "none"]
+    done = run_module("bench", "--page", *cases, "--minutes", "0.5", "--output", str(tmp_path))
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert "It was cut off after" in done.stdout
+    (path,) = tmp_path.glob("raw-*.json")
+    run = json.loads(path.read_text("utf-8"))
+    assert run["benchmarks"][0]["suite"] == "scalar"
+    assert len(run["failed"]) == 1
+    assert {case.partition("/")[0] for case in run["pending"]} == {"cluster", "transfer"}
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")

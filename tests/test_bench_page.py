@@ -1,4 +1,4 @@
-"""The results of one run become the performance page and the figures of the README.
+"""The results of one run become the performance page, the full tables and the README's figures.
 
 The results here are made up, so that each test knows what the page has to say.
 """
@@ -21,6 +21,7 @@ from bench.page import blocks, cells, contents, markers  # noqa: E402
 from bench.page.comparisons import Comparison, Entry  # noqa: E402
 from bench.page.run import Refused, joined, of_newest_commit  # noqa: E402
 
+FILES = (command.PLOT, *command.BLOCKS)
 COMMIT = "0123456789ab"
 MACHINE = {
     "cpu": "a processor",
@@ -44,7 +45,7 @@ def paired(title: str, **rounds_ns: list[float]) -> dict[str, Any]:
 def results(results_of: dict[str, dict[str, Any]] | None = None, **changes: Any) -> dict[str, Any]:
     """A complete run, in which only the cases of `results_of` have a peer."""
     infos: dict[str, dict[str, Any]] = {}
-    for case, key in contents.README_ROWS:
+    for case, key, _ in contents.HEADLINE_ROWS:
         infos.setdefault(case, {})[key] = alone(case, key)
     for name in contents.NEEDED:
         case = name if "/" in name else f"{name}/case"
@@ -60,7 +61,7 @@ def results(results_of: dict[str, dict[str, Any]] | None = None, **changes: Any)
 
 
 def alone(case: str, key: str) -> dict[str, Any]:
-    ours = {"name": "ringleader", "kind": "ours", "note": "", "p50_ms": 1}
+    ours = {"name": "ringleader", "kind": "ours", "note": "", "p50_ms": 1, "cpu_us": 2}
     ours |= {"version": "1", "settings": "six shards", "guarantee": "It syncs."}
     ours |= dict.fromkeys(("rounds_ns", "rates", "values"), (1, 1))
     return {"title": f"160 {case} {key}", "unit": "s", "scores": [ours], "entries": [ours]}
@@ -125,7 +126,8 @@ def test_the_summary_and_the_tables_name_the_best_peer() -> None:
         "growth/plan": paired("Plan", ringleader=[2, 2], NumPy=[1.9, 2.1]),
         "growth/diff": paired("Grow", ringleader=[6, 6], loop=[1, 1], numba=[2, 3]),
     }
-    page = blocks.of_page(joined([results({case: {"paired": it} for case, it in cases.items()})]))
+    run = joined([results({case: {"paired": it} for case, it in cases.items()})])
+    page, short = blocks.of_tables(run), blocks.of_page(run)
     summary, link = page["Summary"], "[Changing a ring](#changing-a-ring)"
     assert "In 4 comparisons with the best peer, ringleader leads in 2, ties in 1 and" in summary
     assert f"- {link}: in 2 of 4 comparisons, from 4.00x over numba to 9.00x over NumPy." in summary
@@ -136,6 +138,11 @@ def test_the_summary_and_the_tables_name_the_best_peer() -> None:
         "| Build | 2.00 ns per key | numba 0.1 | 8.00 ns per key | 4.00x faster (4.00 to 4.00) |"
     )
     assert build in lines
+    assert build in short["Headlines"].splitlines()
+    assert short["Losses"].splitlines()[2:] == [
+        "| Changing a ring | Grow | 6.00 ns per key | numba 0.1 | 2.50 ns per key "
+        "| 2.40x slower (2.00 to 3.00) |"
+    ]
     assert any(line.startswith("| Grow | 6.00 ns per key | loop | 1.00 ns") for line in lines)
     assert "| numba | 0.1 |" in page["Contestants"]
     assert "DuckDB" not in page["Contestants"]
@@ -152,9 +159,10 @@ def test_a_store_is_judged_by_its_defaults() -> None:
     ]
     absent = [{"name": "ZooKeeper", "reason": "Java is not installed"}]
     load = {"title": "SET", "scores": scores, "absent": absent}
-    page = blocks.of_page(joined([results({"cluster/other": {"load": load}})]))
+    page = blocks.of_tables(joined([results({"cluster/other": {"load": load}})]))
     assert "SET: 2.00x slower than Valkey." in page["Summary"]
-    assert "| ringleader, one shard: 900/s<br>etcd: 50/s |" in page["Whole clusters"]
+    others = "| ringleader, one shard: 900/s, 2.00 µs of CPU<br>etcd: 50/s, 2.00 µs of CPU |"
+    assert others in page["Whole clusters"]
     assert "It may lose." in page["Contestants"]
     assert "| ZooKeeper | Java is not installed |" in page["Contestants"]
 
@@ -198,9 +206,18 @@ def test_a_rerun_at_the_same_commit_replaces_a_failed_suite() -> None:
     assert run.cases("wal") == only(failed, "wal")["benchmarks"]
 
 
-def test_a_suite_that_is_left_out_is_named() -> None:
-    page = blocks.of_page(joined([only(results(), but="wan")], without=["wan"]))
-    assert "This run left out: Datacenters apart." in page["Summary"]
+def test_a_partial_run_loses_only_the_rows_that_it_names() -> None:
+    failed = "cluster/load[set-32]"
+    cut = only(results(failed=[failed]), but="curve")
+    cut["benchmarks"] = [each for each in cut["benchmarks"] if each["case"] != failed]
+    rerun = only(results(began="2030-01-03T00:00:00+00:00"), "wal")
+    run = joined([cut, rerun], is_partial=True)
+    page, tables = blocks.of_page(run)["Headlines"], blocks.of_tables(run)
+    for text in (page, tables["Summary"]):
+        assert f"This run did not measure `{failed}`, `curve`." in text
+    assert "| 160 cluster/load[get-32] load |" in page
+    assert f"| 160 {failed} load |" not in page
+    assert blocks.PLOT not in tables["Plot"]
 
 
 def test_only_the_blocks_of_a_text_are_rewritten() -> None:
@@ -217,9 +234,16 @@ def test_only_the_blocks_of_a_text_are_rewritten() -> None:
 
 
 def assert_the_readme_repeats_the_page(root: Path) -> None:
-    page = "\n".join(markers.read((root / command.PAGE).read_text("utf-8")).values())
-    for line in markers.read((root / command.README).read_text("utf-8"))["Figures"].splitlines():
+    """And the page repeats the full tables."""
+    readme, page, tables = (
+        "\n".join(markers.read((root / name).read_text("utf-8")).values())
+        for name in (command.README, command.PAGE, command.TABLES)
+    )
+    for line in readme.splitlines():
         assert line in page, "The README has drifted: run `python -m bench.page`."
+    for line in page.splitlines():
+        row = " | ".join(line.strip("| ").split(" | ")[-5:])  # without the column of the subject
+        assert row in tables or " | " not in line, "The page has drifted from the tables."
 
 
 def test_the_readme_has_the_figures_of_the_page() -> None:
@@ -229,14 +253,14 @@ def test_the_readme_has_the_figures_of_the_page() -> None:
 @pytest.fixture
 def copy(tmp_path: Path) -> Path:
     pytest.importorskip("matplotlib")
-    (tmp_path / "docs").mkdir()
-    for name in (command.PAGE, command.PLOT, command.README):
+    for name in FILES:
+        (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     return tmp_path
 
 
 def written(root: Path) -> list[bytes]:
-    return [(root / name).read_bytes() for name in (command.PAGE, command.PLOT, command.README)]
+    return [(root / name).read_bytes() for name in FILES]
 
 
 def saved(folder: Path, run: dict[str, Any]) -> str:

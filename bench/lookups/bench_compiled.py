@@ -22,6 +22,7 @@ from bench.support import peers
 from bench.support.cases import cpus, ring, scaled, verify_owners, words
 from bench.support.harness import Absent, Case, Compare, Contestant, Within
 from bench.support.programs import Built, compiled
+from bench.support.report import ROOT
 
 NODES = scaled(100, 10)
 KEYS = scaled(200_000, 500)
@@ -30,8 +31,8 @@ PACKAGE = Path(ringleader.__file__).parent
 IN_ARRAY = "the same key in an array, with `ring.lookup`"
 SEARCH = "a binary search in numba"
 ALONE = "one thread alone"
-#: Names a free-threaded interpreter, for which the kernels of this checkout are built.
-FREE_THREADED = "RINGLEADER_FREE_THREADED"
+#: The free-threaded Python that `.ci/platforms --threads` sets up, with a copy of the package.
+FREE_THREADED = ROOT / "build/platforms/3.14t/venv"
 
 
 def extension(source: Path) -> Built:
@@ -121,26 +122,28 @@ def test_one_key(compare: Compare, language: str) -> None:
     )
 
 
+def is_built_without_the_gil() -> bool:
+    """Return whether the free-threaded Python has a build that is newer than all of its sources."""
+    built = [path.stat().st_mtime for path in FREE_THREADED.glob("lib/*/*/ringleader/_native/*.so")]
+    sources = [*ROOT.glob("python/**/*.py"), *ROOT.glob("pyx/**/*.*"), *ROOT.glob("csrc/*")]
+    return bool(built) and min(built) >= max(path.stat().st_mtime for path in sources)
+
+
 def test_second_thread(compare: Compare) -> None:
     """The contestants run in a child process, so that any Python can run this case."""
-    python = os.environ.get(FREE_THREADED) or shutil.which("python3.14t")
-    if python is None:
-        pytest.skip(f"there is no python3.14t on the PATH, and {FREE_THREADED} names no other")
+    if not is_built_without_the_gil():
+        pytest.skip("`.ci/platforms --threads` has to build today's code for free-threaded Python")
     if cpus() < 2:
         pytest.skip("two threads need two CPUs")
-    # The warning that kernels are older than their sources is an error here.
-    command = [python, "-W", "error::RuntimeWarning", str(CALLERS / "in_threads.py"), str(NODES)]
+    command = [FREE_THREADED / "bin/python", CALLERS / "in_threads.py", str(NODES)]
     pipes: Any = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    variables = {**os.environ, "PYTHONPATH": str(PACKAGE.parent)}
+    variables = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     with subprocess.Popen(command, env=variables, encoding="utf-8", **pipes) as child:
-        mappings = child.stdout.readline().split()
-        if not mappings:
-            said = child.stderr.read().strip().rpartition("\n")[2]
-            pytest.skip(f"{python} is not prepared as docs/howto/benchmarks.md says: {said}")
+        mappings = child.stdout.readline().split() or pytest.fail(child.stderr.read())
 
         def contestant(name: str, mapping: str, threads: int, lookups: int, kind: Any) -> Any:
             if mapping not in mappings:
-                return Absent(name, f"{mapping} is not installed for {python}")
+                return Absent(name, f"{mapping} is not installed for free-threaded Python")
 
             def ask() -> list[str]:
                 print(mapping, threads, lookups, file=child.stdin, flush=True)

@@ -1,4 +1,4 @@
-"""How the time of a lookup grows with the points of the ring: the plot of docs/performance.md."""
+"""How the time of a lookup grows with the points of the ring: the plot of bench/RESULTS.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The generated blocks of the page and of the README, in Markdown."""
+"""The generated blocks of the performance page, the full tables and the README, in Markdown."""
 
 from __future__ import annotations
 
@@ -7,24 +7,41 @@ from math import inf
 
 from bench.page import cells
 from bench.page.comparisons import MARGIN, Comparison, Entry, Outcome, comparisons
-from bench.page.contents import README_ROWS, SECTIONS, Section, suite_of
+from bench.page.contents import HEADLINE_ROWS, PLOT_SUITE, SECTIONS, Section
 from bench.page.run import Refused, Run
 from bench.support.harness import factor
 from bench.support.peers import LIBRARIES
 
 PEER_HEAD = ("Work", "ringleader", "Best peer", "The peer's result", "ringleader is")
 BASELINE_HEAD = ("Work", "ringleader", "Baseline", "The baseline's result", "ringleader is")
+PLOT = "lookups.svg"
 
 Versions = Mapping[str, str]
 
 
 def of_page(run: Run) -> dict[str, str]:
     """Return the blocks of docs/performance.md, by the names in their markers."""
+    losses = [
+        [section.title, *beside(row, row.best_peer, run.machine["peers"])]
+        for section in SECTIONS
+        for row in rows_of(run, section)
+        if row.outcome == "loss"
+    ]
+    return {
+        "Headlines": paragraphs(headlines(run, is_readme=False), left_out(run)),
+        "Losses": table(("Subject", *PEER_HEAD), losses) or "ringleader lost none in this run.",
+    }
+
+
+def of_tables(run: Run) -> dict[str, str]:
+    """Return the blocks of bench/RESULTS.md."""
     rows = {section: rows_of(run, section) for section in SECTIONS}
     every = [row for some in rows.values() for row in some]
     versions = run.machine["peers"]
+    plot = f"![The time for one key against the points of the ring, on logarithmic axes]({PLOT})"
     return {
         "Summary": summary(run, rows),
+        "Plot": plot if run.cases(PLOT_SUITE) else "This run did not measure the plot.",
         **{section.title: tables(section, some, versions) for section, some in rows.items()},
         "Contestants": paragraphs(
             servers(rows, versions), libraries(every, versions), not_measured(every)
@@ -34,16 +51,20 @@ def of_page(run: Run) -> dict[str, str]:
 
 def of_readme(run: Run) -> dict[str, str]:
     """Return the block of the README, whose sentences and rows are also on the page."""
+    return {"Figures": headlines(run, is_readme=True)}
+
+
+def headlines(run: Run, *, is_readme: bool) -> str:
     every = [row for section in SECTIONS for row in rows_of(run, section)]
     by_name = {(row.case, row.key): row for row in every}
     lines = []
-    for case, key in README_ROWS:
-        if (case, key) in by_name:
-            row = by_name[case, key]
+    for case, key, is_in_readme in HEADLINE_ROWS:
+        row = by_name.get((case, key))
+        if row is None and run.cases(case):
+            raise Refused(f"HEADLINE_ROWS names {key!r} of {case}, which is no row of the tables.")
+        if row and (is_in_readme or not is_readme):
             lines.append(beside(row, row.best_peer, run.machine["peers"]))
-        elif run.cases(suite_of(case)):
-            raise Refused(f"README_ROWS names {key!r} of {case}, which is no row of the page.")
-    return {"Figures": paragraphs(table(PEER_HEAD, lines), f"{score(every)} {origin(run)}")}
+    return paragraphs(table(PEER_HEAD, lines), f"{score(every)} {origin(run)}")
 
 
 def rows_of(run: Run, section: Section) -> list[Comparison]:
@@ -72,6 +93,11 @@ def origin(run: Run) -> str:
     )
 
 
+def left_out(run: Run) -> str:
+    names = ", ".join(f"`{name}`" for name in run.lacking)
+    return f"This run did not measure {names}." if names else ""
+
+
 def score(rows: Sequence[Comparison]) -> str:
     outcomes = [row.outcome for row in rows if row.outcome]
     leads, ties, losses = map(outcomes.count, ("lead", "tie", "loss"))
@@ -84,10 +110,9 @@ def score(rows: Sequence[Comparison]) -> str:
 def summary(run: Run, rows: Mapping[Section, Sequence[Comparison]]) -> str:
     every = [row for some in rows.values() for row in some]
     leads = [line for section, some in rows.items() if (line := leads_in(section, some))]
-    skipped = [section.title for section, some in rows.items() if not some]
     return paragraphs(
         f"{score(every)} {origin(run)}",
-        f"This run left out: {', '.join(skipped)}." if skipped else "",
+        left_out(run),
         listed("Where ringleader leads", leads),
         listed("Where it ties", each_of(rows, "tie")),
         listed("Where it loses", each_of(rows, "loss")),

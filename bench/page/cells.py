@@ -26,6 +26,8 @@ def value(row: Comparison, entry: Entry, *, with_wait: bool = True) -> str:
         text = f"{figure(entry.median)} {row.unit}"
     if with_wait and entry.median_wait_ms is not None:
         text += f", median wait {duration(entry.median_wait_ms * 1e6)}"
+    if entry.cpu_us is not None:
+        text += f", {duration(entry.cpu_us * 1e3)} of CPU"
     if missed := len(row.ours.values) - len(entry.values):
         text += f" (it failed in {missed} of {len(row.ours.values)} rounds)"
     return text

@@ -29,6 +29,7 @@ class Entry:
     kind: str
     values: Sequence[float]
     median_wait_ms: float | None = None
+    cpu_us: float | None = None
     version: str = ""
     settings: str = ""
     clients: str = ""
@@ -150,6 +151,7 @@ def _load(data: dict[str, Any]) -> tuple[str, list[Entry]]:
             it["kind"],
             it["rates"],
             median_wait_ms=it["p50_ms"],
+            cpu_us=it["cpu_us"],
             version=it["version"],
             settings=it["settings"],
             clients=it["note"],

@@ -1,7 +1,7 @@
-"""Which cases the page shows, and in which section.
+"""Which cases the full tables show, in which section, and which of their rows are headlines.
 
 To add a row, add the name of its case here; `python -m bench --list` prints the names. To add a
-section, also give docs/performance.md a heading and the two markers of the section's name.
+section, also give bench/RESULTS.md a heading and the two markers of the section's name.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ PLOT_SUITE = "curve"
 
 @dataclass(frozen=True)
 class Section:
-    """A part of the page.
+    """A part of the full tables.
 
     Attributes:
         title: the heading, which is also the name in the markers.
@@ -125,6 +125,7 @@ SECTIONS = (
     Section("Replicated objects", ("objects",), lists_all=True),
     Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
     Section("Transactions across shards", ("transactions",)),
+    Section("Importing from Redis", ("transfer",)),
 )
 
 #: Other forms of ours that get a row of their own, by the case.
@@ -143,14 +144,21 @@ VARIANTS = {
     ),
 }
 
-#: The rows that the README repeats: a case, and the key of one of its results.
-README_ROWS = (
-    ("scalar/subscript[arriving]", "paired"),
-    ("bulk_u64/bulk_u64[medium]", "paired"),
-    ("cluster/load[set-32]", "load"),
-    ("cluster/load[get-32]", "load"),
-    ("cluster/leader_killed", "times at equal timeouts"),
-    ("objects/counter", "times of serial"),
+#: The rows of docs/performance.md: a case, the key of one of its results, and whether the README
+#: repeats it.
+HEADLINE_ROWS = (
+    ("scalar/subscript[arriving]", "paired", True),
+    ("bulk_u64/bulk_u64[medium]", "paired", True),
+    ("strings/arrow_strings", "paired", False),
+    ("change/build", "paired", False),
+    ("raft/propose_to_applied[3-1024]", "paired", False),
+    ("cluster/load[set-1]", "load", False),
+    ("cluster/load[set-32]", "load", True),
+    ("cluster/load[set-pipelined]", "load", False),
+    ("cluster/load[get-32]", "load", True),
+    ("cluster/leader_killed", "times at equal timeouts", True),
+    ("objects/counter", "times of serial", True),
+    ("locks/lock[32]", "load", False),
 )
 
 #: All that a run for the page has to measure.
@@ -159,6 +167,12 @@ NEEDED = (*(name for section in SECTIONS for name in section.cases), PLOT_SUITE)
 
 def suite_of(name: str) -> str:
     return name.partition("/")[0]
+
+
+def rank(suite: str) -> int:
+    """Return a suite's place in a run for the page, in which those with headlines come first."""
+    first = [suite_of(case) for case, _, _ in HEADLINE_ROWS]
+    return first.index(suite) if suite in first else len(first)
 
 
 def covers(name: str, case: str) -> bool:

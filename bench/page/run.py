@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,10 +18,13 @@ class Refused(Exception):
 
 @dataclass(frozen=True)
 class Run:
+    """The results of a run. `lacking` names the cases and suites that it has not measured."""
+
     commit: str
     date: str
     machine: dict[str, Any]
     benchmarks: list[dict[str, Any]]
+    lacking: list[str]
 
     def cases(self, name: str) -> list[dict[str, Any]]:
         """Return the results of a case, of a test or of a suite."""
@@ -35,11 +38,11 @@ def of_newest_commit(files: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     return [each for each in measured if each["commit"] == commit]
 
 
-def joined(files: Sequence[dict[str, Any]], without: Collection[str] = ()) -> Run:
+def joined(files: Sequence[dict[str, Any]], *, is_partial: bool = False) -> Run:
     """Join a run and the reruns of its suites. A suite comes from the newest file that has it all.
 
     Args:
-        without: the suites that the page may lack.
+        is_partial: if no file has all of a suite, take it from the one that lacks least.
 
     Raises:
         Refused: the files are not of one clean commit and one machine, or a suite is incomplete.
@@ -49,20 +52,19 @@ def joined(files: Sequence[dict[str, Any]], without: Collection[str] = ()) -> Ru
     machine = _one_machine([each["machine"] for each in files])
     benchmarks, lacking = [], {}
     for suite in dict.fromkeys(map(suite_of, NEEDED)):
-        if suite in without:
-            continue
-        if whole := [each for each in files if not _lacking(each, suite)]:
-            benchmarks += [each for each in whole[-1]["benchmarks"] if each["suite"] == suite]
-        else:
-            lacking[suite] = min((_lacking(each, suite) for each in files), key=len)
-    if lacking:
-        names = ", ".join(name for some in lacking.values() for name in some)
+        having = [it for it in files if any(each["suite"] == suite for each in it["benchmarks"])]
+        best = min(reversed(having or files), key=lambda each: len(_lacking(each, suite)))
+        benchmarks += [each for each in best["benchmarks"] if each["suite"] == suite]
+        if some := _lacking(best, suite):
+            lacking[suite] = some
+    names = [name for some in lacking.values() for name in some]
+    if lacking and not is_partial:
         raise Refused(
-            f"The run of commit {commit} lacks {names}. Complete it at that commit with "
-            f"`python -m bench --page --only {' '.join(lacking)}`. If this machine cannot run a "
-            "suite, leave it out with --without."
+            f"The run of commit {commit} lacks {', '.join(names)}. Complete it at that commit with "
+            f"`python -m bench --page --only {' '.join(lacking)}`, or pass --partial to write the "
+            "pages without those rows."
         )
-    return Run(commit, files[0]["began"][:10], machine, benchmarks)
+    return Run(commit, files[0]["began"][:10], machine, benchmarks, names)
 
 
 def _lacking(file: dict[str, Any], suite: str) -> list[str]:

@@ -23,7 +23,7 @@ from ringleader._reference import hashing as reference
 
 #: Everything shrinks, to prove that the suites still run.
 SMALL = os.environ.get("RINGLEADER_BENCH_SMALL") == "1"
-#: Only what docs/performance.md shows: no peers that are far behind the best one.
+#: Only what bench/RESULTS.md shows: no peers that are far behind the best one.
 ONLY_PAGE = os.environ.get("RINGLEADER_BENCH_PAGE") == "1"
 #: The default run, which is short: it has fewer rounds, and no peers that are slow to start.
 HEADLINES = os.environ.get("RINGLEADER_BENCH_HEADLINES") == "1"

@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Generator
+import signal
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from time import monotonic
+from time import monotonic, time
 from typing import Any
 
 import pytest
@@ -23,6 +25,12 @@ from bench.support.harness import Seconds
 JOURNAL = "RINGLEADER_BENCH_JOURNAL"
 #: The variable that says how many cases ran before this process, and of how many: "3/10".
 POSITION = "RINGLEADER_BENCH_POSITION"
+#: The variable that says when the run has to end, in seconds since 1970.
+DEADLINE = "RINGLEADER_BENCH_DEADLINE"
+#: In a run with a deadline, a case that hangs fails after this time, and leaves the rest to others.
+CASE_SECONDS_MAX = 300
+#: A case that has not ended this long after it was cut off is interrupted again.
+CLEAN_UP_SECONDS_MAX = 20
 #: What a case has passed to the fixture `record`.
 RECORDED = pytest.StashKey[list[tuple[str, dict[str, Any], Seconds]]]()
 
@@ -43,10 +51,26 @@ def marks_of(item: pytest.Item) -> list[str]:
     return ["headline"] * is_headline + ["page"] * is_needed(name_of(item))
 
 
+@contextmanager
+def cut_off(deadline_s: float | None) -> Iterator[None]:
+    """Fail the running case at the deadline, or after `CASE_SECONDS_MAX`."""
+    if deadline_s is None:
+        yield
+        return
+    seconds = min(CASE_SECONDS_MAX, max(0.001, deadline_s - time()))
+    signal.signal(signal.SIGALRM, lambda *_: pytest.fail(f"It was cut off after {seconds:.0f} s."))
+    signal.setitimer(signal.ITIMER_REAL, seconds, CLEAN_UP_SECONDS_MAX)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+
+
 class Journal:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.number, self.total = map(int, os.environ.get(POSITION, "0/0").split("/"))
+        self.deadline_s = float(os.environ[DEADLINE]) if DEADLINE in os.environ else None
         self.reports: list[pytest.TestReport] = []
 
     def write(self, entry: dict[str, Any]) -> None:
@@ -90,7 +114,19 @@ class Journal:
         ending = "FAILED after" if entry["outcome"] == "failed" else "took"
         print(f"  The case {ending} {entry['seconds']:.1f} s.\n", flush=True)
         self.write(entry)
+        if self.deadline_s is not None and time() >= self.deadline_s:
+            item.session.shouldstop = "The time of the run is over."
         return handled
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_setup(self) -> Generator[None, None, None]:
+        with cut_off(self.deadline_s):
+            return (yield)
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Generator[None, None, None]:
+        with cut_off(self.deadline_s):
+            return (yield)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self.reports.append(report)

@@ -23,7 +23,7 @@ class Library:
     """A peer that runs without a server.
 
     Attributes:
-        use: how the suites use it, for the table of contestants in docs/performance.md.
+        use: how the suites use it, for the table of contestants in bench/RESULTS.md.
         module: what has to be importable; "" if the library is not from PyPI.
         distribution: its name on PyPI, if that differs from its name in `LIBRARIES`.
         python_min: the oldest Python on which it runs.
