@@ -54,7 +54,9 @@ def run_examples(path: Path) -> None:
 @pytest.mark.skipif(
     kernels.PURE, reason="the simulator takes long on the reference implementations"
 )
-@pytest.mark.parametrize("page", ["README.md", "docs/howto/test.md", "docs/internals/simulator.md"])
+@pytest.mark.parametrize(
+    "page", ["README.md", "docs/reference/driver.md", "docs/internals/simulator.md"]
+)
 def test_the_python_of_a_page(page: str) -> None:
     run_examples(ROOT / page)
 
@@ -224,9 +226,9 @@ def test_the_manuals_name_what_there_is() -> None:
 
     options = CliRunner().invoke(app, ["simulate", "--help"]).output
     named = (
+        "reference/driver.md",
         "internals/simulator.md",
         "../python/ringleader/sim/scenarios/README.md",
-        "howto/test.md",
     )
     pages = "".join((DOCS / page).read_text("utf-8") for page in named)
     for option in re.findall(r"(?<=[ `])--[a-z][a-z-]+", pages):

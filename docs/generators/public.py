@@ -547,7 +547,7 @@ PAGES = (
         "ringleader.sim",
         summary="The simulator tests consensus and your state machines in virtual time, with "
         "injected faults.",
-        guides="See [how to test a state machine](../../howto/test.md).",
+        guides="See [how to test a state machine](../driver.md#test-the-machine-under-faults).",
         module="ringleader.sim",
         sections=(
             Section(

@@ -57,7 +57,7 @@ def everywhere(cluster: Cluster) -> Iterator[RedisCluster]:
         yield connected
 
 
-@pytest.mark.parametrize("name", ["howto/redis-clients.md", "reference/commands.md"])
+@pytest.mark.parametrize("name", ["howto/store.md", "reference/commands.md"])
 def test_the_python_of_the_manual(cluster: Cluster, name: str) -> None:
     """Each `print` gives what its comment shows. Django's settings need a process of their own."""
     pytest.importorskip("django")

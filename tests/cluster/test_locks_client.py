@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import json
 import os
+import re
 import signal
 import ssl
 import subprocess
@@ -127,12 +128,13 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     theirs = "127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302"
     assert source.count(theirs) == source.count("127.0.0.1:7300") == 1
     exec(source.replace(theirs, hosts), {})
-    said = capsys.readouterr().out.replace("changed", "").split()
-    assert " ".join(said) == (
-        "holding: True b'10.0.0.1:80' ['a', 'b'] None /workers/w-0000000000 [] "
-        "Change(kind='created', path='/services/web/c') leading: report leading: index "
-        "still holding stored: block 1 b'100' b'200' cache-1 leader: b'eu-2'"
-    )
+    said = capsys.readouterr().out.splitlines()
+    assert [line for line in said if line.startswith("leading")] == [
+        "leading: report",
+        "leading: index",
+    ]
+    shown = re.findall(r"(?:print|write)\(.*\)  # (?!in |raises )(.*)", source)
+    assert [line for line in said if not line.startswith("leading")] == shown
 
 
 def test_the_examples_of_the_api_reference(hosts: str) -> None:

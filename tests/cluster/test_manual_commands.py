@@ -32,7 +32,6 @@ NOT_RUN = {
     r"(sudo )?apt-get |pip |python3? -m (venv|pip) |export RINGLEADER_PURE": "it installs software",
     r"make |git clone |cd ringleader": "it makes or builds a clone",
     r"ringleader demo": "tests/cli/test_demo.py runs it",
-    r'python -c "import tasks': "it needs Celery, which frameworks/quickstarts/use_celery.py tests",
     r"\.ci/frameworks --install|sudo \S+ -m bench": "it installs software, or needs root",
     r"ringleader up$": "the fixture runs it, once for all pages",
 }
@@ -52,7 +51,6 @@ PAGES_NOT_RUN = {
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
     "docs/howto/router.md": "it needs model servers: compat/test_llm_router.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
-    "docs/howto/import.md": "it needs Redis and ZooKeeper: test_transfer_*.py have these commands",
     "docs/howto/containers.md": "it needs Docker: test_containers.py has these operations",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",
     "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",

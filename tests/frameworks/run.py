@@ -34,7 +34,7 @@ NAMES = sorted(path.stem.removeprefix("use_") for path in QUICKSTARTS.glob("use_
 ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-frameworks"))
 #: These are in the dependency group frameworks-old-redis.
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
-#: The quick starts that fail, by database. docs/howto/redis-clients.md gives the reasons.
+#: The quick starts that fail, by database. docs/howto/store.md gives the reasons.
 FAILING = {
     0: {"channels_redis", "dramatiq", "limits", "python_redis_lock", "rq"},
     1: set(),

@@ -78,6 +78,13 @@ def import_(url: str, **given: Any) -> None:
       redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]
       zookeeper://[USER:PASSWORD@]HOST[:PORT][/PATH]
 
+    Expiries are copied as points in time, and each collection is held in memory as a whole. The
+    command waits for up to a minute for a server that fails, and stops if the target is full.
+
+    A user in a ZooKeeper URL logs in with the scheme `digest`, on both sides. A znode whose ACL
+    cannot be copied is listed, and belongs to that user instead. Without a password, such a znode
+    is open to everyone.
+
     The source is only read. Exit codes: 0 both sides are the same; 1 the command lists what is
     not, or has stopped early; 2 it was refused, and nothing has changed.
     """
