@@ -23,7 +23,7 @@ DOCS = Path(__file__).resolve().parent
 CONSENSUS = "../python/ringleader/consensus"
 
 PARTS: dict[str, dict[str, Callable[[], str]]] = {
-    "howto/availability.md": {"better": better_placements},
+    "howto/move-data.md": {"better": better_placements},
     "reference/algorithms.md": {"comparison": comparison},
     "reference/cluster-file.md": settings.CLUSTER_FILE,
     "reference/commands.md": commands.PARTS,

@@ -65,15 +65,11 @@ def test_the_python_of_a_page(page: str) -> None:
     "page",
     [
         "concepts.md",
-        "howto/availability.md",
-        "howto/choose.md",
-        "howto/files.md",
+        "howto/keys.md",
         "howto/move-data.md",
-        "howto/replicas.md",
         "howto/router.md",
         "howto/switch.md",
         "reference/compiled.md",
-        "start/ring.md",
     ],
 )
 def test_the_python_of_a_page_without_simulator(page: str) -> None:

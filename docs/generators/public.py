@@ -72,7 +72,7 @@ PAGES = (
         summary="Hash rings and other locators decide which node owns a key, and plan how "
         "data moves when nodes change.",
         guides="See [the quick start](../../start/ring.md) and [how to place "
-        "replicas](../../howto/replicas.md).",
+        "replicas](../../howto/keys.md#place-replicas).",
         sections=(
             Section(
                 "Rings, nodes and replicas",
@@ -254,7 +254,7 @@ PAGES = (
         "engines",
         "Polars, DuckDB, Spark and Dask",
         summary="These modules look up the node of each row inside a data engine.",
-        guides="See [how to place rows in an engine](../../howto/engines.md).",
+        guides="See [how to place rows in an engine](../../howto/files.md).",
         qualified=True,
         sections=(
             Section(
@@ -273,7 +273,8 @@ PAGES = (
         "ringleader.availability",
         summary="This package computes how often reads and writes succeed when nodes and "
         "datacenters fail.",
-        guides="See [how to estimate availability](../../howto/availability.md).",
+        guides="See [how to estimate "
+        "availability](../../howto/move-data.md#estimate-availability).",
         sections=(
             Section(
                 "Models and quorums",

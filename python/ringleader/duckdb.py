@@ -141,7 +141,8 @@ def with_owner(
 
     If the source may depend on the session, or has a column with a collation, `db` reads it itself.
     Then the owners come from a SQL function, which is as slow as that of `register`, and stays
-    until `db` is closed. This is decided at the call, from the session as it is then.
+    until `db` is closed. This is decided at the call, from the session as it is then: a
+    later temporary table that hides the source, or a later setting, goes unnoticed.
 
     Args:
         db: the connection.

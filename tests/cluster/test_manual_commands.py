@@ -46,10 +46,9 @@ PAGES_NOT_RUN = {
     "docs/howto/backup.md": "it starts its own cluster: test_manual_trials.py runs it",
     **{
         f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"
-        for page in ("availability", "files", "move-data")
+        for page in ("files", "move-data")
     },
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
-    "docs/howto/router.md": "it needs model servers: compat/test_llm_router.py runs it",
     "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
     "docs/howto/containers.md": "it needs Docker: test_containers.py has these operations",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "howto" / "engines.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "howto" / "files.md"
 
 
 def section(heading: str) -> str:

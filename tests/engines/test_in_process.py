@@ -391,7 +391,7 @@ def test_uuid_objects_in_polars() -> None:
 
 
 @pytest.mark.parametrize(
-    "heading", ["Polars", "DuckDB", "Types of keys", "Keys, nulls and changes of the ring"]
+    "heading", ["Polars", "DuckDB", "Types of keys", "Nulls and changes of the ring"]
 )
 def test_the_page(heading: str) -> None:
     local.run_examples(heading)

@@ -5,7 +5,7 @@
 
 A `Model` has replicas in zones and datacenters that fail independently. Its `availability(quorum)`
 is exact. `better` ranks other placements. `avoids` is the probability that a random quorum has no
-failed replica. docs/howto/availability.md lists the assumptions.
+failed replica. The docstring of `Model` lists the assumptions.
 """
 
 from ringleader.availability.compare import Choice, assess, better, ranked

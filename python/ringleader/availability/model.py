@@ -221,6 +221,12 @@ class Estimate:
 class Model:
     """Replicas, and the uptime of their nodes, zones and datacenters. Immutable.
 
+    Nodes, zones and datacenters fail independently, so count each outage at only one level. A
+    datacenter that is cut off counts as down, because the model assumes that a client reaches every
+    datacenter that is up. The model knows neither how long an outage lasts nor the pause for an
+    election. It divides the replicas evenly among the zones, as `spread="even-zone"` does, so a
+    ring with `spread="zone"` can be less available.
+
     Args:
         policy: replicas per datacenter: a `Replicas`, a mapping, or text like "eu=2,us=2,ap=1". A
             plain number means one unnamed datacenter.

@@ -11,7 +11,7 @@ hash with its seed, and le64 writes a number as 8 little-endian bytes:
 So the same nodes and settings always make the same ring.
 
 With `placement="balanced"` the tokens are not hashes. They are chosen so that each node owns its
-fair share with few points (csrc/balance.h, docs/howto/replicas.md). Such a ring depends on its
+fair share with few points (csrc/balance.h, docs/howto/keys.md). Such a ring depends on its
 history.
 """
 
@@ -124,7 +124,7 @@ class HashRing(PointRing):
             read as a little-endian integer.
         placement: how the points are chosen. With "hashed", the default, a node's points are hashes
             of its name. With "balanced", the ring chooses the points so that each node owns its
-            fair share, with an error of about 1 / (2 * vnodes). See docs/howto/replicas.md.
+            fair share, with an error of about 1 / (2 * vnodes). See docs/howto/keys.md.
         replicas: a replica policy, which only a balanced ring accepts. The ring then balances all
             replicas of the keys, and not only their owners.
             This works best if each zone (or datacenter) has one replica of a key, for example
