@@ -236,6 +236,7 @@ COMPILED = (
     "ringleader.storage.group_log",
     "ringleader.storage.wal",
     "ringleader.runtime.peers.reader",
+    "ringleader.runtime.turn",
 )
 
 

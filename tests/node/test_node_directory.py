@@ -576,13 +576,17 @@ def test_a_turn_does_all_its_steps_whatever_one_of_them_raises(tmp_path: Path) -
 
             return raises
 
-        node.proposer._dirty = [Shard("first"), Shard("second")]  # type: ignore[list-item]
+        node.turn.proposer._dirty += [Shard("first"), Shard("second")]  # type: ignore[list-item]
         node.wal.flush = step("log")  # type: ignore[method-assign]
         node.peers.flush = step("peers")  # type: ignore[method-assign]
         node.server.flush = step("clients")  # type: ignore[method-assign]
         node.disk.poll = step("disk")  # type: ignore[method-assign, assignment]
-        node._steps = node._steps_of_turn()
-        node._on_disk()
+        node.turn.connect(node.registry, node.observer, node.services, node.disk.poll, True)
+        node.peers.dirty.append(None)
+        node.server.woken.append(None)
+        node.turn.on_disk()
+        node.peers.dirty.clear()
+        node.server.woken.clear()
 
     Boot(tmp_path / "n1").run(fails)
     # The followers have the longer way: theirs leaves before the disk here is asked.
@@ -601,7 +605,7 @@ def test_what_goes_wrong_in_the_log_is_said(tmp_path: Path) -> None:
         ready = Ready(1)
         ready.hard_state = HardState(1, None, 0)
         node.wal.group(0).write(ready, lambda _: None)
-        node._turn()
+        node.turn.run()
         assert node.wal.failed is not None
         assert "MemoryError" in str(node.failed)
 

@@ -52,7 +52,7 @@ def hang_disk(cluster: Cluster, name: str) -> Any:
     node = cluster[name]._node
     fileno = node.runtime.disk.fileno()
     node.call(lambda: node.loop.remove_reader(fileno))
-    return lambda: node.call(lambda: node.loop.add_reader(fileno, node.runtime._on_disk))
+    return lambda: node.call(lambda: node.loop.add_reader(fileno, node.runtime.turn.on_disk))
 
 
 @pytest.fixture

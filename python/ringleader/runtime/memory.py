@@ -74,7 +74,7 @@ class MemoryGuard:
         self.disk_errors: dict[int, ReplyError] = {}
         #: The size of each local shard, and the replicas that are measured in every turn.
         self._sizes: dict[int, int] = {}
-        self._watched: list[Replica] = []
+        self.watched: list[Replica] = []
         #: How full the other nodes are, and the databases by shard, unless they have room.
         self._peer_states: dict[str, int] = {}
         self._database_states: dict[int, int] = {}
@@ -108,7 +108,7 @@ class MemoryGuard:
             for it in self._limited
             if it.memory_bytes <= sizes.get(it.number, 0) + self._margin(it.memory_bytes)
         }
-        self._watched = [
+        self.watched[:] = [
             it
             for it in self._router.local_replicas
             if it and it.number in (sizes if is_near else near)
@@ -129,8 +129,8 @@ class MemoryGuard:
 
         Between two polls, fast producers could otherwise fill the room that is kept for workers.
         """
-        if self._watched:
-            for replica in self._watched:
+        if self.watched:
+            for replica in self.watched:
                 if not replica.is_quiesced:
                     self._sizes[replica.number] = replica.machine.size
             if self._measure():

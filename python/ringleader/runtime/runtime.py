@@ -1,17 +1,7 @@
 """Runs one node: its consensus groups on one disk, its peer connections and its services.
 
-Everything runs on one event loop. An iteration of the loop first takes in all commands, messages
-and finished disk writes. Then one *turn* does the work that follows from them:
-
-1. The services queue the commands that they have held back (`Worker.before_turn`).
-2. The replicas with new commands propose them together, each as one batch (`Proposer`).
-3. Each peer gets one frame. This comes first, because a follower's disk is farther than the own.
-4. The write-ahead log writes the records of all groups, with one append and one sync.
-5. The services send their replies to clients (`Worker.after_turn`).
-
-Time is counted in ticks of a clock that also runs while the process is suspended. Before a node
-relies on a lease, it counts all ticks that have passed. So a node that was suspended for a while
-knows that its lease has expired. An idle node sleeps through the ticks at which nothing is due.
+Everything runs on one event loop. This module builds the parts, starts and stops them, and does the
+periodic work. `turn.py` does the work of each wake-up.
 """
 
 from __future__ import annotations
@@ -25,7 +15,6 @@ from pathlib import Path
 import msgspec
 
 from ringleader import __version__
-from ringleader.consensus.message import Message
 from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
     CLAIM_PERIOD_S,
@@ -40,14 +29,12 @@ from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.base.scheduler import Scheduler
-from ringleader.runtime.base.timer import NodeTimer
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.losses import LossMonitor
-from ringleader.runtime.groups.proposer import Proposer
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
@@ -70,9 +57,10 @@ from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.routing.router import Router
-from ringleader.runtime.service import Service, Worker, is_shard
+from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
+from ringleader.runtime.turn import Turn
 from ringleader.runtime.user_editor import UserEditor
 from ringleader.runtime.users import Users
 from ringleader.storage.wal import Wal
@@ -162,6 +150,8 @@ class Runtime:
         self.sync_count = 0
         self.sync_seconds = 0.0
         self.loop = asyncio.get_running_loop()
+        self.turn = turn = Turn(self.loop, self.clock)
+        self.wake, self.note_work = turn.wake, turn.timer.note_work
         self.level = admission.level
         incarnation = admission.refetch.incarnation
         self.metrics = Metrics(self.status, self.services.metrics)
@@ -174,7 +164,7 @@ class Runtime:
             config,
             name,
             self.loop,
-            self._on_messages,
+            turn.on_messages,
             self._on_requests,
             on_data=self.receive_data,
             on_peer=self._on_peer,
@@ -209,21 +199,11 @@ class Runtime:
         )
         self.router.requests.wake = self.wake
         self.observer = NodeObserver(config, logger, self.router, self.peers)
-        self.proposer = Proposer(self.loop, self.wake, self._report)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
-        self._turn_due = False
-        self._before_turn = (
-            self.observer.memory.before_turn,
-            *self.services.overrides(Worker.before_turn),
-            self._send_requests,
-        )
-        self._timer = NodeTimer(self.loop, self.clock, self._tick)
         self.observer.turns.on_work = self.wake
-        self._needs_ticks = self.services.overrides(Worker.needs_ticks)
-        self._stopping = False
         self.pacer = LoopPacer(
-            self.loop, self._try, self.wake, host.budget_s, host.executor("snapshots")
+            self.loop, turn.attempt, self.wake, host.budget_s, host.executor("snapshots")
         )
         recorded = identity.log_incarnation(directory)
         self.disk = host.open_log(directory / "log")
@@ -240,7 +220,6 @@ class Runtime:
             )
             on_step("reading and checking the log")
             self._has_log = self._load_log()
-            self._steps = self._steps_of_turn()
             self.registry = ReplicaRegistry(
                 config,
                 self.wal,
@@ -250,7 +229,7 @@ class Runtime:
                 self.services,
                 self.pacer,
                 self.metrics,
-                self.proposer.add,
+                turn.proposer.add,
             )
             losses = LossMonitor(
                 self.registry.running, self.level, logger, self.observer.label, config.tick_ms
@@ -260,6 +239,7 @@ class Runtime:
             self.scrubber = Scrubber(self.disk, self.wal.identity.tag)
             for service in services:
                 service.attach(self)
+            turn.connect(self.registry, self.observer, self.services, self.disk.poll, self._has_log)
             self.agent_host = AgentHost(
                 admission, self.registry, self._use_map, self.wake, self._state
             )
@@ -361,7 +341,7 @@ class Runtime:
         Raises:
             OSError: a port is not available. The caller must still call `stop`.
         """
-        self.loop.add_reader(self.disk.fileno(), self._on_disk)
+        self.loop.add_reader(self.disk.fileno(), self.turn.on_disk)
         if self.own.peer_port:  # a node without an address stays alone
             await listen(self.own, "peer_port", self.peers.start())
         await listen_http(self.own, self.health)
@@ -369,7 +349,7 @@ class Runtime:
             await service.start()
         self.observer.start(self.disk.path)
         self.scrubber.start(self.host)
-        every = self._timer.every
+        every = self.turn.timer.every
         every(POLL_PERIOD_S, self._poll, is_lazy=True)
         expiry = KeyExpiry(self.router.scheduler)
         every(POLL_PERIOD_S, lambda: expiry.poll(self.shards))
@@ -381,7 +361,7 @@ class Runtime:
         every(agent.REPORT_PERIOD_S, self._inspect)
         every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
         every(PEER_PING_SECONDS, self.peers.tick)
-        self._timer.set(1)
+        self.turn.timer.set(1)
         self._raise_level_of_new_cluster()
         self.ready = True
 
@@ -398,8 +378,8 @@ class Runtime:
             await service.stop()
         # Turns go on until no more requests can arrive, so that every accepted one is answered.
         await self.peers.stop()
-        self._stopping = self.admission.is_stopped = True
-        self._timer.cancel()
+        self.turn.is_stopped = self.admission.is_stopped = True
+        self.turn.timer.cancel()
         self.admin_server.close()
         await self.agent_host.close()
         self.observer.stop()
@@ -410,118 +390,6 @@ class Runtime:
         self.pacer.close()
         self.loop.remove_reader(self.disk.fileno())
         self.disk.close()
-
-    # --- a turn ---------------------------------------------------------------------------------
-
-    def _steps_of_turn(self) -> tuple[Callable[[], None], ...]:
-        """Return the steps of a turn that follow those of `Worker.before_turn`."""
-        return (
-            self.proposer.flush,
-            self.peers.flush,
-            *[self.wal.flush] * self._has_log,
-            self.peers.flush,  # messages that waited only for earlier writes
-            *self.services.overrides(Worker.after_turn),
-        )
-
-    def _send_requests(self) -> None:
-        """Send the writes that the router has gathered, and have a turn follow for any it holds."""
-        requests = self.router.requests
-        if requests.is_due:
-            requests.flush()
-            if requests.is_due:
-                self.loop.call_soon(self.wake)
-
-    def wake(self) -> None:
-        """Have the event loop soon propose the queued commands and send the queued messages."""
-        if not self._turn_due:
-            self._turn_due = True
-            self.loop.call_soon(self._turn)
-
-    def _turn(self) -> None:
-        """Propose queued commands, send queued messages, write the log, and answer clients.
-
-        This batch of work is called a turn. It runs after the event loop has taken in its input.
-        """
-        if self._stopping:
-            return
-        if self._timer.is_asleep:
-            self._try(self.clock.catch_up)
-        for step in self._before_turn:
-            try:
-                step()
-            except Exception as error:
-                self._report(error)
-        self._turn_due = False
-        for step in self._steps:
-            try:
-                step()
-            except Exception as error:
-                self._report(error)
-        if self._timer.is_asleep:
-            self.observer.turns.pause(self._timer.advance(self._ticks_until_due()))
-
-    def _try(self, step: Callable[..., object], *args: object) -> None:
-        """Call `step` with `args`, and report an exception without interrupting the caller."""
-        try:
-            step(*args)
-        except Exception as error:
-            self._report(error)
-
-    def _report(self, error: Exception) -> None:
-        """Pass the exception of one step of a turn to the event loop's handler."""
-        self.loop.call_exception_handler(
-            {"message": f"a step of a turn failed: {error!r}", "exception": error}
-        )
-
-    def _tick(self) -> None:
-        """Advance the clocks of all groups, retry the commands that wait for a leader, and do the
-        periodic work that is due. Then set the timer again."""
-        ticks = 1
-        try:
-            self._turn_due = True  # the turn follows at once
-            self._try(self.clock.catch_up)
-            self._try(self.router.tick)
-            self._timer.run_jobs(self._try)
-            self._turn()
-            self.registry.prepare_sleep(self._ticks_until_heartbeat())
-            ticks = self._ticks_until_due()
-        finally:
-            self.observer.turns.beat(self._timer.set(ticks))
-
-    def _ticks_until_heartbeat(self) -> int:
-        """Return the ticks until all idle leaders of this node send their heartbeats together."""
-        period = self.config.heartbeat_ticks
-        return period - self.clock.ticks % period
-
-    def _ticks_until_due(self) -> int:
-        """Return how many ticks may pass until one is needed, unless input arrives.
-
-        It is at most a heartbeat interval, because groups take a longer gap for a stall.
-        """
-        is_busy = self.registry.is_busy or self.router.needs_ticks or not self.clock.is_set
-        if is_busy:
-            self._timer.note_work()
-            return 1
-        for needs_ticks in self._needs_ticks:
-            if needs_ticks():
-                return 1
-        return max(1, self.registry.ticks_until_due(self._ticks_until_heartbeat()))
-
-    def _on_disk(self) -> None:
-        """Handle finished disk writes, and at once send the messages and replies that follow."""
-        self._turn_due = True  # the turn follows at once
-        if self._timer.is_asleep:
-            self._try(self.clock.catch_up)
-        self._try(self.disk.poll)
-        self._turn()
-
-    def _on_messages(self, peer: str, messages: Sequence[tuple[int, Message]]) -> None:
-        """Deliver a peer's consensus messages, once this node knows the cluster's time."""
-        if not self.clock.is_set:
-            return  # a message could make this node a leader, whose time enters the log
-        self.clock.catch_up()
-        self.registry.receive(messages)
-        self.wake()
 
     def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         """Execute the commands that a peer has forwarded, and its requests to rejoin a group."""
@@ -558,15 +426,11 @@ class Runtime:
     def _tick_agent(self) -> None:
         """Do the periodic membership work. An idle node in a settled cluster only reports."""
         host = self.agent_host
-        if not self._timer.is_idle or host.agent.must_report:
+        if not self.turn.timer.is_idle or host.agent.must_report:
             host.tick()
             self.users.set_current(host.agent.liveness.is_newest(host.agent.gossip.epoch))
             if not host.is_settled:
-                self._timer.note_work()
-
-    def note_work(self) -> None:
-        """Keep the node from idling for a while, so that all periodic work runs at full rate."""
-        self._timer.note_work()
+                self.note_work()
 
     def _inspect(self) -> None:
         """Log the faults of replicas, and rewrite damaged snapshots from the state in memory."""

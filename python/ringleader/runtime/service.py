@@ -38,7 +38,7 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Sized
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -336,10 +336,16 @@ class Worker(Service):
     Attributes:
         poll_period_s: the seconds between two calls of `poll`.
         polls_lazily: whether an idle node may call `poll` only every `IDLE_POLL_PERIOD_S`.
+        inputs: the containers that hold the work of `before_turn` and `needs_ticks`. While all are
+            empty, a turn may leave these two out. With None, every turn calls them. The service
+            names the containers in `attach`, and must never replace one.
+        outputs: the same for `after_turn`.
     """
 
     poll_period_s: float = POLL_PERIOD_S
     polls_lazily: bool = False
+    inputs: Sequence[Sized] | None = None
+    outputs: Sequence[Sized] | None = None
 
     def before_turn(self) -> None:
         """Queue commands just before the runtime proposes all queued commands as log entries."""

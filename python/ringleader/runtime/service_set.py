@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ringleader.errors import MisuseError, SettingError
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -23,8 +23,6 @@ from ringleader.runtime.service import (
     Worker,
     is_shard,
 )
-
-_T = TypeVar("_T")
 
 
 class ServiceSet:
@@ -104,10 +102,6 @@ class ServiceSet:
         """Return the metrics that the services read from the node's status."""
         return [metric for service in self.all for metric in service.metrics(status)]
 
-    def overrides(self, hook: Callable[[Worker], _T]) -> list[Callable[[], _T]]:
-        """Return the bound methods of those services that override this hook of `Worker`.
-
-        The hot path then calls no empty defaults.
-        """
-        methods = (getattr(service, hook.__name__) for service in self.workers)
-        return [method for method in methods if getattr(method, "__func__", None) is not hook]
+    def with_hook(self, hook: Callable[[Worker], object]) -> list[Worker]:
+        """Return the services that override this hook of `Worker`."""
+        return [it for it in self.workers if getattr(type(it), hook.__name__) is not hook]

@@ -22,6 +22,9 @@ class Proposer:
     Args:
         wake: schedules a turn, which must call `flush`. A turn must also follow each commit.
         report: is called with the exception of a replica. The other replicas go on.
+
+    Attributes:
+        queues: `flush` has nothing to do while all of these are empty.
     """
 
     def __init__(
@@ -37,6 +40,7 @@ class Proposer:
         self._waiting: dict[Replica, None] = {}
         #: The replicas of the last round. It is empty once the next round may begin.
         self._round: list[Replica] = []
+        self.queues = self._dirty, self._waiting, self._round
         self._deadline = Deadline(loop, self._end_round)
 
     def add(self, replica: Replica) -> None:
@@ -51,15 +55,16 @@ class Proposer:
                 if replica.inflight:
                     break
             else:
-                self._round = []
+                self._round.clear()
                 self._deadline.clear()
         proposes = not self._round
         if proposes and self._waiting:
-            self._dirty = [*self._waiting | dict.fromkeys(self._dirty)]
-            self._waiting = {}
+            self._dirty[:] = self._waiting | dict.fromkeys(self._dirty)
+            self._waiting.clear()
         if not self._dirty:
             return
-        dirty, self._dirty = self._dirty, []
+        dirty = self._dirty.copy()
+        self._dirty.clear()
         for replica in dirty:
             try:
                 has_commands = replica.queued
@@ -74,6 +79,6 @@ class Proposer:
 
     def _end_round(self) -> None:
         """Let the next round begin, although the last one is still in flight."""
-        self._round = []
+        self._round.clear()
         if self._waiting:
             self._wake()

@@ -205,7 +205,8 @@ class Peers:
         self._unknown_peer.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
-        self._dirty: list[Peer] = []
+        #: The peers with something for the next `flush`.
+        self.dirty: list[Peer] = []
         self._next_request = 1
         self._next_ping = 1
         self._has_own_timer = has_own_timer
@@ -342,7 +343,7 @@ class Peers:
                     self._flush_after(peer, delay_s)
             elif not peer.is_dirty:
                 peer.is_dirty = True
-                self._dirty.append(peer)
+                self.dirty.append(peer)
 
     def send_data(self, peer_name: str, data: bytes) -> bool:
         """Queue a byte string for a peer, outside any consensus group. Return False if it was
@@ -396,9 +397,10 @@ class Peers:
         Call this once at the end of each iteration of the event loop that queued something. The
         cost is O(peers with a non-empty queue).
         """
-        if not self._dirty:
+        if not self.dirty:
             return
-        dirty, self._dirty = self._dirty, []
+        dirty = self.dirty.copy()
+        self.dirty.clear()
         for peer in dirty:
             peer.is_dirty = False
             self._flush(peer)
@@ -470,7 +472,7 @@ class Peers:
         """Note that this peer has queued data, which the next `flush` must write to its socket."""
         if not peer.is_dirty:
             peer.is_dirty = True
-            self._dirty.append(peer)
+            self.dirty.append(peer)
 
     def _find_room(self, peer: Peer) -> bool:
         """Recompute the free space in a peer's send queue, and return whether more fits."""

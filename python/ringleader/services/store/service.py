@@ -166,6 +166,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.blocking.timers.request_run = self._set_timer
         self._commits_due = Deadline(runtime.loop, self._send_commits)
         self.server.state.transactions.sender.on_deferred = self._await_command
+        blocking, transactions = self.server.state.blocking, self.server.state.transactions
+        self.inputs = blocking.waits.changed, transactions.sleeping, transactions.sender.deferred
+        self.outputs = (self.server.woken,)
 
     def _await_command(self) -> None:
         """Have the deferred commits sent when any client sends something, or after a short time."""
@@ -235,7 +238,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Wake the clients that wait for modified keys, so that their pops leave in this turn.
         Retry the transactions that are due, and let deferred commits join clients' commands."""
         state = self.server.state
-        if state.blocking.waits.changed:  # this spares most turns a call
+        if state.blocking.waits.changed:
             state.blocking.flush()
         if state.transactions.sleeping:
             state.transactions.tick()

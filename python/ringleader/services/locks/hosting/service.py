@@ -81,6 +81,9 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def __init__(self) -> None:
         self.replica: Replica | None = None
         self.cell: Cell | None = None
+        #: Holds `cell` while there is one. Only then does the service have work in a turn.
+        self._cells: list[Cell] = []
+        self.inputs = self.outputs = (self._cells,)
         self._group: CellGroup | None = None
         #: The obstacle to the bootstrap, and the counts of refusals, as they were last logged.
         self._logged_obstacle: str | None = None
@@ -200,6 +203,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self.replica = replica
         self._group = CellGroup(settings, replica, self._send_data, self.wake)
         self.cell = self._group.cell
+        self._cells[:] = [self.cell]
         self._reconfigure()
 
     def replica_dropped(self, group: int) -> None:
@@ -207,6 +211,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         if self.replica is not None:
             self._listener.stop("replica has moved")
             self.replica = self.cell = self._group = self._listen_error = None
+            self._cells.clear()
             self._logged_refusals = self._listener.refused.copy()
 
     def use_map(self, map: ClusterMap) -> None:

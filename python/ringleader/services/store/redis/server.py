@@ -230,7 +230,8 @@ class RedisServer:
             self, settings.clients_bytes_max, settings.command_timeout_s
         )
         self._sweeps_count = 0
-        self._woken: list[RedisConnection] = []
+        #: The connections with replies for the next `flush`.
+        self.woken: list[RedisConnection] = []
         self._listeners: list[asyncio.Server | TlsListener] = []
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
@@ -351,14 +352,15 @@ class RedisServer:
 
     def schedule_flush(self, connection: RedisConnection) -> None:
         """Note that this connection has replies for the next `flush`."""
-        if not self._woken:
+        if not self.woken:
             self._flush_soon()
-        self._woken.append(connection)
+        self.woken.append(connection)
 
     def flush(self) -> None:
         """Write the ready replies of all connections, and check their memory if that is due."""
-        if self._woken:
-            woken, self._woken = self._woken, []
+        if self.woken:
+            woken = self.woken.copy()
+            self.woken.clear()
             for connection in woken:
                 connection.flush()
         if self._memory.is_due:

@@ -83,7 +83,8 @@ class Sender:
 
     def send_deferred(self) -> None:
         """Send the commits that were deferred."""
-        deferred, self.deferred = self.deferred, []
+        deferred = self.deferred.copy()
+        self.deferred.clear()
         for shard, args, done in deferred:
             self.send(shard, args, done)
 
