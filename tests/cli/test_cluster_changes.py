@@ -1,5 +1,6 @@
 """`ringleader cluster` against real agents, in virtual time."""
 
+import itertools
 import json
 from types import SimpleNamespace
 
@@ -17,6 +18,7 @@ from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.agent import PERIOD_S
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
+    AdminReply,
     ChangePlan,
     SetDatabase,
     SetNode,
@@ -302,3 +304,11 @@ def test_settings_of_a_database(words, admin_request):
 )
 def test_bad_input(refused, line, words):
     assert words in refused("cluster", *line.split(), "--dir", ".")
+
+
+def test_a_recovery_says_what_it_waits_for(cluster, monkeypatch):
+    silent = encode(ClusterStatus(epoch=1))
+    accepted = encode(AdminReply("done", epoch=2))
+    replies = itertools.chain([accepted] * 2, itertools.repeat(silent))
+    monkeypatch.setattr(admin, "ask", lambda *_, **__: next(replies))
+    assert "waiting for the survivors" in cluster("recover c --accept-loss --wait 10s", 1)

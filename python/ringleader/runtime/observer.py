@@ -159,7 +159,8 @@ class NodeObserver:
             short = sorted(name for name in voters if no_room[name])
             if len(voters) - len(short) <= len(spec.replicas) // 2 < len(voters):
                 refusals[spec.number] = ReplyError(
-                    f"OOM command not allowed: no room on the disk of {' and '.join(short)}"
+                    f"OOM command not allowed: no room on the disk of {' and '.join(short)}. "
+                    "Free up space there"
                 )
         before, self.memory.disk_errors = self.memory.disk_errors, refusals
         if begun := sorted(refusals.keys() - before.keys()):

@@ -386,3 +386,9 @@ def test_a_shard_that_shrinks_drops_its_dead_replica_first_even_if_zones_suffer(
     map = cluster.map.with_groups(replace(cluster.map.groups[0], goal=("n1",)))
     assert move_order.next_moves(map, Observations(1)) == [(0, "n2", "")]
     assert move_order.next_moves(map, Observations(1, {"n3": HOUR})) == [(0, "n3", "")]
+
+
+@pytest.mark.parametrize(("zones", "is_noted"), [("abc", True), (("n1", "n2", "n3"), False)])
+def test_a_missing_zone_is_noted_only_if_somebody_has_chosen_zones(zones, is_noted):
+    notes = Cluster(zones).submit(ask.Add("n4", b"key")).notes
+    assert any("without --zone" in note for note in notes) == is_noted

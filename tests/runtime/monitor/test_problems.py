@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from ringleader.cli.cluster.status import show, state_of
+from ringleader.cli.cluster.status import next_steps, show, state_of
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.collect import is_serving, merge_statuses, problems
 from ringleader.runtime.monitor.http_server import HealthServer
@@ -54,6 +54,29 @@ def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], word
     assert not is_serving(seen)
     assert first_line(seen).startswith(f"b: {words}")
     assert [state_of(node) == "ready" for node in seen["nodes"]] == [True, False, True]
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"failed": "no space"}, "restart the node"),
+        ({"shards": [FIRST, {"id": 1, "failed": "torn"}]}, "restart the node"),
+        ({"disk_warning": "the disk has not answered"}, "check the volume"),
+    ],
+)
+def test_the_status_gives_the_next_step(changes: dict[str, Any], words: str) -> None:
+    (step,) = next_steps(seen_with(**changes))
+    assert step.startswith("next step for b: ")
+    assert words in step
+    assert next_steps(seen_with()) == []
+
+
+def test_nodes_that_are_down_share_their_next_step() -> None:
+    out = io.StringIO()
+    seen = merge_statuses(CONFIG, {"a": status(), "b": "refused", "c": "refused"})
+    show(Console(file=out, color_system=None), seen)
+    assert out.getvalue().count("next step") == 1
+    assert "\nnext step for b, c: start the node" in out.getvalue()
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ from ringleader.runtime.peers import dial as dial_module
 from ringleader.runtime.peers import link as link_module
 from ringleader.runtime.peers import peer as peer_module
 from ringleader.runtime.peers import peers as peers_module
+from ringleader.runtime.peers.advice import ADVICE
 from ringleader.runtime.peers.messages import MessagesWriter
 from ringleader.runtime.peers.peer import Peer, Responder
 from ringleader.runtime.peers.peers import Peers
@@ -1094,7 +1095,7 @@ def test_a_hello_that_is_refused(
             assert eu.refused == {reason: 1}
             (entry,) = [entry for entry in logged if entry["event"] == "peer refused"]
             assert (entry["reason"], entry["log_level"]) == (reason, "error")
-            assert entry["why"] == bye.text
+            assert (entry["why"], entry["advice"]) == (bye.text, ADVICE[reason])
             assert not eu.connected("us-1")
 
     run(test)
@@ -1353,18 +1354,15 @@ def test_random_bytes_from_a_peer(run: Callable[[Test], None]) -> None:
     run(test)
 
 
-def test_every_reason_is_in_the_documents() -> None:
+def test_every_reason_has_advice() -> None:
     root = Path(__file__).parents[3]
-    page = (root / "docs" / "operations.md").read_text("utf-8")
-    section = page[page.index("### Nodes that refuse each other") :].split("\n## ")[0]
-    told = set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\| (`.*?) \|", section, re.MULTILINE))))
     folder = root / "python" / "ringleader" / "runtime" / "peers"
     source = "".join(
         (folder / name).read_text("utf-8") for name in ("dial.py", "hello.py", "peers.py")
     )
     used = set(re.findall(r'return "(\w+)", f?"', source))
     used |= set(re.findall(r'refuse\(link, "(\w+)"', source)) | {"version", "format"}
-    assert told == used
+    assert set(ADVICE) == used
 
 
 def test_misuse() -> None:

@@ -96,6 +96,7 @@ class AdminClient:
         seen: the last status that the cluster has sent.
         wait_s: how long to watch a job at most.
         new_key: the admin key that this command is activating, or b"".
+        without_coordinator: what the progress says while no coordinator answers.
     """
 
     def __init__(self, directory: str, *, as_json: bool, dry_run: bool = False) -> None:
@@ -107,6 +108,7 @@ class AdminClient:
         self.directory = Path(directory)
         self.wait_s = math.inf
         self.new_key = b""
+        self.without_coordinator = "waiting for a coordinator"
         self._epoch = 0
         self._warned: set[str] = set()
 
@@ -257,7 +259,7 @@ class AdminClient:
                 if not lines:
                     return self.seen
             else:
-                lines = [Text("waiting for a coordinator")]
+                lines = [Text(self.without_coordinator)]
             is_current = self.seen.epoch >= self._epoch
             if is_current and any(RECOVERY_INTERRUPTED in it for it in self.seen.problems):
                 raise NotDoneError(RECOVERY_INTERRUPTED)

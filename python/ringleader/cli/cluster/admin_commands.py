@@ -261,6 +261,10 @@ def _recover(client: AdminClient, nodes: tuple[str, ...], accept_loss: bool) -> 
     """Force the cluster to go on without lost nodes, and wait until it has its replicas again."""
     request = requests.Recover(nodes, accepts_loss=accept_loss or client.dry_run)
     client.warn_of(request)
+    client.without_coordinator = (
+        "waiting for the survivors to take over and to elect leaders, which takes a few election "
+        "timeouts; the lost replicas are rebuilt afterwards"
+    )
     _follow_all(client, client.submit(request).job)
     return f"the cluster serves without {', '.join(nodes)}" if nodes else "the cluster serves"
 

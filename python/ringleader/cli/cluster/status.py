@@ -21,6 +21,16 @@ if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
 ASK_AGAIN_S = 0.2
+#: What to do about a node in one of these states, or with a replica that has one of these faults.
+#: The other problems name their own remedies, or end by themselves.
+_NEXT_STEPS = {
+    "no answer": "start the node, or check its network and its http_port. If it is lost for good, "
+    "use `ringleader cluster replace`, or `ringleader cluster recover` if no majority remains",
+    "disk hangs": "check the volume. The node recovers if the disk answers again. Otherwise, kill "
+    "the node, and start it once the disk works",
+    "failed": "remove the cause, such as a full disk or a lack of memory, and restart the node",
+    "lagging": "look for a slow disk, CPU or network",
+}
 
 
 @click.command()
@@ -104,6 +114,7 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     from ringleader.runtime.monitor.databases import DatabaseStatus
 
     lines = [(message, "red") for message in problems(seen)]
+    lines += [(step, "yellow") for step in next_steps(seen)]
     if any("refetch=" in message for message, _ in lines):
         # A member's status names the argument of `replicate`, however the member was started.
         hint = "With `ringleader serve --class`, the flag for refetch= is --refetch-label."
@@ -126,6 +137,19 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     out.print(level_line(seen))
     if contents == "keys" and (warning := memory_warning(seen)):
         out.print(warning, style="yellow", soft_wrap=True)
+
+
+def next_steps(seen: dict[str, Any]) -> list[str]:
+    """Return what to do about the nodes that have a problem, once for all with the same problem."""
+    names: dict[str, list[str]] = {}
+    for node in seen["nodes"]:
+        state = state_of(node)
+        faults = [it["faults"].get(node["name"]) for it in (*seen["shards"], *seen["databases"])]
+        for kind, step in _NEXT_STEPS.items():
+            if kind == state or (state == "degraded" and kind in faults):
+                names.setdefault(step, []).append(node["name"])
+                break
+    return [f"next step for {', '.join(each)}: {step}" for step, each in names.items()]
 
 
 def memory_warning(seen: dict[str, Any]) -> str:

@@ -72,7 +72,10 @@ def explain(name: str, evidence: str, *, is_embedded: bool = False) -> str:
         replace = "start a member with a new name, join=True and replaces="
         begin = 'delete their directories and the files beside them that end in ".grown"'
     else:
-        replace = "run `ringleader cluster replace` on another node"
+        replace = (
+            "start it once with --refetch if the cluster came from a restore, and otherwise run "
+            "`ringleader cluster replace` on another node"
+        )
         begin = "start this node once with --new"
     return (
         f"{name} began with an empty directory, but its cluster exists already: {evidence}. "

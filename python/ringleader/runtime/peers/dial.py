@@ -36,6 +36,7 @@ from ringleader.runtime.monitor import logs
 from ringleader.runtime.net.handshake import describe_failure, original_tls_errors
 from ringleader.runtime.net.listener import TlsListener, host_of
 from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.advice import ADVICE
 from ringleader.runtime.peers.dial_back import DialBack
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter
@@ -58,6 +59,7 @@ LASTING_REASONS = frozenset(
 )
 #: The reasons for a refusal that are expected while a name still resolves to an old address.
 _STALE_NAME_REASONS = frozenset({"address", "misdirected", "self"})
+_REFUSED = "peer refused"
 _IF_STALE = "this also happens while a name still resolves to the address of another node"
 #: The interval at which the same problem with the same peer is logged.
 _REPEAT_SECONDS = 60.0
@@ -447,7 +449,7 @@ class Dialer:
             log("not connected", peer=peer.name, why=why)
         peer.trouble = why
 
-    def log_refusal(self, where: str, reason: str, text: str, event: str = "peer refused") -> None:
+    def log_refusal(self, where: str, reason: str, text: str, event: str = _REFUSED) -> None:
         """Log a refusal or a dropped message, at most once a minute for each peer and reason."""
         now = self.loop.time()
         key = (where.partition(" port ")[0], reason)
@@ -466,6 +468,8 @@ class Dialer:
         # The proof of a password covers the name of the node that the caller expects.
         may_pass = is_named and last is None and cause == "password"
         log, note = (self.log.warning, {"note": _IF_STALE}) if may_pass else (log, {})
+        if event == _REFUSED and cause in ADVICE:
+            note["advice"] = ADVICE[cause]
         log(event, peer=where, reason=reason, why=c.printable(text), **note)
 
 

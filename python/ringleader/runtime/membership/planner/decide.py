@@ -272,7 +272,9 @@ class _Draft:
                 "lost"
             )
         zones = sorted({node.zone for node in self.map.nodes.values() if node.dc == dc})
-        if not request.zone and zones and all(zones):
+        # Zones that bear the names of their nodes, as in `ringleader up`, group nothing.
+        are_chosen = any(node.zone != node.name for node in self.map.nodes.values())
+        if not request.zone and zones and all(zones) and are_chosen:
             self.notes.append(
                 f"without --zone, {request.name} counts as a further zone "
                 f"(existing zones: {listed(zones)})"

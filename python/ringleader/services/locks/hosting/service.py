@@ -155,7 +155,11 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
             port = self._own.listen_port("locks_port")
             why = f"cannot listen at locks_port {port}: {error.strerror}"
             if why != self._listen_error:
-                self.logger.error("the lock service accepts no clients on this node", why=why)
+                self.logger.error(
+                    "the lock service accepts no clients on this node",
+                    why=why,
+                    advice="free that port, or give each node on a machine its own locks_port",
+                )
             self._listen_error = why
         self._opening = None
         if self.cell is None or not self._is_started:
