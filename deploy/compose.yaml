@@ -1,4 +1,4 @@
-# Three nodes on one machine. docs/howto/containers.md shows how to build the image, and how to
+# Three nodes on one machine. README.md in this folder shows how to build the image, and how to
 # write the secret and the password into the file .env beside this one.
 name: ringleader
 

@@ -1,5 +1,5 @@
 # Three nodes in Kubernetes. Set `image` below, and create the Secret `ringleader` first, as
-# docs/howto/containers.md shows. The pods do not start without it.
+# README.md in this folder shows. The pods do not start without it.
 
 # This Service gives each pod a DNS name. The nodes must find each other before any can be ready.
 apiVersion: v1

@@ -1,5 +1,5 @@
 # Alerts for Prometheus.  List this file under `rule_files`, and scrape each node's http_port at least
-# once a minute, in a job named "ringleader".  For the remedies, see docs/troubleshooting.md.
+# once a minute, in a job named "ringleader".  For the remedies, see docs/howto/repair.md.
 groups:
   - name: ringleader
     rules:

@@ -99,7 +99,7 @@ def test_the_programs_of_a_page(page: str, tmp_path: Path) -> None:
 #: The designs that stand beside their code.
 READMES = sorted((ROOT / "python").rglob("README.md"))
 PAGES = [*sorted(DOCS.rglob("*.md")), *sorted(ROOT.glob("*.md")), *READMES]
-PAGES += sorted(ROOT.glob("bench/*.md"))
+PAGES += sorted(ROOT.glob("bench/*.md")) + sorted(ROOT.glob("deploy/*.md"))
 
 
 @pytest.mark.parametrize("core", ["raft", "paxos"])

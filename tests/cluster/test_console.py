@@ -281,7 +281,7 @@ def test_locks_with_waiters_and_a_session_in_jeopardy(page: Browser, orders: Cel
             while first.retry(first.exists, own):
                 text = page.text("#view-locks")
                 if " in jeopardy Silent for" in text and "holds in jeopardy billing-3" in text:
-                    picture(page, MANUAL / "console-locks.png", scheme="dark")
+                    picture(page, MORE / "console-locks.png", scheme="dark")
                     return True
                 time.sleep(0.1)
             first.delete(waiter)
@@ -327,7 +327,7 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
     page.sees("us-1 stopped answering (seen by ap-1, eu-1)", "#view-events")
     assert page.text("#view-events").count("us-1 stopped answering") == 1
     page.sees("became the leader of", "#view-events")
-    picture(page, MANUAL / "console-events.png", 4)
+    picture(page, MORE / "console-events.png", 4)
 
     orders.pause("ap-1")
     try:

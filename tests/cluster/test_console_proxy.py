@@ -32,7 +32,7 @@ def nginx(folder: Path, cluster: Cluster) -> Iterator[int]:
     """Yield the port of an nginx with the manual's location, and two with fewer headers."""
     needs("nginx")
     (port,), node = free_ports(1), f"127.0.0.1:{cluster.nodes['eu-1'].http_port}"
-    page = (ROOT / "docs/howto/console.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/security.md").read_text(encoding="utf-8")
     (manual,) = re.findall(r"```nginx\n(.*?)```", page, re.DOTALL)
     manual = manual.replace("127.0.0.1:7200", node).replace("/etc/nginx", str(folder))
     (folder / "ringleader.htpasswd").write_text("ann:{PLAIN}pw\n", encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The containers of deploy/ lose no write through the operations of docs/howto/containers.md."""
+"""The containers of deploy/ lose no write through the operations of its README."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def run(container: Container, *command: str) -> bytes:
 
 def as_documented(engine: Engine, words: str) -> bytes:
     """Run the page's first command with these words, in the container that the page names."""
-    page = (ROOT / "docs" / "howto" / "containers.md").read_text(encoding="utf-8")
+    page = (ROOT / "deploy" / "README.md").read_text(encoding="utf-8")
     pattern = r"^ *(?:kubectl|docker compose) exec (?:-T )?(\S+) (?:-- )?([^>\n]*)"
     found = re.findall(pattern, page, re.MULTILINE)
     name, command = next(it for it in found if it[0] in engine.running and words in it[1])

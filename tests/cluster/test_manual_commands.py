@@ -39,18 +39,17 @@ PAGES_NOT_RUN = {
     "docs/reference/driver.md": "it starts its own nodes: cli/test_durable_counter.py runs it",
     "docs/start/consensus.md": "it needs several terminals: replicated/test_manual.py runs it",
     "docs/howto/objects.md": "it starts its own members: replicated/test_manual.py runs it",
-    "docs/howto/members.md": "it needs members: replicated/test_backups.py runs its command",
-    "docs/operations.md": "it needs systemd and three machines: test_operations.py runs it",
-    "docs/howto/grow.md": "it starts its own cluster: test_manual_trials.py runs it",
+    **{
+        f"docs/howto/{page}.md": "it needs systemd and several machines: test_operations.py runs it"
+        for page in ("deploy", "backup", "change", "repair")
+    },
     "docs/howto/datacenters.md": "it starts its own cluster: test_manual_trials.py runs it",
-    "docs/howto/backup.md": "it starts its own cluster: test_manual_trials.py runs it",
     **{
         f"docs/howto/{page}.md": "it shows outputs, which cli/test_placement_pages.py compares"
         for page in ("files", "move-data")
     },
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
-    "docs/howto/addresses.md": "it needs more machines: test_copies.py has these commands",
-    "docs/howto/containers.md": "it needs Docker: test_containers.py has these operations",
+    "deploy/README.md": "it needs Docker: test_containers.py has these operations",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",
     "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",
 }
@@ -60,12 +59,21 @@ SHORTER = {
     r"^ringleader compare --nodes \d+": "ringleader compare --nodes 10",
     r"--seconds \d+": "--requests 50",
 }
-PAGES = ["README.md", *sorted(p.relative_to(ROOT).as_posix() for p in ROOT.glob("docs/**/*.md"))]
+PAGES = [
+    "README.md",
+    "deploy/README.md",
+    *sorted(p.relative_to(ROOT).as_posix() for p in ROOT.glob("docs/**/*.md")),
+]
 COMMAND = re.compile(r"(?:^\s*|-- |/bin/|&& )ringleader ((?:[a-z]|--)[^#|>&\n]*)", re.MULTILINE)
 
 
 def tokens(page):
     return MarkdownIt().parse((ROOT / page).read_text(encoding="utf-8"))
+
+
+def shape(text):
+    """Remove from an output what differs between runs: its numbers and its line breaks."""
+    return " ".join(re.sub(r"\d[\d,.]*", "0", text).split())
 
 
 def lines_to_run(page):

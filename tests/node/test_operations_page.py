@@ -1,5 +1,5 @@
-"""The example in docs/operations.md is a valid cluster file, and docs/reference/cluster-file.md has
-every key."""
+"""The example in docs/howto/deploy.md is a valid cluster file, and docs/reference/cluster-file.md
+has every key."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ def page() -> str:
 
 
 def test_the_cluster_file_is_one(tmp_path: Path) -> None:
-    page = (DOCS / "operations.md").read_text(encoding="utf-8")
-    first, tls = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
+    page = (DOCS / "howto" / "deploy.md").read_text(encoding="utf-8")
+    first, _, tls = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
     path = tmp_path / "cluster.toml"
     path.write_text(first, encoding="utf-8")
     (tmp_path / "password").write_text("x\n", encoding="utf-8")

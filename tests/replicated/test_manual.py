@@ -145,7 +145,7 @@ def test_every_public_name_is_in_the_reference() -> None:
         assert f"\nfrom ringleader.replicated import {name}\n" in reference, name
 
 
-@pytest.mark.parametrize("page", ["howto/objects.md", "howto/members.md"])
+@pytest.mark.parametrize("page", ["howto/objects.md", "howto/backup.md"])
 def test_the_python_of_a_page(page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = read_page(page)
     modules = save_files(read_page(QUICK_START) + text, tmp_path)

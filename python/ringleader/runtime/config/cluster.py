@@ -150,8 +150,8 @@ class BackupSchedule:
         "counted from midnight UTC. With a daily backup, 7200 means 02:00 UTC.")
     keep: int = setting(7, (1, 10**5), "The number of backups that each node keeps.")
     with_locks: bool = setting(True, (), "Whether the backups include the lock service.")
-    freeze: bool = setting(True, (), "Whether writes [wait briefly](../howto/backup.md#what-a-"
-        "backup-costs), so that a backup is one moment of all shards.")
+    freeze: bool = setting(True, (), "Whether writes [wait briefly](../howto/backup.md#take-a-"
+        "backup), so that a backup is one moment of all shards.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,7 +273,7 @@ class ClusterConfig:
     consensus: str = setting("raft", CONSENSUS, "The consensus algorithm.", serve="--consensus",
         not_local="it never changes")
     shards: int = setting(MISSING, (1, SHARDS_MAX), "The number of shards with which the cluster "
-        "begins. Leave it unchanged after a [split](../howto/grow.md#split-shards).",
+        "begins. Leave it unchanged after a [split](../howto/change.md#split-shards).",
         needed="set it, for example to 12; shards can be split later, but not merged",
         env_default=12, serve="--shards", not_local="use `ringleader cluster split`")
     replicas: int | Mapping[str, int] = setting(MISSING, (),
@@ -291,13 +291,14 @@ class ClusterConfig:
     data_dir: str = setting("data", (), "Each node keeps its data in `data_dir/NAME`. All paths "
         "are relative to the cluster file.", variable=None, not_local="use --dir")
     password_file: str = setting("", (), "The file with the password of clients and [peers]"
-        "(../operations.md#peers). A second line may hold a second password. Byte order marks and "
-        "line ends are ignored, also in what clients send.", is_file=True, store_only=_TOKENS)
+        "(security.md#between-the-nodes). A second line may hold a second password. Byte order "
+        "marks and line ends are ignored, also in what clients send.", is_file=True,
+        store_only=_TOKENS)
     password_env: str = setting(
         "", (re.compile(r"[A-Za-z_][A-Za-z0-9_]*"), "use the name of an environment variable"),
         "The environment variable with that password.", variable=None, store_only=_TOKENS)
     protected_mode: bool = setting(True, (), "Whether a cluster [without a password]"
-        "(../operations.md#password) refuses clients on other machines.", store_only=_TOKENS)
+        "(security.md#change-a-password) refuses clients on other machines.", store_only=_TOKENS)
     tick_ms: int = setting(TICK_MS, (1, 1_000), "The resolution of the next two timers.",
         key="timing.tick_ms", is_auto=True)
     heartbeat_ms: int = setting(HEARTBEAT_MS, (1, 60_000),
@@ -661,8 +662,8 @@ VARIABLES = (
     Setting("", (), "A [backup](#restore-a-backup) with which a new cluster begins, if its "
         "directories are empty.", key="start.restore", variable="RESTORE", serve="--restore",
         is_file=True),
-    *(Setting(0, PORT_RANGE, "The [port that others use](../howto/addresses.md#advertise-other-"
-        "ports).", kind="int", key=f"advertised.{kind}", shown="the port to listen on",
+    *(Setting(0, PORT_RANGE, "The [port that others use](../howto/change.md#change-"
+        "addresses).", kind="int", key=f"advertised.{kind}", shown="the port to listen on",
         variable="ADVERTISED_" + (SETTINGS[f"nodes.{kind}"].variable or kind.upper()))
       for kind in PORTS),
 )
