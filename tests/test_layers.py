@@ -96,10 +96,12 @@ MAY_IMPORT: dict[str, set[str]] = {
     "replicated.fixtures": {"replicated", "replicated.testing"},
     "sim": {"kernels", "hashing", "consensus", "storage"},
     "sim.host": {"sim", *ALL_RUNTIME},
-    "sim.scenarios.store": {"sim", *ALL_RUNTIME, *STORE},
+    "sim.scenarios.replicas": {"sim", "consensus", "runtime.groups"},
+    "sim.scenarios.store": {"sim", "sim.scenarios.replicas", *ALL_RUNTIME, *STORE},
     "sim.scenarios.locks": {"sim", "sim.scenarios.store", "locks", *ALL_RUNTIME, *LOCKS},
     "sim.scenarios.objects": {
         "sim",
+        "sim.scenarios.replicas",
         "consensus",
         "runtime.base",
         "runtime.groups",

@@ -1,27 +1,19 @@
-"""The faults that a service notices in its process: wall clocks that jump, and long pauses."""
+"""The process of a service on a simulated node, and the faults that the service notices in it: wall
+clocks that jump, and long pauses."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import Any, Final
 
 from ringleader.consensus.membership import NodeId
-from ringleader.sim.profiles import ClockFaults
 from ringleader.sim.workload import Workload
-from ringleader.sim.world import SimNode
+from ringleader.sim.world import SimNode, World
 
 #: The start time of the wall clocks, in ms since 1970.
 EPOCH_MS: Final = 1_750_000_000_000
-#: The mean time between jumps of any wall clock, and the largest usual jump.
-JUMP_EVERY_US: Final = 1_000_000
-JUMP_MS: Final = 5_000
-#: Some jumps are longer than a WATCH lasts.
-FAR_JUMP_MS: Final = 70_000
-FAR_JUMP_RATE: Final = 0.08
-
-#: The mean time between two pauses of a process.
-STOP_EVERY_US: Final = 2_000_000
 
 
 class NodeTime:
@@ -61,94 +53,114 @@ class NodeTime:
         return self.now_s()
 
 
-class PausedNode:
-    """A paused node, with the calls and messages that wait for it."""
-
-    __slots__ = ("boot", "calls", "messages", "node")
+class ServiceProcess(ABC):
+    """A service on one simulated node, from the start of the node's process until it crashes."""
 
     def __init__(self, node: SimNode) -> None:
         self.node = node
         self.boot = node.boot
-        self.calls: list[Callable[[Any], object]] = []
-        self.messages: list[Any] = []
+        #: While the process is paused: what its clients and its peers have sent.
+        self._missed: tuple[list[Callable[[], object]], list[Any]] | None = None
+        node.driver.forward = False  # as in a real node
+        node.cluster.network.attach(node.id, self.receive)
+
+    @property
+    def is_running(self) -> bool:
+        """True until this process crashes or stops. A paused process counts as running."""
+        return self.node.up and self.node.boot == self.boot
+
+    @property
+    def is_paused(self) -> bool:
+        """Return whether the process is suspended."""
+        return self._missed is not None
+
+    @abstractmethod
+    def turn(self) -> None:
+        """Run one iteration of the process's event loop."""
+
+    def do(self, call: Callable[[], object]) -> None:
+        """Run a call in the process, as soon as it is not paused."""
+        if self._missed is not None:
+            self._missed[0].append(call)
+        elif self.is_running:
+            self.node.run(lambda _: call(), None)
+
+    def receive(self, message: Any) -> None:
+        """Handle a message from the network, as soon as the process is not paused."""
+        if self._missed is not None:
+            self._missed[1].append(message)
+        elif self.is_running:
+            self.node.receive(message)
+
+    def pause(self, lasts_us: int) -> None:
+        """Suspend the process for a time while its clocks run, as SIGSTOP does. Afterwards it
+        handles its clients' input before that of its peers."""
+        node = self.node
+        if self._missed is None and self.is_running and node.ticker is not None:
+            self._missed = [], []
+            node.ticker.late_us = lasts_us
+            node.checker.coverage["processes stopped"] += 1
+            node.note("stops", node.id, f"for {lasts_us} us")
+            node.cluster.clock.after(lasts_us, self._resume, self._missed)
+
+    def _resume(self, missed: tuple[list[Callable[[], object]], list[Any]]) -> None:
+        """End a pause, and handle the input that arrived during it."""
+        self._missed = None
+        for call in (*missed[0], self.turn):
+            self.do(call)
+        for message in missed[1]:
+            self.receive(message)
 
 
-class ProcessWorkload(Workload):
-    """A workload that also gives each node a wall clock, makes it jump, and pauses processes.
+class ProcessWorkload(Workload, ABC):
+    """A workload that runs a service on each node, and can pause it or make its wall clock jump.
 
-    A subclass sets `random`, and calls `schedule_faults` at the end of its constructor.
+    A subclass sets `random` before it calls this constructor, and then schedules these faults.
     """
 
     random: Random
 
-    def schedule_faults(self) -> None:
-        """Schedule the jumps and pauses of the fault phase, if the run has faults of clocks."""
-        cluster = self.cluster
-        self.times: dict[NodeId, NodeTime] = {}
-        self.stopped: dict[NodeId, PausedNode] = {}
-        if cluster.faults.clock != ClockFaults():
-            at_us = 0
-            while (at_us := at_us + self.random.randrange(2 * JUMP_EVERY_US)) < cluster.until_us:
-                cluster.clock.after(at_us, self._jump)
-        if cluster.faults.clock.late_rate:
-            at_us = 0
-            while (at_us := at_us + self.random.randrange(2 * STOP_EVERY_US)) < cluster.until_us:
-                cluster.clock.after(at_us, self._stop)
+    def __init__(self, cluster: World, seed: int, **sizes: int) -> None:
+        super().__init__(cluster, seed, **sizes)
+        #: Each node's clocks, which outlive its restarts, and its latest process.
+        self._times: dict[NodeId, NodeTime] = {}
+        self._processes: dict[NodeId, ServiceProcess] = {}
+        cluster.on_start = self._on_start
+        for node in cluster.nodes.values():
+            self._on_start(node)
 
-    def time(self, node: SimNode) -> NodeTime:
-        """Return a node's clocks, which outlive its restarts."""
-        time = self.times.get(node.id)
-        if time is None:
-            random = Random(f"{self.cluster.seed}:wall:{node.id}")
-            time = self.times[node.id] = NodeTime(node, random)
-        return time
+    @abstractmethod
+    def start(self, node: SimNode, time: NodeTime) -> ServiceProcess:
+        """Start the service on a node whose process has just started."""
 
-    def _jump(self, _: None) -> None:
-        """Move a random node's wall clock forwards or backwards."""
-        random = self.random
-        nodes = list(self.cluster.nodes.values())
-        node = nodes[random.randrange(len(nodes))]
-        most = FAR_JUMP_MS if random.random() < FAR_JUMP_RATE else JUMP_MS
-        by_ms = random.randint(-most, most)
-        self.time(node).offset_ms += by_ms
-        self.cluster.note("wall clock", node.id, f"jumps by {by_ms} ms")
+    def _on_start(self, node: SimNode) -> None:
+        if node.id not in self._times:
+            self._times[node.id] = NodeTime(node, Random(f"{self.cluster.seed}:wall:{node.id}"))
+        self._processes[node.id] = self.start(node, self._times[node.id])
+
+    def every(self, mean_us: int, fault: Callable[[Random], None]) -> None:
+        """Schedule a fault at random times of the fault phase, on average every `mean_us`.
+
+        Each fault has its own random generator, so that a run with an earlier end begins the same.
+        """
+        random, at_us = Random(self.random.random()), 0
+        while (at_us := at_us + random.randrange(2 * mean_us)) < self.cluster.until_us:
+            self.cluster.clock.at(at_us, fault, Random(random.random()))
+
+    def _some_node(self, random: Random) -> NodeId:
+        """Choose a random node, with a preference for the leader."""
+        leader = self.cluster.leader()
+        return leader.id if leader and random.random() < 0.5 else random.choice([*self._times])
+
+    def pause(self, bounds_us: Sequence[int], random: Random) -> None:
+        """Suspend a random node's process, for less than a random one of `bounds_us`."""
+        most_us = random.choice(bounds_us)
+        self._processes[self._some_node(random)].pause(random.randrange(most_us))
+
+    def jump(self, bounds_ms: Sequence[int], random: Random) -> None:
+        """Move a random node's wall clock either way, by up to a random one of `bounds_ms`."""
+        most_ms = random.choice(bounds_ms)
+        node, by_ms = self._some_node(random), random.randint(-most_ms, most_ms)
+        self._times[node].offset_ms += by_ms
+        self.cluster.note("wall clock", node, f"jumps by {by_ms} ms")
         self.cluster.checker.coverage["jumps of wall clocks"] += 1
-
-    def do(self, node: SimNode, call: Callable[[Any], object]) -> None:
-        """Run a client's call on a node. If the node is paused, queue the call."""
-        stop = self.stopped.get(node.id)
-        if stop is not None and stop.boot == node.boot:
-            stop.calls.append(call)
-        else:
-            node.run(call, None)
-
-    def _stop(self, _: None) -> None:
-        """Pause a process, usually the leader, while its clocks keep running."""
-        random = self.random
-        nodes = [node for node in self.cluster.nodes.values() if node.up]
-        node = self.cluster.leader() if random.random() < 0.7 else None
-        if node is None and nodes:
-            node = nodes[random.randrange(len(nodes))]
-        if node is None or node.id in self.stopped or node.ticker is None:
-            return
-        lasts_us = random.randrange(1, 4 * self.cluster.election_us)
-        stop = self.stopped[node.id] = PausedNode(node)
-        node.ticker.late_us = lasts_us
-        self.cluster.network.attach(node.id, stop.messages.append)
-        self.cluster.checker.coverage["processes stopped"] += 1
-        self.cluster.note("stops", node.id, f"for {lasts_us / 1e6:.6f} s")
-        self.cluster.clock.after(lasts_us, self._resume, stop)
-
-    def _resume(self, stop: PausedNode) -> None:
-        """Resume a paused process, which handles clients first, then peers, then its timer."""
-        node = stop.node
-        del self.stopped[node.id]
-        if not node.up or node.boot != stop.boot:
-            return
-        self.cluster.note("goes on", node.id, "")
-        self.cluster.network.attach(node.id, node.receive)
-        for call in stop.calls:
-            node.run(call, None)
-        for message in stop.messages:
-            if node.up and node.boot == stop.boot:
-                node.receive(message)

@@ -26,7 +26,6 @@ If a machine gives the same wrong answer on all nodes, only `invariant` can dete
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from random import Random
@@ -35,7 +34,6 @@ from typing import Any, Generic, TypeVar
 from ringleader.consensus.driver import StateMachine
 from ringleader.consensus.log import Entries, Log
 from ringleader.consensus.membership import NodeId
-from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.errors import InvariantViolation, SettingError
 from ringleader.sim import replay
 from ringleader.sim.commands import USER_COMMAND
@@ -44,14 +42,12 @@ from ringleader.sim.linearizability import Operation
 from ringleader.sim.runner import Failure, Report, Settings, Total, run_many, shrink
 from ringleader.sim.workload import Client, Workload
 from ringleader.sim.world import SimNode, World
-from ringleader.sim.wrappers import ScenarioMachine
+from ringleader.sim.wrappers import HostedMachine, ScenarioMachine
 
 __all__ = ["Findings", "simulate"]
 
 M = TypeVar("M", bound=StateMachine)
 
-#: Header of a user's snapshot: index, chain, bytes of padding.
-_SNAPSHOT = struct.Struct("<QII")
 #: Share of a client's operations that are reads.
 READ_SHARE = 0.2
 #: Number of events shown with a finding.
@@ -73,20 +69,9 @@ class _UserScenario(Generic[M]):
         """Create the user's state machine for a starting node, wrapped for checks."""
         return _CheckedMachine(self, cluster, node)
 
-    def workload(
-        self,
-        cluster: World,
-        seed: int,
-        *,
-        clients: int,
-        keys: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> Workload:
+    def workload(self, cluster: World, seed: int, **sizes: int) -> Workload:
         """Create clients that send the user's commands. `keys` is ignored."""
-        return _UserWorkload(
-            self, cluster, seed, clients=clients, think_us=think_us, timeout_us=timeout_us
-        )
+        return _UserWorkload(self, cluster, seed, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:
         """Return "", because the history of a user's commands needs no check at the end."""
@@ -109,18 +94,14 @@ class _UserScenario(Generic[M]):
             cluster.checker.violate(16, node, f"{when}: {name} is False")
 
 
-class _CheckedMachine(Generic[M]):
+class _CheckedMachine(HostedMachine[M]):
     """Wraps the user's state machine on one node, and checks its results and its invariant."""
-
-    __slots__ = ("chain", "cluster", "index", "inner", "node", "user")
 
     def __init__(self, user: _UserScenario[M], cluster: World, node: NodeId) -> None:
         self.user = user
         self.cluster = cluster
         self.node = node
-        self.inner = user.make()
-        self.index = 0
-        self.chain = 0
+        super().__init__(user.make(), cluster.padding_bytes)
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
         """Apply the commands, and check that their results equal those of the first node."""
@@ -131,7 +112,7 @@ class _CheckedMachine(Generic[M]):
             control = entries.is_control(index)
             payload = bytes(entries[index]) if control else commands[index][USER_COMMAND.size :]
             log.append(entries.term(index), [payload], control=control)
-        results = self.inner.apply(log.entries(entries.first, entries.last + 1))
+        results = self.machine.apply(log.entries(entries.first, entries.last + 1))
         checker = self.cluster.checker
         if len(results) != len(items):
             checker.violate(
@@ -147,54 +128,28 @@ class _CheckedMachine(Generic[M]):
                     f"and gave {known[0]!r} on the first node",
                 )
         self.user.check_invariant(
-            self.cluster, self.node, self.inner, f"after entry {entries.last}"
+            self.cluster, self.node, self.machine, f"after entry {entries.last}"
         )
         return results
 
     def state(self) -> object:
         """Return the value that must be equal on all nodes, which by default is a snapshot."""
         of_state = self.user.of_state
-        return self.inner.snapshot() if of_state is None else of_state(self.inner)
+        return self.machine.snapshot() if of_state is None else of_state(self.machine)
 
-    def snapshot(self) -> bytes:
-        """Return the user's snapshot, preceded by the checker's header and padding."""
-        padding_bytes = self.cluster.padding_bytes
-        head = _SNAPSHOT.pack(self.index, self.chain, padding_bytes)
-        return head + bytes(padding_bytes) + self.inner.snapshot()
-
-    def restore(self, source: SnapshotSource) -> None:
-        """Restore the user's machine from a snapshot, and check its invariant."""
-        whole = source.read(0, source.total_bytes)
-        self.index, self.chain, padding_bytes = _SNAPSHOT.unpack_from(whole)
-        self.inner.restore(BytesSource(whole[_SNAPSHOT.size + padding_bytes :]))
+    def check_restored(self) -> None:
+        """Check the user's invariant on the machine that was restored from a snapshot."""
         self.user.check_invariant(
-            self.cluster, self.node, self.inner, f"restored from the snapshot at {self.index}"
+            self.cluster, self.node, self.machine, f"restored from the snapshot at {self.index}"
         )
 
 
 class _UserWorkload(Workload):
     """Clients that send the user's commands, and sometimes read."""
 
-    def __init__(
-        self,
-        user: _UserScenario[Any],
-        cluster: World,
-        seed: int,
-        *,
-        clients: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> None:
+    def __init__(self, user: _UserScenario[Any], cluster: World, seed: int, **sizes: int) -> None:
         self.user = user
-        super().__init__(
-            cluster,
-            seed,
-            clients=clients,
-            keys=1,
-            think_us=think_us,
-            timeout_us=timeout_us,
-            read_share=READ_SHARE,
-        )
+        super().__init__(cluster, seed, read_share=READ_SHARE, **sizes)
 
     def draw(self, client: Client) -> tuple[int, tuple[Any, ...], bytes | None]:
         """Draw a client's next operation: a read, or one of the user's commands."""
@@ -209,7 +164,7 @@ class _UserWorkload(Workload):
     def read(self, node: SimNode, key: int) -> Any:
         """Check the user's invariant on `node`, which may now serve a linearizable read."""
         machine: Any = node.machine.inner
-        self.user.check_invariant(self.cluster, node.id, machine.inner, "at a linearizable read")
+        self.user.check_invariant(self.cluster, node.id, machine.machine, "at a linearizable read")
 
 
 @dataclass(frozen=True)

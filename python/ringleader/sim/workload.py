@@ -23,7 +23,7 @@ from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import FormatError, NotLeader, ProposalRefused
 from ringleader.sim.clock import Clock, Timer
 from ringleader.sim.commands import ABSENT, APPEND, CAS, COMMAND, DELETE, SET, describe, encode
-from ringleader.sim.linearizability import Operation, RegisterModel, check
+from ringleader.sim.linearizability import Model, Operation, RegisterModel, check
 from ringleader.sim.world import SimNode, World
 from ringleader.sim.wrappers import ScenarioMachine
 
@@ -70,6 +70,18 @@ class Undecided(Exception):
     """Raised if checking a history would take too long, so that its correctness is unknown."""
 
 
+def why_not_linearizable(history: Sequence[Operation], model: Model) -> str:
+    """Return why a history is not linearizable, or "" if it is.
+
+    Raises:
+        Undecided: the search for an order took too many steps.
+    """
+    verdict = check(history, model)
+    if verdict.outcome == "unknown":
+        raise Undecided(str(verdict))
+    return "" if verdict.ok else str(verdict)
+
+
 class KeyValue:
     """The default scenario of `ringleader simulate`: a replicated map, whose clients' history must
     be linearizable."""
@@ -78,31 +90,13 @@ class KeyValue:
         """Create an empty map for a starting node."""
         return KeyValueMachine(cluster.padding_bytes)
 
-    def workload(
-        self,
-        cluster: World,
-        seed: int,
-        *,
-        clients: int,
-        keys: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> Workload:
+    def workload(self, cluster: World, seed: int, **sizes: int) -> Workload:
         """Create clients that read and write random keys of the map."""
-        return Workload(
-            cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
-        )
+        return Workload(cluster, seed, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:
-        """Return why the history is not linearizable, or "" if it is.
-
-        Raises:
-            Undecided: the search for an order took too many steps.
-        """
-        verdict = check(history, RegisterModel())
-        if verdict.outcome == "unknown":
-            raise Undecided(str(verdict))
-        return "" if verdict.ok else str(verdict)
+        """Return why the history is not linearizable, or "" if it is."""
+        return why_not_linearizable(history, RegisterModel())
 
 
 class KeyValueMachine:

@@ -3,18 +3,24 @@ the checker, and let the node crash between any two steps."""
 
 from __future__ import annotations
 
+import struct
 from collections import deque
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, Protocol
+from typing import Any, Generic, Protocol, TypeVar
 
-from ringleader.consensus.driver import Recovered
+from ringleader.consensus.driver import Recovered, StateMachine
 from ringleader.consensus.log import Entries
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.pacing import Pull
-from ringleader.consensus.ready import Ready, Snapshot, SnapshotSource
+from ringleader.consensus.ready import BytesSource, Ready, Snapshot, SnapshotSource
 from ringleader.sim.checker import Checker
 from ringleader.sim.network import Port
+
+M = TypeVar("M", bound=StateMachine)
+
+#: The header before the snapshot of a `HostedMachine`: its `index`, `chain` and `batch`.
+_SNAPSHOT = struct.Struct("<QII")
 
 
 class WrappedNode(Protocol):
@@ -59,6 +65,36 @@ class ScenarioMachine(Protocol):
     def restore(self, source: SnapshotSource) -> None:
         """Replace the whole state with that of a snapshot."""
         ...
+
+
+class HostedMachine(Generic[M]):
+    """The base of a `ScenarioMachine` that holds a state machine of a service or of a user. It adds
+    the simulator's own state to that machine's snapshots.
+
+    Attributes:
+        batch: the index of the last command that the machine has applied, or has from a snapshot,
+            if the subclass records it.
+    """
+
+    def __init__(self, machine: M, padding_bytes: int) -> None:
+        self.machine = machine
+        self.index = self.chain = self.batch = 0
+        self._padding = bytes(padding_bytes)
+
+    def snapshot(self) -> bytes:
+        """Return the machine's snapshot, behind the simulator's own header and padding."""
+        head = _SNAPSHOT.pack(self.index, self.chain, self.batch)
+        return head + self._padding + self.machine.snapshot()
+
+    def restore(self, source: SnapshotSource) -> None:
+        """Load a snapshot that `snapshot` made, and check the machine."""
+        whole = source.read(0, source.total_bytes)
+        self.index, self.chain, self.batch = _SNAPSHOT.unpack_from(whole)
+        self.machine.restore(BytesSource(whole[_SNAPSHOT.size + len(self._padding) :]))
+        self.check_restored()
+
+    def check_restored(self) -> None:
+        """Check the machine after it has loaded a snapshot."""
 
 
 #: Receives the last applied index, the (index, command) pairs of a batch, and their results.

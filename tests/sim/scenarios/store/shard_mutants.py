@@ -116,7 +116,7 @@ MUTANTS = (
     _mutant(
         "read without is_due",
         {13},
-        2,
+        1,
         "a leader hides a key that is due, instead of letting it expire on all replicas",
         (SHARD, "            if machine.is_due(command, args, wall_ms):", "            if False:"),
         setting=_UNDER_LEASE,
@@ -124,7 +124,7 @@ MUTANTS = (
     _mutant(
         "two looks at the clock",
         {13},
-        18,
+        1,
         "between the question whether a key is due and the read, the clock may go on",
         (
             SHARD,
@@ -191,7 +191,7 @@ MUTANTS = (
     _mutant(
         "settled too early",
         {14, 16},
-        9,
+        1,
         "a batch that ends settles those before it, which are under way",
         (
             SHARD,
@@ -216,7 +216,7 @@ MUTANTS = (
     _mutant(
         "given back alone",
         {16},
-        3,
+        6,
         "what was given after commands that are given back takes effect before them",
         (
             SHARD,
@@ -228,7 +228,7 @@ MUTANTS = (
     _mutant(
         "given back at once",
         {16},
-        4,
+        3,
         "commands are given back before it is known what becomes of earlier ones",
         (
             SHARD,
@@ -241,7 +241,7 @@ MUTANTS = (
     _mutant(
         "unknown taken for refused",
         {15},
-        1,
+        31,
         "commands that may have taken effect are given back as if they had not",
         (
             SHARD,
@@ -253,7 +253,7 @@ MUTANTS = (
     _mutant(
         "refused barrier",
         {9, 13},
-        1,
+        2,
         "a read whose barrier was refused is answered",
         (
             SHARD,
@@ -265,7 +265,7 @@ MUTANTS = (
     _mutant(
         "fresh when answered",
         {16},
-        4,
+        5,
         "a probe's answer is taken to vouch for the moment at which it comes",
         (
             STALE,
@@ -318,7 +318,7 @@ MUTANTS = (
     _mutant(
         "expiry stops",
         {12},
-        5,
+        1,
         "after one expiry that nobody else asked for there is no other",
         (
             SHARD,
@@ -341,7 +341,7 @@ MUTANTS = (
     _mutant(
         "time goes back",
         {5},
-        23,
+        15,
         "a leader whose clock is behind takes the time back",
         (
             STORE,
@@ -359,7 +359,7 @@ MUTANTS = (
     _mutant(
         "time runs ahead",
         {16},
-        3,
+        1,
         "a leader that was behind the store's time takes its clock for as far ahead as that was",
         (
             SHARD,
@@ -370,7 +370,7 @@ MUTANTS = (
     _mutant(
         "SET keeps the expiry",
         {5},
-        1,
+        3,
         "a batch of SETs forgets that its keys no longer expire",
         (
             STORE,
@@ -383,7 +383,7 @@ MUTANTS = (
     _mutant(
         "snapshot without expiries",
         {5},
-        3,
+        1,
         "after a snapshot was installed nothing that it holds expires there",
         (
             STORE,
@@ -396,7 +396,7 @@ MUTANTS = (
     _mutant(
         "snapshot without marks",
         {5, 16},
-        2,
+        1,
         "after a snapshot was installed nothing is watched there",
         (STORE, "        keys.watched = state.watched\n", "        keys.watched = {}\n"),
         setting=Setting(seconds=5.0),
@@ -404,7 +404,7 @@ MUTANTS = (
     _mutant(
         "EXEC ignores what it watched",
         {16},
-        2,
+        1,
         "a transaction takes effect though a watched key was modified",
         (
             INTERNAL,
@@ -426,7 +426,7 @@ MUTANTS = (
     _mutant(
         "watched again",
         {16},
-        3,
+        6,
         "a key that was watched long enough, modified and watched again is as it was",
         (INTERNAL, "    if fresh:\n", "    if False:\n"),
         setting=_WATCH_MS,
@@ -435,7 +435,7 @@ MUTANTS = (
     _mutant(
         "a batch waits on",
         {16},
-        1,
+        3,
         "only the driver ends a batch, after up to twice the timeout",
         (SHARD, "        self._arrivals.note(self.sequence, now_s, self.settled)\n", ""),
         setting=_CUT_OFF,
@@ -443,7 +443,7 @@ MUTANTS = (
     _mutant(
         "a read waits on",
         {16},
-        22,
+        13,
         "only the driver ends a read barrier",
         (SHARD, "self._waiting and self._waiting_s[0] < old_s", "False"),
         setting=_CUT_OFF,

@@ -27,7 +27,7 @@ from ringleader.sim.scenarios.store.model import KeyModel, StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
 
 #: So many seeds reach all states below.
-SEEDS = {"raft": 16, "paxos": 8}
+SEEDS = {"raft": 16, "paxos": 9}
 #: How the seeds are shared out, and how long a run of each is.
 SHARES = {"lan-3": 0.35, "wan-3dc": 0.4, "lan-5": 0.15, "wan-5dc": 0.1}
 DURATION_US = {
@@ -138,10 +138,10 @@ def test_the_command_line() -> None:
 
 def test_the_command_line_says_how_to_see_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica.Replica, "poll", lambda self: None)
-    arguments = ["--machine", "store", "--seed", "5", "--profile", "lan-3", "--duration", "2s"]
+    arguments = ["--machine", "store", "--seed", "1", "--profile", "lan-3", "--duration", "2s"]
     result = CliRunner().invoke(app, ["simulate", *arguments, "--no-shrink"])
     assert result.exit_code == 1, result.output
-    again = "simulate --seed 5 --profile lan-3 --faults all --duration 2s --machine store"
+    again = "simulate --seed 1 --profile lan-3 --faults all --duration 2s --machine store"
     assert again in result.output
 
 

@@ -28,6 +28,7 @@ from ringleader.services.locks.group import CellSettings
 from ringleader.services.locks.hosting.group import CellGroup, CellMachine, ignore
 from ringleader.sim.clock import PPM
 from ringleader.sim.commands import USER_COMMAND
+from ringleader.sim.processes import ServiceProcess
 from ringleader.sim.scenarios.locks.expiry import ExpiryChecker
 from ringleader.sim.scenarios.locks.oracle import CellOracle
 from ringleader.sim.scenarios.locks.wire import xids
@@ -140,20 +141,17 @@ class DelayingGroup(CellGroup):
         super().propose([*filter(self.passes, commands)])
 
 
-class CellReplica:
+class CellReplica(ServiceProcess):
     """The lock service in one simulated process, from its start until it crashes. Its event loop
     takes the same steps as a real node's."""
 
     def __init__(self, oracle: CellOracle, node: SimNode, time: ReplicaClock) -> None:
         cluster, machine = oracle.cluster, node.machine.inner
         assert isinstance(machine, CheckedCellMachine)
+        super().__init__(node)
         self.oracle = oracle
-        self.node = node
-        self.boot = node.boot
         self.random = Random(f"{cluster.seed}:cell:{node.id}:{node.boot}")
         self.sockets: list[Socket] = []
-        #: While the process is paused: what its clients and its peers have sent.
-        self._missed: tuple[list[Callable[[], object]], list[Any]] | None = None
         self._is_due = self._is_gathering = False
         self._turned_us = 0
         #: From when, and until when, the group's messages come at a third of their speed.
@@ -162,7 +160,6 @@ class CellReplica:
         #: messages.
         self.drop_until_us = 0
         self._holds: dict[int, ReplyHold] = {}
-        node.driver.forward = False
         self.shard = Replica(
             0, node.driver, machine, time, on_dirty=self.wake, on_refused=ignore, on_unknown=ignore
         )
@@ -186,36 +183,6 @@ class CellReplica:
         cluster.network.attach(node.id, self._arrive)
         oracle.clock.after(self.random.randrange(TURN_US), self._tick)
 
-    @property
-    def is_running(self) -> bool:
-        """True until this process crashes or stops. A paused process counts as running."""
-        return self.node.up and self.node.boot == self.boot
-
-    def do(self, call: Callable[[], object]) -> None:
-        """Run a call in the process, as soon as it is not paused."""
-        if self._missed is not None:
-            self._missed[0].append(call)
-        elif self.is_running:
-            self.node.run(lambda _: call(), None)
-
-    def pause(self, lasts_us: int) -> None:
-        """Suspend the process for a time while its clocks run, as SIGSTOP does. Afterwards it
-        handles its clients' input before that of its peers."""
-        if self._missed is None and self.is_running and self.node.ticker is not None:
-            self._missed = [], []
-            self.node.ticker.late_us = lasts_us
-            self.oracle.coverage["processes stopped"] += 1
-            self.node.note("stops", self.node.id, f"for {lasts_us} us")
-            self.oracle.clock.after(lasts_us, self._resume, self._missed)
-
-    def _resume(self, missed: tuple[list[Callable[[], object]], list[Any]]) -> None:
-        """End a pause, and handle the input that arrived during it."""
-        self._missed = None
-        for call in (*missed[0], self._turn):
-            self.do(call)
-        for message in missed[1]:
-            self._receive(message)
-
     def _send(self, to: str, data: bytes) -> None:
         if self.node.crash_countdown >= 0:
             self.node.crash_point()
@@ -225,18 +192,17 @@ class CellReplica:
         """Deliver, delay or drop a message from the network, as the current faults demand."""
         clock, (from_us, until_us) = self.oracle.clock, self.lag_us
         if clock.now_us >= max(until_us, self.drop_until_us) or type(message) is CellPacket:
-            self._receive(message)
+            self.receive(message)
         elif clock.now_us < until_us:
-            clock.at(min(until_us, from_us + 3 * (clock.now_us - from_us)), self._receive, message)
+            clock.at(min(until_us, from_us + 3 * (clock.now_us - from_us)), self.receive, message)
 
-    def _receive(self, message: Any) -> None:
-        if self._missed is not None:
-            self._missed[1].append(message)
-        elif type(message) is CellPacket:
+    def receive(self, message: Any) -> None:
+        """Handle a message of the lock service, or one of consensus."""
+        if type(message) is CellPacket and not self.is_paused:
             self.node.note("hears", self.node.id, message)
             self.do(partial(self.group.receive, message.sender, message.data))
-        elif self.is_running:
-            self.node.receive(message)
+        else:
+            super().receive(message)
 
     # --- turns ----------------------------------------------------------------------------------
 
@@ -248,22 +214,22 @@ class CellReplica:
         """Schedule a turn of the event loop after a short random delay, unless one is scheduled."""
         if not self._is_due:
             self._is_due = True
-            self.oracle.clock.after(self.random.getrandbits(9), self.do, self._turn)
+            self.oracle.clock.after(self.random.getrandbits(9), self.do, self.turn)
 
     def _tick(self, _: None) -> None:
         """Run the periodic event-loop turn, and check how long requests have waited. If the process
         has crashed without a power failure, close its sockets as the kernel would."""
         if self.is_running:
             self.oracle.clock.after(TURN_US, self._tick)
-            if self._missed is None:
-                self.do(self._turn)
+            if not self.is_paused:
+                self.do(self.turn)
                 for socket in self.sockets:
                     socket.check_wait()
         elif not self.node.power:  # the kernel has outlived the process
             for socket in [*self.sockets]:
                 socket.close()
 
-    def _turn(self) -> None:
+    def turn(self) -> None:
         """Run one iteration of the event loop: serve clients, propose a batch, and write
         replies."""
         self._turned_us = self.oracle.clock.now_us

@@ -16,7 +16,7 @@ has checkpoints.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from random import Random
@@ -26,8 +26,8 @@ from ringleader.consensus.membership import NodeId
 from ringleader.limits import CELL_CONTAINER_MS, CELL_STALL_S
 from ringleader.locks.jute import Reader
 from ringleader.services.locks import commands as c
-from ringleader.sim.linearizability import Operation, check
-from ringleader.sim.processes import NodeTime
+from ringleader.sim.linearizability import Operation
+from ringleader.sim.processes import NodeTime, ProcessWorkload
 from ringleader.sim.scenarios.locks.clients import KEYS, ModelClient, ProtectedService
 from ringleader.sim.scenarios.locks.library import LibraryClient
 from ringleader.sim.scenarios.locks.mirror import ZnodeModel
@@ -35,11 +35,11 @@ from ringleader.sim.scenarios.locks.oracle import RULES, CellOracle
 from ringleader.sim.scenarios.locks.replica import CellReplica, CheckedCellMachine
 from ringleader.sim.scenarios.locks.session import ClientWorld
 from ringleader.sim.scenarios.locks.wire import ModelRequest
-from ringleader.sim.workload import Undecided, Workload
+from ringleader.sim.workload import Workload, why_not_linearizable
 from ringleader.sim.world import SimNode, World
 
 
-class CellWorkload(Workload):
+class CellWorkload(ProcessWorkload):
     """Runs the lock service's replicas and clients in one simulation, and injects their faults."""
 
     def __init__(self, cluster: World, seed: int, rules: Collection[str], **sizes: int) -> None:
@@ -47,27 +47,24 @@ class CellWorkload(Workload):
         self.oracle = CellOracle(cluster, rules, cache_units=self.random.choice((3, 4, 8)))
         self.world = ClientWorld(self.oracle)
         self.service = ProtectedService()
-        self._times: dict[NodeId, NodeTime] = {}
         #: Until when commands are kept from the log, by their type and attachment.
         self._delayed_until_us: dict[tuple[type, int], int] = {}
         super().__init__(cluster, seed, **sizes)
-        cluster.on_start = self._start
-        for node in cluster.nodes.values():
-            self._start(node)
+        unit_us = self.oracle.unit_us
         if [*cluster.faults.parts]:
-            self._every(4, self._disturb_client)
+            self.every(4 * unit_us, self._disturb_client)
             if len(self.clients) > len(self.world.sessions):
-                self._every(12, self._disturb_library)
+                self.every(12 * unit_us, self._disturb_library)
         if cluster.faults.network.partition_every_us:
-            self._every(10, self._lag)
-            self._every(40, self._isolate)
+            self.every(10 * unit_us, self._lag)
+            self.every(40 * unit_us, self._isolate)
         if cluster.faults.clock.late_rate:
-            self._every(15, self._pause)
-            self._every(10, self._jump)
+            self.every(15 * unit_us, partial(self.pause, (4 * unit_us, 4 * unit_us, 16 * unit_us)))
+            self.every(10 * unit_us, partial(self.jump, (5_000, 3 * CELL_CONTAINER_MS)))
             if seed % 3 == 0:
-                self._every(8, self.stall_leader)
+                self.every(8 * unit_us, self.stall_leader)
             if seed % 7 == 0:
-                self.oracle.expiry.level_us = self.random.randrange(40 * self.oracle.unit_us)
+                self.oracle.expiry.level_us = self.random.randrange(40 * unit_us)
 
     def client(self, number: int, seed: int) -> Any:
         """Create a simulated client. Two of every six run the real client library."""
@@ -75,30 +72,13 @@ class CellWorkload(Workload):
             return LibraryClient(self.world, number, seed)
         return ModelClient(self.world, self.service, number, seed)
 
-    def _start(self, node: SimNode) -> None:
+    def start(self, node: SimNode, time: NodeTime) -> CellReplica:
         """Start the lock service on a node whose process has just started."""
-        if node.id not in self._times:
-            self._times[node.id] = NodeTime(node, Random(f"{self.cluster.seed}:wall:{node.id}"))
-        replica = self.world.replicas[node.id] = CellReplica(
-            self.oracle, node, self._times[node.id]
-        )
+        replica = self.world.replicas[node.id] = CellReplica(self.oracle, node, time)
         replica.group.passes = self._passes
+        return replica
 
     # --- faults ---------------------------------------------------------------------------------
-
-    def _every(self, units: int, fault: Callable[[Random], None]) -> None:
-        """Schedule a fault at random times, on average every `units * oracle.unit_us` microseconds.
-        Each fault has its own random generator, so that a run with an earlier end begins the same.
-        """
-        random, most_us = Random(self.random.random()), 2 * units * self.oracle.unit_us
-        at_us = 0
-        while (at_us := at_us + random.randrange(most_us)) < self.cluster.until_us:
-            self.cluster.clock.at(at_us, fault, Random(random.random()))
-
-    def _some_node(self, random: Random) -> NodeId:
-        """Choose a random node, with a preference for the leader."""
-        leader = self.cluster.leader()
-        return leader.id if leader and random.random() < 0.5 else random.choice([*self._times])
 
     def _disturb_client(self, random: Random) -> None:
         holders = [*self.service.believed] if random.random() < 0.4 else []
@@ -108,11 +88,6 @@ class CellWorkload(Workload):
     def _disturb_library(self, random: Random) -> None:
         clients: list[Any] = self.clients
         random.choice([each for each in clients if isinstance(each, LibraryClient)]).misbehave()
-
-    def _pause(self, random: Random) -> None:
-        """Suspend a random node's process for a while."""
-        most_us = random.choice((4, 4, 16)) * self.oracle.unit_us
-        self.world.replicas[self._some_node(random)].pause(random.randrange(most_us))
 
     def stall_leader(self, random: Random) -> None:
         """Suspend the leader just long enough that the lock service counts it as an outage and
@@ -125,14 +100,6 @@ class CellWorkload(Workload):
             replica.do(partial(leader.transfer, random.choice(sorted(others))))
         else:
             replica.pause(round(CELL_STALL_S * random.uniform(1.1, 1.5) * 1e6))
-
-    def _jump(self, random: Random) -> None:
-        """Make the wall clock of a random node jump forwards or backwards."""
-        most_ms = random.choice((5_000, 3 * CELL_CONTAINER_MS))
-        node, by_ms = self._some_node(random), random.randint(-most_ms, most_ms)
-        self._times[node].offset_ms += by_ms
-        self.cluster.note("wall clock", node, f"jumps by {by_ms} ms")
-        self.oracle.coverage["jumps of wall clocks"] += 1
 
     def _lag(self, random: Random) -> None:
         """Make a follower fall behind while it keeps its clients. It may need a snapshot
@@ -232,7 +199,4 @@ class CellScenario:
     def problem(self, history: Sequence[Operation]) -> str:
         """Return why a history is not linearizable, or "" if it is. Raise `Undecided` if the
         checker gives up."""
-        verdict = check(history, ZnodeModel())
-        if verdict.outcome == "unknown":
-            raise Undecided(str(verdict))
-        return "" if verdict.ok else str(verdict)
+        return why_not_linearizable(history, ZnodeModel())

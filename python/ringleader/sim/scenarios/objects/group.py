@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
 from typing import Any, Final
 
-from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.log import Entries
 from ringleader.consensus.membership import NodeId
-from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.limits import SHARD_GATHER_S
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.objects import entries as verbs
@@ -22,12 +18,12 @@ from ringleader.services.objects.guard import Guard, Job, Ticket
 from ringleader.services.objects.leader import ObjectReplica
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.sim.commands import USER_COMMAND
-from ringleader.sim.processes import ProcessWorkload
+from ringleader.sim.processes import NodeTime, ProcessWorkload
 from ringleader.sim.scenarios.objects.replay import apply_entry
+from ringleader.sim.scenarios.replicas import NamingDriver, ReplicaProcess, schedule_faults
 from ringleader.sim.world import SimNode, World
+from ringleader.sim.wrappers import HostedMachine
 
-#: The header before a machine's snapshot: the index, the chain, the last batch, and the padding.
-_SNAPSHOT: Final = struct.Struct("<QIQI")
 #: While the network has faults, these shares of the requests meet a broken connection, are held
 #: up for several election timeouts, or lose their reply.
 BROKEN_RATE: Final = 0.04
@@ -74,24 +70,19 @@ class Attempt:
         self.is_reported = True
 
 
-class NodeMachine:
+class NodeMachine(HostedMachine[ObjectMachine]):
     """Holds one node's `ObjectMachine`, and gives it the committed batches one by one.
 
     A subclass adds its checks in `apply_batch` and `check_restored`.
-
-    Attributes:
-        batch: the index of the last batch that the machine has applied, or has from a snapshot.
     """
 
     def __init__(self, cluster: World, node: NodeId, machine: ObjectMachine) -> None:
         self.cluster = cluster
         self.node = node
-        self.machine = machine
-        self.index = self.chain = self.batch = 0
-        self.replica: NodeReplica | None = None
+        super().__init__(machine, cluster.padding_bytes)
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
-        """Apply committed batches without the names that `_NamingDriver` gave them."""
+        """Apply committed batches without the names that `NamingDriver` gave them."""
         size = USER_COMMAND.size
         results = []
         for index, command in items:
@@ -103,44 +94,9 @@ class NodeMachine:
         """Apply one log entry, and return the replies to its requests."""
         return apply_entry(self.machine, index, payload)
 
-    def check_restored(self) -> None:
-        """Check the machine after it has loaded a snapshot."""
-
     def state(self) -> object:
         """Return the machine's checksum. A subclass compares the rest after every entry."""
         return self.machine.checksum
-
-    def snapshot(self) -> bytes:
-        """Return the machine's snapshot, behind the simulator's own header and padding."""
-        padding_bytes = self.cluster.padding_bytes
-        head = _SNAPSHOT.pack(self.index, self.chain, self.batch, padding_bytes)
-        return head + bytes(padding_bytes) + self.machine.snapshot()
-
-    def restore(self, source: SnapshotSource) -> None:
-        """Load a snapshot that `snapshot` made."""
-        whole = source.read(0, source.total_bytes)
-        self.index, self.chain, self.batch, padding_bytes = _SNAPSHOT.unpack_from(whole)
-        self.machine.restore(BytesSource(whole[_SNAPSHOT.size + padding_bytes :]))
-        self.check_restored()
-
-
-class _NamingDriver:
-    """Wraps a node's driver, and puts a unique name before each batch that is proposed."""
-
-    def __init__(self, workload: ObjectWorkload, node: SimNode) -> None:
-        self._workload = workload
-        self._number = node.number
-        self._inner: Driver = node.driver
-        self._inner.forward = False  # as in a real node
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._inner, name)
-
-    def propose(self, commands: Sequence[bytes], done: Callable[[Outcome], None]) -> None:
-        """Propose a batch under a new name, by which the checker sees if it is committed twice."""
-        self._workload.batch_count += 1
-        name = USER_COMMAND.pack(0, self._number, self._workload.batch_count)
-        self._inner.propose([name + commands[0]], done)
 
 
 class _StoppingGuard(Guard):
@@ -162,20 +118,20 @@ class _StoppingGuard(Guard):
 class NodeReplica(ObjectReplica):
     """The real replica of one simulated process, which reports outcomes to its `Attempt`s."""
 
-    def __init__(self, workload: ObjectWorkload, node: SimNode, machine: ObjectMachine) -> None:
+    def __init__(self, workload: ObjectWorkload, process: ReplicaProcess, time: NodeTime) -> None:
+        held = process.node.machine.inner
+        assert isinstance(held, NodeMachine)
         self.workload = workload
-        self.node = node
-        self.objects = machine
-        self.boot = node.boot
-        self.is_flush_due = False
-        driver: Any = _NamingDriver(workload, node)
+        self.process = process
+        self.objects = held.machine
+        driver: Any = NamingDriver(process)
         super().__init__(
             0,
             driver,
-            machine,
-            workload.time(node),
+            held.machine,
+            time,
             runner=self,
-            on_dirty=lambda _: self._flush_after(workload.random.randrange(300)),
+            on_dirty=process.proposer.add,
             on_refused=lambda _, __, attempts, *___: _end_all(attempts, REFUSED),
             on_unknown=lambda _, __, attempts: _end_all(attempts, LOST),
         )
@@ -200,19 +156,17 @@ class NodeReplica(ObjectReplica):
             done()
 
     def _later(self, call: Callable[[], None]) -> None:
-        def resume(_: None) -> None:
-            if self.node.up and self.node.boot == self.boot:
-                self.workload.do(self.node, lambda _: call())
-
         workload = self.workload
         share = workload.random.random() ** 8
-        workload.cluster.clock.after(round(share * workload.cluster.election_us), resume)
+        workload.cluster.clock.after(
+            round(share * workload.cluster.election_us), self.process.do, call
+        )
 
     def on_fault(self, waiter: Any, error: Exception) -> None:
         """Raise the error of a waiter, so that the run fails. A real replica only logs it."""
         raise error
 
-    def execute(self, attempt: Attempt, _: None) -> None:
+    def execute(self, attempt: Attempt) -> None:
         """Queue a write or run a query, as the router does."""
         verb = verbs.find(attempt.args[0])
         assert verb is not None
@@ -224,24 +178,10 @@ class NodeReplica(ObjectReplica):
         elif (reply := self.read(verb, attempt.args, attempt)) is not PENDING:
             attempt.resolve(reply)
 
-    def do_periodic_work(self, _: None) -> None:
+    def do_periodic_work(self) -> None:
         """Propose the first entry if it is due, and end the requests that waited too long."""
         self.poll()
         self.time_out_commands(5 * self.workload.cluster.election_us / 1e6)
-
-    def _flush_after(self, delay_us: int) -> None:
-        if not self.is_flush_due:
-            self.is_flush_due = True
-            self.workload.cluster.clock.after(delay_us, self._turn)
-
-    def _turn(self, _: None) -> None:
-        self.is_flush_due = False
-        if self.node.up and self.node.boot == self.boot:
-            self.workload.do(self.node, self._flush)
-
-    def _flush(self, _: None) -> None:
-        if self.flush():
-            self._flush_after(round(SHARD_GATHER_S * 1e6))
 
 
 def _end_all(attempts: Sequence[Any], outcome: str) -> None:
@@ -255,37 +195,26 @@ class ObjectWorkload(ProcessWorkload):
     #: While the network has faults, this share of the methods exceeds its deadline.
     stopped_rate = 0.0
 
-    def __init__(
-        self, cluster: World, seed: int, *, clients: int, think_us: int, timeout_us: int
-    ) -> None:
+    def __init__(self, cluster: World, seed: int, **sizes: int) -> None:
         self.random = Random(f"{seed}:objects")
-        self.batch_count = 0
-        super().__init__(
-            cluster, seed, clients=clients, keys=1, think_us=think_us, timeout_us=timeout_us
-        )
-        cluster.clock.after(0, self._poll_nodes)
-        self.schedule_faults()
+        #: The replica of each node's latest process.
+        self.replicas: dict[NodeId, NodeReplica] = {}
+        super().__init__(cluster, seed, **sizes)
+        schedule_faults(self)
 
     def burst(self, node: SimNode, random: Random) -> None:
         """Propose no burst, because only a caller with a session can send commands."""
 
     def machine(self, node: SimNode) -> ObjectMachine:
         """Return the machine of a node that is up."""
-        return self.replica(node).objects
+        return self.replicas[node.id].objects
 
-    def replica(self, node: SimNode) -> NodeReplica:
-        """Return the replica of a node that is up, and create it on first use."""
-        held = node.machine.inner
-        assert isinstance(held, NodeMachine)
-        if held.replica is None:
-            held.replica = NodeReplica(self, node, held.machine)
-        return held.replica
-
-    def _poll_nodes(self, _: None) -> None:
-        for node in list(self.cluster.nodes.values()):
-            if node.up:
-                self.do(node, self.replica(node).do_periodic_work)
-        self.cluster.clock.after(self.cluster.election_us // 2, self._poll_nodes)
+    def start(self, node: SimNode, time: NodeTime) -> ReplicaProcess:
+        """Start the replica and its periodic work on a node whose process has just started."""
+        process = ReplicaProcess(node, self.random)
+        replica = self.replicas[node.id] = NodeReplica(self, process, time)
+        process.repeat(self.cluster.election_us // 2, replica.do_periodic_work)
+        return process
 
     def draws_fault(self, rate: float) -> bool:
         """Return True with the probability `rate`, while the run's network has faults."""
@@ -316,7 +245,8 @@ class ObjectWorkload(ProcessWorkload):
 
     def _arrive(self, attempt: Attempt, node: SimNode) -> None:
         if node.up:
-            self.do(node, partial(self.replica(node).execute, attempt))
+            replica = self.replicas[node.id]
+            replica.process.do(partial(replica.execute, attempt))
         else:
             attempt.end(REFUSED)
 

@@ -82,20 +82,9 @@ class ObjectScenario:
         """Return a new, empty machine for a simulated node."""
         return JournalMachine(cluster, node, self._switches)
 
-    def workload(
-        self,
-        cluster: World,
-        seed: int,
-        *,
-        clients: int,
-        keys: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> Workload:
+    def workload(self, cluster: World, seed: int, **sizes: int) -> Workload:
         """Return the simulated callers and their operator. `keys` is ignored."""
-        return JournalWorkload(
-            cluster, seed, self._switches, clients=clients, think_us=think_us, timeout_us=timeout_us
-        )
+        return JournalWorkload(cluster, seed, self._switches, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:
         """Return "", because the oracle checks each outcome when the caller gets it."""
@@ -265,17 +254,8 @@ class JournalWorkload(ObjectWorkload):
         deployed: the version of the class with which nodes start.
     """
 
-    def __init__(
-        self,
-        cluster: World,
-        seed: int,
-        switches: bool,
-        *,
-        clients: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> None:
-        random = Random(f"{seed}:operator")
+    def __init__(self, cluster: World, seed: int, switches: bool, **sizes: int) -> None:
+        random, clients = Random(f"{seed}:operator"), sizes["clients"]
         election_ms = cluster.election_us // 1000
         self.oracle = ObjectOracle(
             cluster,
@@ -288,7 +268,7 @@ class JournalWorkload(ObjectWorkload):
         self._switches_us = random.choice((0, random.randrange(cluster.duration_us)))
         self.stopped_rate = 0.02
         self._is_stopped = False
-        super().__init__(cluster, seed, clients=clients, think_us=think_us, timeout_us=timeout_us)
+        super().__init__(cluster, seed, **sizes)
         for node in cluster.nodes.values():
             self.machine(node).sessions = self.new_machine().sessions
         cluster.clock.after(cluster.election_us, self._operate)

@@ -122,9 +122,9 @@ class ClassRun(ABC):
         """Return a new, empty machine for a simulated node."""
         return _ComparedMachine(self, cluster, node)
 
-    def workload(self, cluster: World, seed: int, **options: int) -> ObjectWorkload:
+    def workload(self, cluster: World, seed: int, **sizes: int) -> ObjectWorkload:
         """Return a workload without clients, because the user's steps make the calls."""
-        return ObjectWorkload(cluster, seed, clients=0, think_us=1, timeout_us=1)
+        return ObjectWorkload(cluster, seed, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:
         """Return "", because the checks leave no history for the end."""
@@ -273,7 +273,7 @@ class ChangesRun(ClassRun):
         """Compare all of the leader's live copy with the rows, so that no change is missed."""
         workload, rows = self._caller.workload, self._reference.rows
         for node in workload.cluster.nodes.values():
-            draft = workload.replica(node).draft if node.up else None
+            draft = workload.replicas[node.id].draft if node.up else None
             copy = None if draft is None else draft.copies.get(("", ""))
             if draft is None or copy is None or rows is None or draft.last != rows.last:
                 continue

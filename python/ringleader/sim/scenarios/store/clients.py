@@ -13,7 +13,8 @@ from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.sim.clock import PPM
 from ringleader.sim.linearizability import Operation
-from ringleader.sim.processes import ProcessWorkload
+from ringleader.sim.processes import NodeTime, ProcessWorkload
+from ringleader.sim.scenarios.replicas import ReplicaProcess, schedule_faults
 from ringleader.sim.scenarios.store.model import FIRST, LAST, Position, plain
 from ringleader.sim.scenarios.store.replica import (
     DONE,
@@ -77,24 +78,22 @@ class Pipeline:
     def __repr__(self) -> str:
         return ", ".join(map(str, self.records)) or f"{len(self.commands)} commands"
 
-    def submit(self, _: None = None) -> None:
+    def submit(self) -> None:
         """Submit the pipeline's next commands to the replica, some now and some after a delay."""
         replica = self.replica
         assert replica is not None
-        if self.settled or not replica.is_running:
+        if self.settled or not replica.process.is_running:
             return
         client = self.client
         rng = client.rng
         while self.submitted < len(self.commands):
             self._submit(replica, self.commands[self.submitted])
             self.submitted += 1
-            if not replica.is_running:
+            if not replica.process.is_running:
                 return
             if self.submitted < len(self.commands) and rng.random() < 0.3:
                 delay_us = rng.randrange(client.workload.pause_us)
-                client.clock.after(
-                    delay_us, lambda _: client.workload.do(replica.node, self.submit)
-                )
+                client.clock.after(delay_us, replica.process.do, self.submit)
                 return
         self.end_if_answered()
 
@@ -214,16 +213,10 @@ class ShardClient(Client):
             self.retry()
             return
         node.waiting[pipeline] = None
-        pipeline.replica = workload.replica(node)
+        pipeline.replica = workload.replicas[node.id]
         if pipeline.replica not in self.connection:
             self.connection = {pipeline.replica: 0}
-        workload.do(node, pipeline.submit)
-
-    def retry(self) -> None:
-        """Schedule another attempt at the current pipeline, after a random delay."""
-        self.waiting = None
-        delay_us = self.workload.retry_us
-        self.clock.after(delay_us + self.rng.randrange(delay_us), self.attempt, self.serial)
+        pipeline.replica.process.do(pipeline.submit)
 
     def pipeline_ended(self, pipeline: Pipeline) -> None:
         """Retry, give up or go on, after every command of a pipeline has an outcome."""
@@ -291,23 +284,12 @@ _NOBODY: Any = _Nobody()
 class ShardWorkload(ProcessWorkload):
     """Runs the store's simulated clients, injects clock jumps and pauses, and checks replies."""
 
-    #: The same setting as in a real node's drivers.
-    forward = False
-
-    def __init__(
-        self,
-        cluster: World,
-        seed: int,
-        *,
-        clients: int,
-        keys: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> None:
+    def __init__(self, cluster: World, seed: int, **sizes: int) -> None:
         self.random = Random(f"{seed}:shards")
         self.oracle = StoreOracle(cluster)
         self.records: list[CommandRecord] = []
-        self.batch_count = 0
+        #: The replica of each node's latest process.
+        self.replicas: dict[NodeId, CheckedReplica] = {}
         #: When all faults were healed, or None. From then on, due keys must expire.
         self.quiet_us: int | None = None
         #: The time between calls of `Replica.poll`.
@@ -315,12 +297,9 @@ class ShardWorkload(ProcessWorkload):
         self.pause_us = max(1, 2 * cluster.profile.tick_us)
         #: (true time, index): all entries up to the index were acknowledged by then.
         self.acknowledged_at: list[tuple[int, int]] = []
-        super().__init__(
-            cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
-        )
-        self.names = [b"k%d" % number for number in range(keys)] + [b"n"]
-        cluster.clock.after(self.period_us, self._poll_nodes)
-        self.schedule_faults()
+        super().__init__(cluster, seed, **sizes)
+        self.names = [b"k%d" % number for number in range(self.keys)] + [b"n"]
+        schedule_faults(self)
 
     def client(self, number: int, seed: int) -> Client:
         """Create the simulated client with this number."""
@@ -328,26 +307,18 @@ class ShardWorkload(ProcessWorkload):
 
     # --- nodes ---------------------------------------------------------------------------------
 
-    def replica(self, node: SimNode) -> CheckedReplica:
-        """Return the replica of a node that is up, and create it on first use."""
-        machine: Any = node.machine.inner
-        if machine.replica is None:
-            machine.replica = CheckedReplica(self, node, self.time(node))
-        replica: CheckedReplica = machine.replica
-        return replica
-
-    def _poll_nodes(self, _: None) -> None:
-        """Run the periodic work of every node that is up, and schedule the next round."""
-        for node in list(self.cluster.nodes.values()):
-            if node.up:
-                self.do(node, self.replica(node).poll_and_check)
-        self.cluster.clock.after(self.period_us, self._poll_nodes)
+    def start(self, node: SimNode, time: NodeTime) -> ReplicaProcess:
+        """Start the replica and its periodic work on a node whose process has just started."""
+        process = ReplicaProcess(node, self.random)
+        replica = self.replicas[node.id] = CheckedReplica(self, process, time)
+        process.repeat(self.period_us, replica.poll_and_check)
+        return process
 
     def burst(self, node: SimNode, random: Random) -> None:
         """Queue many SET commands at once on a node's replica."""
-        if not node.up or node.id in self.stopped:
+        replica = self.replicas[node.id]
+        if replica.process.is_paused:
             return
-        replica = self.replica(node)
 
         def submit(_: None) -> None:
             """Queue a random number of SET commands on the replica."""
@@ -501,11 +472,11 @@ class ShardWorkload(ProcessWorkload):
         self.quiet_us = cluster.clock.now_us
         cluster.clock.run(cluster.clock.now_us + 150 * cluster.profile.tick_us)
         for record in self.records:
-            if record.state == WAITING and record.replica.is_running:
+            if record.state == WAITING and record.replica.process.is_running:
                 record.violate(12, f"was asked at {record.invoked_us / 1e6:.6f} s, never answered")
         for node in cluster.nodes.values():
             if node.up:
-                replica = self.replica(node)
+                replica = self.replicas[node.id]
                 if replica.queued or replica.inflight:
                     replica.violate(
                         12, f"{replica.queued} queued, {replica.inflight} batches in flight"

@@ -2,31 +2,28 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Sequence
-from random import Random
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from ringleader.consensus.driver import Driver, Outcome
-from ringleader.consensus.ready import BytesSource, SnapshotSource
-from ringleader.limits import CLOCK_SLEW, SHARD_GATHER_S
+from ringleader.consensus.driver import Outcome
+from ringleader.limits import CLOCK_SLEW
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.store import Store, decode_batch
 from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.processes import NodeTime
+from ringleader.sim.scenarios.replicas import NamingDriver, ReplicaProcess
 from ringleader.sim.scenarios.store.model import ModelState, Position, StoreModel
+from ringleader.sim.wrappers import HostedMachine
 
 if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.membership import NodeId
-    from ringleader.sim.world import SimNode, World
+    from ringleader.sim.world import World
 
 #: How much time may pass while a batch is made.
 BATCH_TIME_LAG_MS_MAX: Final = 100
-#: The header before a store's snapshot: the index, the chain, and the bytes of padding.
-_SNAPSHOT: Final = struct.Struct("<QII")
 
 
 #: The states of a command.
@@ -38,13 +35,7 @@ class ReplicaWorkload(Protocol):
 
     cluster: World
     oracle: StoreOracle
-    random: Random
-    batch_count: int
-    forward: bool
     quiet_us: int | None
-
-    def do(self, node: SimNode, call: Callable[[Any], object]) -> None:
-        """Run a call on a node, or queue the call while the node is paused."""
 
     def answered(self, record: CommandRecord) -> None:
         """Check the reply that a command got."""
@@ -158,7 +149,7 @@ class CommandRecord:
     def _end(self, state: str) -> bool:
         """Record the command's one outcome, or return False if its node has crashed since."""
         replica = self.replica
-        if not replica.is_running:
+        if not replica.process.is_running:
             return False
         if self.state != WAITING:
             self.violate(15, f"is {state} now, but was {self.state} before")
@@ -280,21 +271,14 @@ class StoreOracle:
                 )
 
 
-class ShardMachine:
+class ShardMachine(HostedMachine[Store]):
     """One simulated node's store, which is compared with the model after every change."""
-
-    __slots__ = ("batch", "chain", "cluster", "index", "node", "replica", "store")
 
     def __init__(self, cluster: World, node: NodeId) -> None:
         self.cluster = cluster
         self.node = node
-        self.index = 0
-        self.chain = 0
-        #: The last batch that this node applied, or has from a snapshot.
-        self.batch = 0
-        self.store = Store()
-        self.store.answering = False
-        self.replica: CheckedReplica | None = None
+        super().__init__(Store(), cluster.padding_bytes)
+        self.machine.answering = False
 
     def run_all(self, entries: Entries, items: Sequence[tuple[int, bytes]]) -> Sequence[Any]:
         """Apply committed batches to the store, check the result, and return the replies."""
@@ -303,7 +287,7 @@ class ShardMachine:
         size = USER_COMMAND.size
         for index, command in items:
             oracle.learn(index, command[:size], command[size:])
-        results = self.store.apply([(index, command[size:]) for index, command in items])
+        results = self.machine.apply([(index, command[size:]) for index, command in items])
         if len(results) != len(items):
             self.cluster.checker.violate(14, self.node, "apply gave too few or too many results")
         for (index, _), replies in zip(items, results, strict=True):
@@ -311,54 +295,27 @@ class ShardMachine:
                 oracle.check_replies(self.node, index, replies)
         if items:
             self.batch = items[-1][0]
-            oracle.compare(self.node, self.store, self.batch)
+            oracle.compare(self.node, self.machine, self.batch)
         return results
 
     def state(self) -> object:
         """Return the store's replicated state, so that the simulator can compare nodes."""
-        store = self.store
+        store = self.machine
         return store.now, store.data, store.expires, store.keys.watched, store.keys.watch_version
 
-    def snapshot(self) -> bytes:
-        """Return the store's snapshot, behind the simulator's own header and padding."""
-        padding_bytes = self.cluster.padding_bytes
-        head = _SNAPSHOT.pack(self.index, self.chain, padding_bytes)
-        return head + struct.pack("<Q", self.batch) + bytes(padding_bytes) + self.store.snapshot()
-
-    def restore(self, source: SnapshotSource) -> None:
-        """Load a snapshot that `snapshot` made, and check the store against the model."""
-        whole = source.read(0, source.total_bytes)
-        self.index, self.chain, padding_bytes = _SNAPSHOT.unpack_from(whole)
-        (self.batch,) = struct.unpack_from("<Q", whole, _SNAPSHOT.size)
-        self.store.restore(BytesSource(whole[_SNAPSHOT.size + 8 + padding_bytes :]))
+    def check_restored(self) -> None:
+        """Check the store against the model, after it has loaded a snapshot."""
         workload: Any = self.cluster.workload
-        workload.oracle.compare(self.node, self.store, self.batch)
+        workload.oracle.compare(self.node, self.machine, self.batch)
 
 
-class CheckedDriver:
-    """Wraps a replica's consensus driver, to tag each proposed batch of commands with a unique name
-    and track its outcome."""
+class CheckedDriver(NamingDriver):
+    """Wraps a replica's consensus driver, to check each proposed batch of commands and track its
+    outcome."""
 
-    def __init__(self, replica: CheckedReplica, driver: Driver) -> None:
+    def __init__(self, replica: CheckedReplica) -> None:
+        super().__init__(replica.process)
         self.replica = replica
-        self.inner = driver
-        self.core = driver.core
-        self.read = driver.read
-        self.reads_now = driver.reads_now
-
-    @property
-    def failed(self) -> BaseException | None:
-        """Return the error that stopped the wrapped driver, or None."""
-        return self.inner.failed
-
-    @property
-    def restoring(self) -> bool:
-        """Return whether the wrapped driver is loading a snapshot into the machine."""
-        return self.inner.restoring
-
-    def defers(self, call: Callable[[], None]) -> bool:
-        """Let the wrapped driver postpone a call while it is busy, and return whether it did."""
-        return self.inner.defers(call)
 
     def propose(self, commands: Sequence[bytes], done: Callable[[Outcome], None]) -> None:
         """Check a batch's timestamp and commands, and propose the batch with a unique name in
@@ -373,15 +330,15 @@ class CheckedDriver:
         records: list[CommandRecord] = list(waiters)
         if [record.args for record in records] != batch:
             replica.violate(15, f"proposes {batch}, and {records} wait for it")
-        workload.batch_count += 1
-        name = USER_COMMAND.pack(0, replica.node.number, workload.batch_count)
-        workload.oracle.batches[name] = (records, workload.cluster.clock.now_us)
+        if batch and not replica.machine.answering:
+            replica.violate(14, "proposes commands, but its store gives no replies")
+        workload.oracle.batches[self.next_name] = (records, workload.cluster.clock.now_us)
         if batch:
             replica.proposed.append(records[0])
 
         def settle(outcome: Outcome) -> None:
             """Check the batch's outcome, and pass it on to the replica."""
-            if not replica.is_running:
+            if not replica.process.is_running:
                 return
             if batch and records[0] in replica.proposed:
                 last = done.__self__.last  # type: ignore[attr-defined]
@@ -393,7 +350,7 @@ class CheckedDriver:
             done(outcome)
             replica.check_counts()
 
-        self.inner.propose([name + payload], settle)
+        super().propose(commands, settle)
 
 
 class CheckedReplica(Replica):
@@ -409,15 +366,14 @@ class CheckedReplica(Replica):
             not take effect after that refusal.
     """
 
-    def __init__(self, workload: ReplicaWorkload, node: SimNode, time: NodeTime) -> None:
+    def __init__(self, workload: ReplicaWorkload, process: ReplicaProcess, time: NodeTime) -> None:
         self.workload = workload
-        self.node = node
-        self.boot = node.boot
+        self.process = process
+        self.node = node = process.node
         self.time = time
         self.proposed: list[CommandRecord] = []
         self.unanswered: dict[CommandRecord, float | None] = {}
         self.command_timeout_s = node.driver.patience_ticks * workload.cluster.profile.tick_us / 1e6
-        self.flush_due = False
         self.overdue_us: int | None = None
         self.overdue = (0, 0)
         self.last_time_ms = 0
@@ -427,23 +383,16 @@ class CheckedReplica(Replica):
         self._bounds_ms = (0.0, 0.0)
         self._bounds_s = 0.0
         machine: Any = node.machine.inner
-        driver: Any = node.driver
-        driver.forward = workload.forward
-        checked: Any = CheckedDriver(self, driver)
+        checked: Any = CheckedDriver(self)
         super().__init__(
             0,
             checked,
-            machine.store,
+            machine.machine,
             time,
-            on_dirty=CheckedReplica._dirty,
+            on_dirty=process.proposer.add,
             on_refused=CheckedReplica._refused,
             on_unknown=CheckedReplica._unknown,
         )
-
-    @property
-    def is_running(self) -> bool:
-        """Return whether the process that created this replica is still running."""
-        return self.node.up and self.node.boot == self.boot
 
     @property
     def batches_in_flight(self) -> int:
@@ -498,25 +447,6 @@ class CheckedReplica(Replica):
     # --- callbacks of the replica ----------------------------------------------------------------
 
     @staticmethod
-    def _dirty(replica: Any) -> None:
-        """Schedule a flush of the replica's queued commands, as a node's next event-loop turn
-        would."""
-        if not replica.flush_due:
-            replica.flush_due = True
-            workload = replica.workload
-            workload.cluster.clock.after(workload.random.randrange(300), replica._turn)
-
-    def _turn(self, _: None) -> None:
-        self.flush_due = False
-        if self.is_running:
-            self.workload.do(self.node, self._flush)
-
-    def _flush(self, _: None) -> None:
-        if self.flush() and self.is_running and not self.flush_due:
-            self.flush_due = True
-            self.workload.cluster.clock.after(round(SHARD_GATHER_S * 1e6), self._turn)
-
-    @staticmethod
     def _refused(
         replica: Any,
         commands: list[list[bytes]],
@@ -551,13 +481,13 @@ class CheckedReplica(Replica):
             elif now_s - seen_s > self.command_timeout_s + 1e-6:
                 record.violate(16, f"still waits after {now_s - seen_s:.3f} s (rule 7)")
 
-    def poll_and_check(self, _: None) -> None:
+    def poll_and_check(self) -> None:
         """Do the replica's periodic work, and check that no command outlasts its timeout and that
         keys expire when their TTL has passed."""
         self.poll()
-        if self.is_running:
+        if self.process.is_running:
             self.time_out_commands(self.command_timeout_s)
-        if not self.is_running:
+        if not self.process.is_running:
             return
         self._check_waits()
         due_ms = self.machine.next_due_ms

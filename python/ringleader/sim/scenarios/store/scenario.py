@@ -19,11 +19,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ringleader.sim.linearizability import Operation, check
+from ringleader.sim.linearizability import Operation
 from ringleader.sim.scenarios.store.clients import ShardWorkload
 from ringleader.sim.scenarios.store.model import KeyModel
 from ringleader.sim.scenarios.store.replica import ShardMachine
-from ringleader.sim.workload import Undecided, Workload
+from ringleader.sim.workload import Workload, why_not_linearizable
 
 if TYPE_CHECKING:
     from ringleader.consensus.membership import NodeId
@@ -40,27 +40,13 @@ class StoreScenario:
         """Return a new, empty store for a simulated node."""
         return ShardMachine(cluster, node)
 
-    def workload(
-        self,
-        cluster: World,
-        seed: int,
-        *,
-        clients: int,
-        keys: int,
-        think_us: int,
-        timeout_us: int,
-    ) -> Workload:
+    def workload(self, cluster: World, seed: int, **sizes: int) -> Workload:
         """Return the simulated clients, which send random pipelines of Redis commands."""
-        return ShardWorkload(
-            cluster, seed, clients=clients, keys=keys, think_us=think_us, timeout_us=timeout_us
-        )
+        return ShardWorkload(cluster, seed, **sizes)
 
     def problem(self, history: Sequence[Operation]) -> str:
         """Return why the clients' history is not linearizable, or "" if it is.
 
         If the checker gives up, raise `Undecided`.
         """
-        verdict = check(history, KeyModel())
-        if verdict.outcome == "unknown":
-            raise Undecided(str(verdict))
-        return "" if verdict.ok else str(verdict)
+        return why_not_linearizable(history, KeyModel())
