@@ -65,12 +65,16 @@ def save_ring(ring: HashRing, path: str, *, force: bool) -> None:
     check_output(path, force)
     if ring.point_count == 0:
         raise EmptyRingError("there is nothing to draw: no node has a positive weight")
-    figure = ring_figure(ring)
+    save(ring_figure(ring), path)
+
+
+def save(figure: Figure, path: str, dpi: int = 160) -> None:
+    """Write a figure to a PNG or SVG file that `check_output` has allowed."""
     suffix = Path(path).suffix.lower()
-    # A date in an SVG would make equal rings differ.
+    # A date in an SVG would make equal figures differ.
     metadata: dict[str, Any] = {"Date": None} if suffix == ".svg" else {}
     with replacing(path) as file:
-        figure.savefig(file, format=suffix[1:], dpi=160, metadata=metadata)
+        figure.savefig(file, format=suffix[1:], dpi=dpi, metadata=metadata)
 
 
 def check_output(path: str, force: bool) -> None:

@@ -29,6 +29,7 @@ from ringleader import limits
 from ringleader._internal.cgroup import machine_memory_bytes, read_limits
 from ringleader.errors import ClusterFileError, LocalClusterError
 from ringleader.node import child, logtail
+from ringleader.node.backup.settings import replicas_text
 from ringleader.placement import Replicas
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import load_config, parse_config
@@ -216,7 +217,7 @@ def _check_same(config: ClusterConfig, options: Options, directory: Path) -> Non
     existing = {
         "dcs": ",".join(config.dcs),
         "nodes-per-dc": str(max(sum(n.dc == dc for n in config.nodes) for dc in config.dcs)),
-        "replicas": _replicas_text(config.replicas),
+        "replicas": replicas_text(config.replicas),
         "shards": str(config.shards),
         "consensus": config.consensus,
         "leaders": ",".join(config.leaders),
@@ -227,7 +228,7 @@ def _check_same(config: ClusterConfig, options: Options, directory: Path) -> Non
         "dcs": None if options.dcs is None else ",".join(options.dcs),
         "nodes-per-dc": _text(options.nodes_per_dc),
         "replicas": options.replicas
-        and _replicas_text(_replica_counts(Replicas.parse(options.replicas))),
+        and replicas_text(_replica_counts(Replicas.parse(options.replicas))),
         "shards": _text(options.shards),
         "consensus": options.consensus,
         "leaders": None if options.leaders is None else ",".join(options.leaders),
@@ -253,13 +254,6 @@ def _text(value: int | None) -> str | None:
 def _replica_counts(policy: Replicas) -> int | Mapping[str, int]:
     """Return a policy's number of replicas, or its number for each datacenter."""
     return policy.total if policy.by_dc is None else policy.by_dc
-
-
-def _replicas_text(replicas: int | Mapping[str, int]) -> str:
-    """Format numbers of replicas as `--replicas` takes them, such as "3" or "eu=2,us=1"."""
-    if isinstance(replicas, int):
-        return str(replicas)
-    return ",".join(f"{dc}={count}" for dc, count in sorted(replicas.items()))
 
 
 def _wan_text(wan: Mapping[frozenset[str], float]) -> str:

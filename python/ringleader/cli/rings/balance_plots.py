@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from ringleader.cli.files.atomic import replacing
-from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short, datacenter_hues
+from ringleader.cli.plots import _ALERT, _FAINT, _HUES, _INK, _short, datacenter_hues, save
 from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import bins_of, load_statistics
 from ringleader.cli.tables import Load
@@ -37,11 +35,7 @@ def save_balance(loads: Sequence[Load], path: str) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    figure = balance_figure(loads)
-    suffix = Path(path).suffix.lower()
-    metadata: dict[str, Any] = {"Date": None} if suffix == ".svg" else {}
-    with replacing(path) as file:
-        figure.savefig(file, format=suffix[1:], dpi=160, metadata=metadata)
+    save(balance_figure(loads), path)
 
 
 def balance_figure(loads: Sequence[Load]) -> Figure:

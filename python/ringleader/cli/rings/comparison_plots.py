@@ -7,10 +7,9 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from ringleader.cli.files.atomic import replacing
+from ringleader.cli.plots import save
 from ringleader.cli.progress import working
 from ringleader.cli.rings.comparison import Measured
 
@@ -46,11 +45,7 @@ PANELS: tuple[tuple[str, Callable[[Measured], float], str], ...] = (
 @working("drawing")
 def save_comparison(rows: Sequence[Measured], path: str) -> None:
     """Draw the measurements into a PNG or SVG file that `plots.check_output` allowed."""
-    figure = comparison_figure(rows)
-    suffix = Path(path).suffix.lower()
-    metadata: dict[str, Any] = {"Date": None} if suffix == ".svg" else {}
-    with replacing(path) as file:
-        figure.savefig(file, format=suffix[1:], dpi=130, metadata=metadata)
+    save(comparison_figure(rows), path, dpi=130)
 
 
 def comparison_figure(rows: Sequence[Measured]) -> Figure:

@@ -10,13 +10,11 @@ data to the left, incoming to the right.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader.cli.files.atomic import replacing
 from ringleader.cli.plots import (
     _FAINT,
     _HUES,
@@ -29,6 +27,7 @@ from ringleader.cli.plots import (
     _short,
     _visible,
     datacenter_hues,
+    save,
 )
 from ringleader.cli.progress import working
 from ringleader.cli.rings.shared import percent
@@ -60,11 +59,7 @@ def save_movement(movement: Movement, path: str) -> None:
     Raises:
         OSError: the file cannot be written.
     """
-    figure = movement_figure(movement)
-    suffix = Path(path).suffix.lower()
-    metadata: dict[str, Any] = {"Date": None} if suffix == ".svg" else {}
-    with replacing(path) as file:
-        figure.savefig(file, format=suffix[1:], dpi=160, metadata=metadata)
+    save(movement_figure(movement), path)
 
 
 def movement_figure(movement: Movement) -> Figure:
