@@ -12,12 +12,13 @@ from typing import Any
 import msgspec
 import pytest
 from msgspec import inspect
+from support.cluster_file import to_toml
 from support.wire_formats import ROOTS, VECTORS, decode, encode, parts, recorded, schema
 
 import ringleader
 from ringleader.live import worker as live_worker
 from ringleader.locks.protocol import session as locks_session
-from ringleader.runtime.config.parse import parse_config, to_toml
+from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership import report
 from ringleader.runtime.membership.map import cluster_map

@@ -12,6 +12,7 @@ from ringleader.consensus.ready import BytesSource
 from ringleader.node.backup.file import new_store
 from ringleader.node.backup.gather import without_sessions
 from ringleader.node.backup.settle import AbortedTransaction, Settlement
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.store import Store
@@ -23,7 +24,7 @@ STATES = ("lost", "unknown", "aborted", "prepared", "committed", "reported")
 
 def shard_in(state: str, shard: int) -> Store | None:
     """Return a store on which a transaction of three shards has come as far as `state` says."""
-    part = two_phase.encode_part([], [[b"INCR", key(shard)]])
+    part = finish(two_phase.encoding_part([], [[b"INCR", key(shard)]]))
     steps = [
         two_phase.prepare_args(ID, b"age", PARTICIPANTS, part),
         two_phase.commit_args(ID, True),
@@ -56,7 +57,9 @@ def test_prepared_shards_decide_alike_and_by_the_first_rule(first: str) -> None:
 
 
 def waiting(shard: int) -> Store:
-    part = two_phase.encode_part([], [[b"SETEX", key(shard), b"9", b"1"]], agrees_on_time=True)
+    part = finish(
+        two_phase.encoding_part([], [[b"SETEX", key(shard), b"9", b"1"]], agrees_on_time=True)
+    )
     prepare = two_phase.prepare_args(ID, b"age", PARTICIPANTS, two_phase.before_time(part))
     (store := new_store()).apply([(1, store.encode(1, [[OPEN, NONCE.pack(7)], prepare]))])
     return store

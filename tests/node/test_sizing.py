@@ -8,10 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.cluster_file import to_toml
 
 from ringleader.node.sizing import fit
 from ringleader.runtime.config.cluster import ClusterConfig, Limits
-from ringleader.runtime.config.parse import parse_config, to_toml
+from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
 
 MIB = 2**20

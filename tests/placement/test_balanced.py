@@ -6,6 +6,7 @@ import copy
 import pickle
 import random
 import struct
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -17,11 +18,28 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from support.saved import sealed
 
 from ringleader import HashRing, Node, errors, kernels, limits
-from ringleader.placement import Locator, Ranges, Replicas, load_ring
-from ringleader.placement.balanced import feasible
+from ringleader.placement import Locator, Ranges, Replicas, load_ring, spreading
+from ringleader.placement.balanced import units_of
 from ringleader.placement.spreading import SHIFT
 
 CIRCLE = 1 << 64
+
+
+def feasible(nodes: Sequence[Node], policy: Replicas) -> list[int]:
+    """Each node's target share of all replicas, as close to its weight as the policy allows.
+
+    Returns:
+        One share per node. `spreading.CIRCLE` means every key. 0 if the policy excludes the node.
+    """
+    units = [units_of(node) for node in nodes]
+    if policy.by_dc is None:
+        return spreading.dues_of(nodes, units, policy)
+    dues = [0] * len(nodes)
+    for dc, count in policy.by_dc.items():
+        own = [unit if node.dc == dc else 0 for node, unit in zip(nodes, units, strict=True)]
+        part = spreading.dues_of(nodes, own, Replicas({dc: count}, policy.spread))
+        dues = [max(pair) for pair in zip(dues, part, strict=True)]
+    return dues
 
 
 def balanced(nodes: Any = (), **settings: Any) -> HashRing:

@@ -14,6 +14,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from support.cluster_file import to_toml
 from support.ports import free_ports
 
 from ringleader.errors import ClusterFileError
@@ -22,7 +23,7 @@ from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config import environment, node_file
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.names import is_loopback, is_name
-from ringleader.runtime.config.parse import parse_config, to_toml
+from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.lifecycle import name_wait
 from ringleader.runtime.monitor.collect import fetch

@@ -7,10 +7,11 @@ from functools import cache
 from itertools import count
 from typing import Any
 
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.services.store.machine.store import Store
-from ringleader.services.store.machine.two_phase import encode_part
+from ringleader.services.store.machine.two_phase import encoding_part
 from ringleader.services.store.transactions.coordinator import Coordinator
 from support.node_group import NAMES, Answer, NodeGroup
 
@@ -84,7 +85,7 @@ class TransactionGroup(NodeGroup):
             shards.setdefault(_shard_of(args[1]), ([], []))[1].append(args)
         for watch in watches:
             shards.setdefault(_shard_of(watch[0]), ([], []))[0].append(watch)
-        parts = {shard: encode_part(*part) for shard, part in shards.items()}
+        parts = {shard: finish(encoding_part(*part)) for shard, part in shards.items()}
         answer = answer or Answer()
         reply = self.coordinators[name].execute(origin or Origin(0.0), parts, answer)
         if reply is not PENDING:

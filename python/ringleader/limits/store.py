@@ -168,8 +168,6 @@ WATCH_MS: Final = 60_000
 CLOCK_MS_MAX: Final = 2**48 - 1
 #: Expired keys that one batch removes. All replicas must agree on it.
 EXPIRED_KEYS_MAX: Final = 5000
-#: Cached spellings of command names.
-COMMAND_SPELLINGS_MAX: Final = 4096
 #: Bytes of a pattern of KEYS or SCAN, and compiled patterns that are cached.
 PATTERN_BYTES_MAX: Final = 4096
 PATTERNS_CACHED_MAX: Final = 256

@@ -75,23 +75,6 @@ def scattered(node: Node, count: int) -> NDArray[np.uint64]:
     )  # fmt: skip
 
 
-def feasible(nodes: Sequence[Node], policy: Replicas) -> list[int]:
-    """Each node's target share of all replicas, as close to its weight as the policy allows.
-
-    Returns:
-        One share per node. `spreading.CIRCLE` means every key. 0 if the policy excludes the node.
-    """
-    units = [units_of(node) for node in nodes]
-    if policy.by_dc is None:
-        return spreading.dues_of(nodes, units, policy)
-    dues = [0] * len(nodes)
-    for dc, count in policy.by_dc.items():
-        own = [unit if node.dc == dc else 0 for node, unit in zip(nodes, units, strict=True)]
-        part = spreading.dues_of(nodes, own, Replicas({dc: count}, policy.spread))
-        dues = [max(pair) for pair in zip(dues, part, strict=True)]
-    return dues
-
-
 def _offset(node: Node) -> int:
     """The first token of a circle's first node."""
     return xxh3_64(node.name)

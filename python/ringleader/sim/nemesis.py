@@ -137,14 +137,14 @@ class Nemesis:
             decision.lasts_us, lambda _: None if self._healed else call(*arguments)
         )
 
-    def _pick_node(self, random: Random, *, up: bool = True) -> SimNode | None:
+    def _pick_node(self, random: Random) -> SimNode | None:
         """Return a random node that is up, with a bias towards the leader, or None if there is
-        none. With `up=False`, return a node that is down."""
-        nodes = [node for node in self.cluster.nodes.values() if node.up == up and not node.lost]
+        none."""
+        nodes = [node for node in self.cluster.nodes.values() if node.up and not node.lost]
         if not nodes:
             return None
         leader = self.cluster.leader()
-        if up and leader is not None and random.random() < 0.4:
+        if leader is not None and random.random() < 0.4:
             return leader
         return random.choice(nodes)
 

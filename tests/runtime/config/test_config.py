@@ -13,10 +13,11 @@ from typing import Any
 import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
+from support.cluster_file import to_toml
 
 from ringleader.errors import ClusterFileError, IdentityError
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.parse import load_config, parse_config, to_toml
+from ringleader.runtime.config.parse import load_config, parse_config
 from ringleader.runtime.config.timing import advisable_election_ms
 
 

@@ -133,7 +133,7 @@ def test_somebody_reads_each_setting() -> None:
         node.name: node
         for path in CONFIG
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
-        if isinstance(node, ast.FunctionDef) and node.name != "to_toml"
+        if isinstance(node, ast.FunctionDef)
     }
     waiting = [name for name in functions if name in used]
     while waiting:

@@ -152,7 +152,7 @@ def test_newer_formats_are_refused() -> None:
     with pytest.raises(VersionError, match="format 3"):
         entries.decode_entry(encode((3, "anything")))
     with pytest.raises(VersionError, match="format 3"):
-        snapshots.read_header(BytesSource(b"RLOBJ\x03"))
+        snapshots.count_objects(BytesSource(b"RLOBJ\x03"))
 
 
 # --- fuzzing -----------------------------------------------------------------------------------

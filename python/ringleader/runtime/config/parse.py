@@ -178,15 +178,6 @@ def parse_config(
     )  # fmt: skip
 
 
-def to_toml(config: ClusterConfig) -> str:
-    """Return the text of a cluster file with these settings. Passwords are never written."""
-    shared = [it.name for it in rows("") if it.not_local and it.name != "nodes"]
-    lines = [f"{key} = {toml(getattr(config, key))}" for key in shared] + settings_lines(config)
-    for node in config.nodes:
-        lines += ["", "[[nodes]]", *_lines(_changed(node, rows("nodes")))]
-    return "\n".join(lines) + "\n"
-
-
 def settings_lines(config: ClusterConfig) -> list[str]:
     """Return the TOML lines for all settings that do not concern nodes and shards."""
     timing = {it.name: getattr(config, it.attribute) for it in rows("timing")}

@@ -293,16 +293,6 @@ def _frames(source: SnapshotSource) -> Iterator[tuple[bytes, Any, int]]:
         raise FormatError("a snapshot has bytes after its end")
 
 
-def read_header(source: SnapshotSource) -> Header:
-    """Return the header of a snapshot.
-
-    Raises:
-        FormatError: the bytes do not begin like a snapshot of replicated objects.
-    """
-    header: Header = next(_frames(source))[1]
-    return header
-
-
 def count_objects(source: SnapshotSource) -> int:
     """Check the frames of a snapshot, which needs no class, and return its number of objects.
 

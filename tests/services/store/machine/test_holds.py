@@ -12,6 +12,7 @@ from support.node_group import NAMES, Answer, NodeGroup
 from support.scale import seeds
 
 from ringleader.runtime.base.replies import OK
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.timers import Timers
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.request_ids import NONCE, OPEN, REQUEST_ID
@@ -75,8 +76,8 @@ class Shard:
         return REQUEST_ID.pack(self.session, 7, number, 1, 0, False)
 
     def prepare(self, number: int, *keys: str, watches: Any = ()) -> list[bytes]:
-        part = two_phase.encode_part(
-            watches, [[b"SET", it.encode(), b"%d" % number] for it in keys]
+        part = finish(
+            two_phase.encoding_part(watches, [[b"SET", it.encode(), b"%d" % number] for it in keys])
         )
         participants = two_phase.pack_participants([(0, self.id(number)), (1, self.id(number))])
         age = two_phase.age_of(number, "a", 0)

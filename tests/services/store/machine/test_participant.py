@@ -52,7 +52,7 @@ def parsed(line: str | list[bytes]) -> list[bytes]:
 
 def prepare(id: int | bytes, *lines: str | list[bytes], watches: Any = ()) -> list[bytes]:
     id = id_of(id) if isinstance(id, int) else id
-    part = txn.encode_part(watches, list(map(parsed, lines)))
+    part = finish(txn.encoding_part(watches, list(map(parsed, lines))))
     return txn.prepare_args(id, txn.age_of(1, "a", 2), txn.pack_participants([(3, id)]), part)
 
 
@@ -259,7 +259,7 @@ def test_no_form_of_a_command_passes_a_lock_but_a_recorded_reply_does() -> None:
     ]
     assert [shard(args) for args in forms] == [LOCKED] * len(forms)
     assert shard.batch(recorded, "DBSIZE", "SET b 1") == [["OK"], 1, "OK"]
-    assert footprints.slots_of(parsed("KEYS *")) == {footprints.READS_ALL}
+    assert finish(footprints.finding_slots(parsed("KEYS *"))) == {footprints.READS_ALL}
     assert shard.batch(txn.abort_args(id_of(2)), forms[-1]) == [ABORTED, ["OK", "OK"]]
 
 

@@ -205,7 +205,7 @@ def test_an_expiry_that_is_not_later_or_earlier(shard: Shard) -> None:
 def test_reads_of_the_leader_are_due_when_a_key_of_theirs_is(shard: Shard) -> None:
     shard.line("SET k v PX 50")
     shard.line("SET other v")
-    get, dbsize = commands.lookup(b"GET"), commands.lookup(b"dbsize")
+    get, dbsize = commands.find(b"GET"), commands.find(b"dbsize")
     assert get is not None
     assert dbsize is not None
     for wall, due in ((shard.now + 49, False), (shard.now + 50, True)):
@@ -456,8 +456,8 @@ def test_values_do_not_outgrow_their_limit(shard: Shard, monkeypatch: pytest.Mon
 
 
 def test_what_a_session_refuses() -> None:
-    set_ = commands.lookup(b"sEt")
-    mset = commands.lookup(b"MSET")
+    set_ = commands.find(b"sEt")
+    mset = commands.find(b"MSET")
     assert set_ is commands.COMMANDS[b"SET"]
     assert mset is not None
     commands.check_arity(set_, [b"SET", b"k", b"v"])
@@ -468,7 +468,7 @@ def test_what_a_session_refuses() -> None:
     assert commands.keys_of(mset, [b"MSET", b"k", b"v", b"l", b"w"]) == [b"k", b"l"]
     assert commands.keys_of(set_, [b"SET", b"k", b"v"]) == [b"k"]
     assert commands.keys_of(set_, [b"SET"]) == []
-    delete, scan = commands.lookup(b"DEL"), commands.lookup(b"SCAN")
+    delete, scan = commands.find(b"DEL"), commands.find(b"SCAN")
     assert delete is not None
     assert scan is not None
     assert commands.keys_of(delete, [b"DEL", b"a", b"b", b"a"]) == [b"a", b"b", b"a"]
@@ -484,18 +484,9 @@ def test_what_a_session_refuses() -> None:
         commands.check_sizes(mset, [b"MSET", b"k", value, b"l", value])
 
 
-def test_spellings_are_remembered_up_to_a_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commands, "_spellings", {})
-    monkeypatch.setattr(commands, "COMMAND_SPELLINGS_MAX", 3)
-    for name in (b"get", b"Get", b"gEt", b"GET", b"geT"):
-        assert commands.lookup(name) is commands.COMMANDS[b"GET"]
-    assert commands.lookup(b"nothing") is None
-    assert len(commands._spellings) == 3
-
-
 def test_internal_commands_are_not_for_clients() -> None:
     for name in commands.INTERNAL:
-        assert commands.lookup(name) is None
+        assert name not in commands.COMMANDS
         command = commands.find(name.lower())
         assert command is not None
         assert "internal" in command.flags

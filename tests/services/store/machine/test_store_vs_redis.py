@@ -36,7 +36,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import bytes_of, parts_of
-from ringleader.services.store.machine.commands import COMMANDS, as_logged, has_arity, lookup
+from ringleader.services.store.machine.commands import COMMANDS, as_logged, has_arity
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.redis.commands.known_scripts import translate
@@ -485,7 +485,11 @@ def compare_types(redis: Redis, seed: int) -> None:
     store = Store(reply_bytes_max=source.choice((0, 2**30)))
 
     def ours(*args: bytes) -> Reply:
-        if (command := lookup(args[0])) and not command.is_write and source.random() < 0.5:
+        if (
+            (command := COMMANDS.get(args[0].upper()))
+            and not command.is_write
+            and source.random() < 0.5
+        ):
             return store.read(list(args))  # as a leader does, without the log
         entry = encode_batch(int(time.time() * 1000), [args])
         return finish(store.applying(store.applied + 1, entry))[0]

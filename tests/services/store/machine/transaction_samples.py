@@ -6,6 +6,7 @@ import hashlib
 
 import msgspec
 
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups import request_ids
 from ringleader.services.store.machine import conditions, scripts
 from ringleader.services.store.machine import two_phase as txn
@@ -23,7 +24,9 @@ def id_of(number: int) -> bytes:
 def prepare(number: int, watches: list[Watch], *commands: list[bytes]) -> list[bytes]:
     participants = txn.pack_participants([(0, id_of(number)), (258, id_of(99))])
     age = txn.age_of(TIME_MS, "eu-1", number)
-    return txn.prepare_args(id_of(number), age, participants, txn.encode_part(watches, commands))
+    return txn.prepare_args(
+        id_of(number), age, participants, finish(txn.encoding_part(watches, commands))
+    )
 
 
 def commands() -> dict[str, list[bytes]]:
@@ -68,7 +71,7 @@ def timed_commands() -> dict[str, list[bytes]]:
     """Return the commands of level 6 by name. At their end, a transaction waits for its time."""
 
     def prepare_at(number: int, time_ms: int | None, agrees: bool, *args: bytes) -> list[bytes]:
-        part = txn.encode_part([], [[*args]], agrees)
+        part = finish(txn.encoding_part([], [[*args]], agrees_on_time=agrees))
         part = txn.before_time(part) if time_ms is None else txn.with_time(part, time_ms)
         return [*prepare(number, [])[:4], *part]
 

@@ -16,7 +16,6 @@ from ringleader.errors import FormatError
 from ringleader.kernels import hashing
 from ringleader.limits import (
     COMMAND_BYTES_MAX,
-    COMMAND_SPELLINGS_MAX,
     STORE_KEY_BYTES_MAX,
     STORE_VALUE_BYTES_MAX,
 )
@@ -337,7 +336,6 @@ INTERNAL: Final = _table(
 _ALL: Final = COMMANDS | INTERNAL
 #: All commands, by name in upper and in lower case.
 KNOWN: Final = _ALL | {name.lower(): command for name, command in _ALL.items()}
-_spellings: dict[bytes, DataCommand] = dict(COMMANDS)
 
 #: Old logs must replay as they ran. So a corrected command enters the log under a new name, as soon
 #: as the feature level allows that.
@@ -383,16 +381,6 @@ def commands_in(args: list[bytes]) -> list[list[bytes]]:
         return [args[2:]] if args[0] == ONCE else decode_batch(args[2])[1]
     except FormatError:
         return []
-
-
-def lookup(name: bytes) -> DataCommand | None:
-    """Return the client command with this name, ignoring case, or None if there is none."""
-    command = _spellings.get(name)
-    if command is None:
-        command = COMMANDS.get(name.upper())
-        if command is not None and len(_spellings) < COMMAND_SPELLINGS_MAX:
-            _spellings[name] = command
-    return command
 
 
 def find(name: bytes) -> DataCommand | None:

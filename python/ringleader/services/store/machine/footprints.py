@@ -8,7 +8,6 @@ from typing import Final
 
 from ringleader.kernels import hashing
 from ringleader.limits import STORE_STEP_ITEMS
-from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL
 from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.batches import BAD_BATCH, decode_time, decoding_commands
@@ -28,12 +27,6 @@ _COMMANDS_TOGETHER: Final = STORE_STEP_ITEMS // 2
 def only_slot(args: list[bytes]) -> int | None:
     """Return the slot of a command such as SET, which has one key, or None for any other."""
     return _slot_of(args[1]) if args[0] in _ONE_KEY and len(args) > 1 else None
-
-
-def slots_of(args: list[bytes]) -> set[int]:
-    """Do what `finding_slots` does, without a pause."""
-    slot = only_slot(args)
-    return finish(finding_slots(args)) if slot is None else {slot}
 
 
 def finding_slots(args: list[bytes]) -> Generator[None, None, set[int]]:

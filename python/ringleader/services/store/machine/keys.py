@@ -17,7 +17,6 @@ from ringleader.runtime.base.replies import INT64_MAX, CommandError
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SLOTS: Final = 2**14
-NEVER: Final = 2**63
 #: The value of `hide_ms` that hides no key, because it is before every expiry.
 HIDE_NONE: Final = -1
 

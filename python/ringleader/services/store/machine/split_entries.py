@@ -47,14 +47,6 @@ def generation_of(entry: bytes) -> int:
     return int.from_bytes(entry[2:HEAD_BYTES]) if entry[:1] == MARK else 0
 
 
-def batch_of(entry: bytes) -> bytes | None:
-    """Return the batch in a log entry without any header, or None for an entry of a split."""
-    if entry[:1] != MARK:
-        return entry
-    start = {BATCH: HEAD_BYTES, LINKED: LINKED_HEAD_BYTES}.get(entry[:2])
-    return None if start is None else entry[start:]
-
-
 def split_entry(store: Keys, generation: int, lower: range, upper: range) -> bytes:
     """Encode the log entry that splits a store into two ranges of hash slots.
 

@@ -29,7 +29,6 @@ from typing import Final
 from ringleader.kernels import hashing
 from ringleader.limits import STORE_COMMAND_ITEMS, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import CommandError, ReplyError
-from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.request_ids import REQUEST_ID
 from ringleader.services.store.machine import scripts
@@ -157,14 +156,6 @@ def adding_slots(slots: set[int], keys: list[bytes]) -> Iterator[None]:
         if at:
             yield
         slots.update(map(hashing.redis_slot, keys[at : at + _KEYS_TOGETHER]))
-
-
-def encode_part(
-    watches: Iterable[Watch], commands: Sequence[list[bytes]], agrees_on_time: bool = False
-) -> list[bytes]:
-    """Do what `encoding_part` does, without a pause."""
-    part: list[bytes] = finish(encoding_part(watches, commands, agrees_on_time=agrees_on_time))
-    return part
 
 
 def before_time(part: list[bytes]) -> list[bytes]:

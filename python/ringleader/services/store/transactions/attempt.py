@@ -43,7 +43,7 @@ class Owner(Protocol):
     """The transaction to which an attempt belongs.
 
     Attributes:
-        parts: what `two_phase.encode_part` has returned for each shard.
+        parts: what `two_phase.encoding_part` has returned for each shard.
     """
 
     age: bytes

@@ -100,7 +100,7 @@ class Coordinator:
         UNCERTAIN, or another error, after which nothing was done.
 
         Args:
-            parts: what `two_phase.encode_part` has returned for each shard.
+            parts: what `two_phase.encoding_part` has returned for each shard.
             shard_count: the router's number of shards when those were chosen, if that was earlier.
         """
         size = sum(map(len, chain.from_iterable(parts.values())))
