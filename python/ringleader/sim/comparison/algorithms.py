@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from itertools import combinations
 from typing import Any
 
 from ringleader.consensus.config import CoreConfig
-from ringleader.consensus.driver import Recovered
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.quorum import Flexible, Majority, QuorumSystem
 from ringleader.errors import SettingError
+from ringleader.sim.family import paxos_core, raft_core
 from ringleader.sim.profiles import MS, PROFILES, Profile
 
 # --- algorithms ---------------------------------------------------------------------------------
@@ -40,29 +40,19 @@ class Algorithm:
 @cache
 def raft() -> Algorithm:
     """Return Raft as an algorithm to compare."""
-    from ringleader.consensus.raft import Config, Raft
+    from ringleader.consensus.raft import Config
     from ringleader.consensus.raft.wire import encode
 
-    def make(
-        node: NodeId, voters: Iterable[NodeId], recovered: Recovered, config: Config, seed: int
-    ) -> Raft:
-        return Raft(node, voters, log=recovered.log, config=config, seed=seed)
-
-    return Algorithm("raft", "Raft", make, Config, encode, owned_ballots=False)
+    return Algorithm("raft", "Raft", raft_core, Config, encode, owned_ballots=False)
 
 
 @cache
 def paxos() -> Algorithm:
     """Return Multi-Paxos as an algorithm to compare."""
-    from ringleader.consensus.paxos import Config, MultiPaxos
+    from ringleader.consensus.paxos import Config
     from ringleader.consensus.paxos.wire import encode
 
-    def make(
-        node: NodeId, voters: Iterable[NodeId], recovered: Recovered, config: Config, seed: int
-    ) -> MultiPaxos:
-        return MultiPaxos(node, voters, log=recovered.log, config=config, seed=seed)
-
-    return Algorithm("paxos", "Multi-Paxos", make, Config, encode, owned_ballots=True)
+    return Algorithm("paxos", "Multi-Paxos", paxos_core, Config, encode, owned_ballots=True)
 
 
 def algorithms() -> tuple[Algorithm, ...]:

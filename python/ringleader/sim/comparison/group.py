@@ -13,13 +13,12 @@ from random import Random
 from typing import Any
 
 from ringleader.consensus.driver import Driver, Outcome
-from ringleader.consensus.log import Entries
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.quorum import QuorumSystem
-from ringleader.consensus.ready import SnapshotSource
 from ringleader.errors import SettingError
 from ringleader.sim.clock import Clock, NodeClock, Ticker
 from ringleader.sim.comparison.algorithms import Algorithm, Arrangement
+from ringleader.sim.comparison.loop import Columns
 from ringleader.sim.disk import SimDisk
 from ringleader.sim.network import Network, Port
 from ringleader.sim.profiles import SECOND, NetworkFaults, Profile
@@ -36,34 +35,18 @@ def command(number: int) -> bytes:
     return number.to_bytes(8, "little") * (COMMAND_BYTES // 8)
 
 
-class _Machine:
-    """A state machine that keeps no state, because state machines are not measured."""
-
-    def apply(self, entries: Entries) -> Sequence[Any]:
-        """Ignore the entries, and return a placeholder result for each."""
-        return range(len(entries))
-
-    def snapshot(self) -> bytes:
-        """Return an empty snapshot."""
-        return b""
-
-    def restore(self, source: SnapshotSource) -> None:
-        """Ignore a snapshot, because there is no state to restore."""
-
-
 class Tally:
     """Counts the messages, bytes and entries that all nodes of a group have sent.
 
     entries     entries sent, counted once for each message that has them.
     """
 
-    __slots__ = ("entries", "kinds", "syncs", "wire_bytes")
+    __slots__ = ("entries", "kinds", "wire_bytes")
 
     def __init__(self) -> None:
         self.kinds: Counter[str] = Counter()
         self.wire_bytes = 0
         self.entries = 0
-        self.syncs = 0
 
     @property
     def messages(self) -> int:
@@ -123,7 +106,7 @@ class Node:
         transport = _Transport(
             port, group.tally, group.algorithm.encode if group.counts_bytes else None
         )
-        self.driver = Driver(self.core, storage, transport, _Machine())
+        self.driver = Driver(self.core, storage, transport, Columns())
         group.network.attach(node, self.receive)
         self.up = True
         self.ticker: Ticker | None = None

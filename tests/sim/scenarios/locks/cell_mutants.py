@@ -34,7 +34,8 @@ from ringleader.services.locks.machine import CellStateMachine
 from ringleader.services.locks.pings import Pings
 from ringleader.services.locks.stream import FrameStream
 from ringleader.services.locks.tracker import SessionTracker
-from ringleader.sim.cluster import Cluster, draw_config
+from ringleader.sim.cluster import Cluster
+from ringleader.sim.family import family
 from ringleader.sim.profiles import FAULTS, PROFILES
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.locks.scenario import CellScenario
@@ -105,7 +106,7 @@ def kill_alone(seed: int) -> float:
 def cut_off_the_leader(seed: int) -> None:
     """It goes on believing that it leads, while the others elect another one."""
     lan, faults, consensus = PROFILES["lan-3"], FAULTS["none"], settings(seed).consensus
-    config = draw_config(lan, faults, Random(seed), consensus)
+    config = family(consensus).draw_config(lan, faults, Random(seed))
     config = replace(config, check_quorum=False, lease=False)
     scenario = CellScenario(["S7"])
     cluster = Cluster(lan, faults, seed, consensus=consensus, scenario=scenario, config=config)

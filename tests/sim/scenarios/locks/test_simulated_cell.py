@@ -20,7 +20,8 @@ from support.scale import seeds
 
 from ringleader.cli.simulate import simulate
 from ringleader.services.locks.commands import Expire, Lead
-from ringleader.sim.cluster import Cluster, draw_config
+from ringleader.sim.cluster import Cluster
+from ringleader.sim.family import family
 from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND
 from ringleader.sim.runner import Report, Settings, Total, run
 from ringleader.sim.scenarios.locks.oracle import RULES
@@ -116,7 +117,7 @@ def test_steady_clocks_that_jump_break_only_promises_about_time(consensus: str) 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     lan, faults = PROFILES["lan-3"], FAULTS["none"]
-    config = draw_config(lan, faults, Random(1), consensus)
+    config = family(consensus).draw_config(lan, faults, Random(1))
     config = replace(config, pre_vote=True, check_quorum=False, lease=False)  # it stays leader
     cluster = Cluster(
         lan,
