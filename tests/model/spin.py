@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from ringleader.sim.scenarios.cluster.steps import Step, Trace
+from model.steps import Step, Trace
 
 MODELS = Path(__file__).parent
 #: The sizes that the models have with -DREPLAY. Entries are appended before a step names them.

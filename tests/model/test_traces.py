@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from model import spin
+from model.steps import Recorder, Step, Trace
 from support.injection import changes_in, patched
 from support.mutants import Mutant
 from support.scale import seeds
@@ -17,7 +18,6 @@ from ringleader.runtime.datadir.disks import Disks
 from ringleader.sim.runner import SECOND, Report, Settings, run
 from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
-from ringleader.sim.scenarios.cluster.steps import Recorder, Step, Trace
 
 pytestmark = [pytest.mark.soak, pytest.mark.needs("spin", "cc")]
 both_cores = pytest.mark.parametrize("consensus", ["raft", "paxos"])

@@ -14,7 +14,6 @@
     ending: what must hold at the end of a run
     scenario: one run
     disasters: runs in which a majority has no data, or is lost for good
-    steps: the record of a run, for the models in `tests/model/`
 
 TLS, host names and the threads that watch a real machine are not simulated.
 """

@@ -1,4 +1,4 @@
-"""Records what the replicas of a simulated cluster do, as steps of the models in `tests/model/`.
+"""Records what the replicas of a simulated cluster do, as steps of the models in this folder.
 
 This file judges nothing. It compares each core with its state before the last event, and names the
 difference. As in the models, a step that changes a replica's term, vote or log happens when its
