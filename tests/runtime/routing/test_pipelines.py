@@ -100,7 +100,7 @@ def test_a_retry_keeps_the_deadline_of_the_pipeline(group: NodeGroup) -> None:
     group.tick(5)
     assert got == [[], []]
     group.tick(10)
-    assert [reply.text.split()[0] for (reply,) in got] == ["CLUSTERDOWN"] * 2
+    assert [reply.text.split()[0] for (reply,) in got] == ["TRYAGAIN"] * 2
 
 
 def test_the_writes_of_a_pipeline_have_their_own_outcomes(

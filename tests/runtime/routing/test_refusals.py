@@ -5,6 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 import pytest
+from support.node_group import NodeGroup
 
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import ReplyError
@@ -12,9 +13,7 @@ from ringleader.runtime.groups import reads, replica
 from ringleader.runtime.routing import pending, router
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 
-TIMEOUT = router.Router.timeout_error(
-    SimpleNamespace(timeout_s=5, error_suffix="", shard_of_database={}), 0
-)
+TIMEOUT = NodeGroup()["a"].router.timeout_error(0)
 STALE = reads.stale_error("shard 0", SimpleNamespace(failed=None, restoring=False), 2.0, 1.0)
 
 

@@ -232,6 +232,29 @@ def test_without_a_leader_for_long_commands_are_refused() -> None:
     assert code(written) == code(read) == "CLUSTERDOWN"
 
 
+def test_a_busy_shard_is_not_said_to_have_no_leader(group: NodeGroup) -> None:
+    """The leader holds a forwarded read beyond its deadline, as when it applies a long entry."""
+    group.held["a"] = []
+    read = group["b"].ask("GET", "k")
+    group.tick(110)
+    group.held.pop("a")[0](PeerResponse(0, "lost"))
+    group.tick()
+    assert code(read) == "TRYAGAIN"
+    assert "shard 0 was busy for 1 s: its leader a has not" in read[0].text
+
+
+def test_a_leader_that_came_too_late_is_not_said_to_be_busy() -> None:
+    group = NodeGroup()
+    router = group["a"].router
+    group["a"].ask("GET", "k")
+    group.tick()
+    group.lead("a")
+    group.tick()
+    assert code([router.timeout_error(0)]) == "CLUSTERDOWN"
+    group.tick(110)
+    assert code([router.timeout_error(0)]) == "TRYAGAIN"
+
+
 def test_a_removed_node_does_not_wait_for_connections() -> None:
     group = NodeGroup()
     for name in "bc":
@@ -576,7 +599,7 @@ def test_patience_is_not_renewed(group: NodeGroup, monkeypatch: pytest.MonkeyPat
     group.tick(95)
     assert written == []
     group.tick(10)
-    assert code(written) == "CLUSTERDOWN"
+    assert code(written) == "TRYAGAIN"
     assert driver.count <= 110
 
 

@@ -176,6 +176,8 @@ class Router:
         self.in_flight: dict[str, dict[int, PendingCommand]] = {}
         self._parking = Parking(self.scheduler, lambda number: number in self._splits.draining)
         self._parked = self._parking.commands
+        #: When a command last had to wait for each shard to be served at all.
+        self._unserved_s: dict[int, float] = {}
         self._last_order = 0
         #: The current epoch of requests, by node and shard. The first epoch is 0.
         self._epochs: dict[tuple[str, int], int] = {}
@@ -593,8 +595,10 @@ class Router:
             if not is_known and replica is None:
                 self.leaders.try_next(number, leader)
             is_draining = number in self._splits.draining
-            if (is_draining or not is_known) and self._must_all_wait(number, now_s):
-                continue
+            if is_draining or not is_known:
+                self._unserved_s[number] = now_s
+                if self._must_all_wait(number, now_s):
+                    continue
             commands = self._parking.take(number, is_known and not is_draining)
             is_cut_off = self.is_removed and not all(
                 self.peers.connected(name)
@@ -619,9 +623,21 @@ class Router:
         return not any(it.deadline_s <= now_s or it.origin.readonly for it in commands)
 
     def timeout_error(self, number: int) -> ReplyError:
-        """Return the CLUSTERDOWN reply to a command that found no leader in time."""
+        """Return the reply to a command that was not executed in time: TRYAGAIN if its shard had a
+        leader all the while, and else CLUSTERDOWN."""
         titles = {shard: f"database {it}" for it, shard in self.shard_of_database.items()}
         title = titles.get(number, f"shard {number}")
+        leader = self.known_leader(number) if number < len(self.local_replicas) else None
+        unserved_s = self._unserved_s.get(number)
+        if (
+            leader is not None
+            and (leader == self.name or not self.peers.silent(leader))
+            and (unserved_s is None or unserved_s < self.clock.now_s() - self.timeout_s)
+        ):
+            return ReplyError(
+                f"TRYAGAIN {title} was busy for {self.timeout_s:g} s: its leader {leader} has not "
+                f"executed this command{self.error_suffix}"
+            )
         return ReplyError(
             f"CLUSTERDOWN {title} had no leader that could be reached for "
             f"{self.timeout_s:g} s: this command was not executed{self.error_suffix}"
