@@ -254,11 +254,8 @@ int rl_keyspace_share(rl_keyspace *space, uint64_t hash, rl_entry *entry) {
     return 0;
 }
 
-/* Removes the entry of a path.  The pool is reserved. */
-static void take_out(rl_keyspace *space, rl_path *path) {
-    rl_entry *entry = rl_path_item(path)->to;
-    rl_tree_remove(&space->table.by_hash, path);
-    unlist(&space->table, entry);
+/* Gives up an entry that has left both trees.  The pool is reserved. */
+static void forget(rl_keyspace *space, rl_entry *entry) {
     account(space, entry, -1);
     if (space->slots != NULL) space->slots[slot_of(entry)]--;
     if (entry->key_bytes + stored(rl_entry_string(entry)->value_bytes) <= 1024) {
@@ -266,9 +263,18 @@ static void take_out(rl_keyspace *space, rl_path *path) {
     } else {
         /* One command may remove thousands of large values: leave them to the sweep. */
         rl_node *holder = NULL;
-        rl_tree_insert(&holder, path, 0, entry, 1);
+        rl_path path;
+        rl_tree_insert(&holder, &path, 0, entry, 1);
         rl_tree_drop(holder);
     }
+}
+
+/* Removes the entry of a path.  The pool is reserved. */
+static void take_out(rl_keyspace *space, rl_path *path) {
+    rl_entry *entry = rl_path_item(path)->to;
+    rl_tree_remove(&space->table.by_hash, path);
+    unlist(&space->table, entry);
+    forget(space, entry);
 }
 
 int rl_keyspace_remove(rl_keyspace *space, rl_key key) {
@@ -431,16 +437,126 @@ int rl_change_meta(rl_change *change, rl_key name, const void *value, uint32_t s
     return 1;
 }
 
-int rl_change_remove_at(rl_change *change, size_t position) {
-    rl_path path;
-    rl_table *table = &change->items.table;
-    if (rl_pool_reserve() != 0) return -1;
-    if (table->by_number == NULL || change->kind == RL_STREAM) {
-        rl_tree_at(table->by_hash, position, &path);
-    } else {
-        const rl_entry *entry = rl_tree_at(table->by_number, position, &path);
-        seek(table, rl_key_of(entry->bytes, entry->key_bytes), &path);
+/* --- removing many items ---------------------------------------------------------------------- */
+
+/* The number of items from that of a path to the end of its leaf, but at most `count`. */
+static int rest_of_leaf(const rl_path *path, size_t count) {
+    int rest = path->nodes[0]->count - path->at[0];
+    return (size_t)rest < count ? rest : (int)count;
+}
+
+static uint64_t run_of_marks(int at, int count) { return ((1ull << count) - 1) << at; }
+
+/* Removes the marked entries of a leaf of `by_hash`, none of which is in `by_number`.  The pool is
+ * reserved. */
+static void take_out_marked(rl_keyspace *items, rl_path *path, uint64_t marks) {
+    rl_entry *entries[RL_TREE_FAN + 1];
+    int count = 0;
+    if (marks == 0) return;
+    for (int i = 0; i < path->nodes[0]->count; i++) {
+        entries[count] = path->nodes[0]->items[i].to;
+        count += (int)(marks >> i & 1);
     }
-    take_out(&change->items, &path);
-    return 1;
+    rl_tree_remove_marked(&items->table.by_hash, path, marks);
+    for (int i = 0; i < count; i++) forget(items, entries[i]);
+}
+
+/* Removes items of a table that has them in both trees, one by one. */
+static int remove_listed(rl_keyspace *items, size_t position, size_t count) {
+    rl_path path;
+    rl_key keys[RL_TREE_WARM_MAX];
+    uint64_t hashes[RL_TREE_WARM_MAX];
+    rl_tree_at(items->table.by_number, position, &path);
+    int wanted = rest_of_leaf(&path, count < RL_TREE_WARM_MAX ? count : RL_TREE_WARM_MAX), done = 0;
+    for (int i = 0; i < wanted; i++) {
+        const rl_entry *entry = rl_path_item(&path)[i].to;
+        keys[i] = rl_key_of(entry->bytes, entry->key_bytes);
+        hashes[i] = keys[i].hash;
+    }
+    rl_tree_warm(items->table.by_hash, hashes, (size_t)wanted);
+    while (done < wanted && rl_keyspace_remove(items, keys[done]) > 0) done++;
+    return done > 0 ? done : -1;
+}
+
+int rl_change_remove_at(rl_change *change, size_t position, size_t count) {
+    rl_path path;
+    rl_keyspace *items = &change->items;
+    if (change->kind == RL_HASH || change->kind == RL_SORTED_SET) {
+        return remove_listed(items, position, count);
+    }
+    if (rl_pool_reserve() != 0) return -1;
+    rl_tree_at(items->table.by_hash, position, &path);
+    int removed = rest_of_leaf(&path, count);
+    if (removed == 1) {
+        take_out(items, &path); /* the pop of a queue, for which marks are slower */
+    } else {
+        take_out_marked(items, &path, run_of_marks(path.at[0], removed));
+    }
+    return removed;
+}
+
+int rl_change_remove_equal(
+    rl_change *change, size_t position, size_t count, int reverse, const void *value, uint32_t size,
+    size_t *left
+) {
+    rl_path path;
+    rl_node *root = change->items.table.by_hash;
+    if (rl_pool_reserve() != 0) return -1;
+    rl_tree_at(root, reverse ? rl_tree_count(root) - 1 - position : position, &path);
+    const rl_node *leaf = path.nodes[0];
+    uint64_t marks = 0;
+    int visited = 0;
+    for (int at = path.at[0]; at >= 0 && at < leaf->count; at += reverse ? -1 : 1) {
+        const rl_entry *entry = leaf->items[at].to;
+        if (entry->value_bytes == size && memcmp(entry->bytes, value, size) == 0) {
+            marks |= 1ull << at;
+            --*left;
+        }
+        if ((size_t)++visited == count || *left == 0) break;
+    }
+    take_out_marked(&change->items, &path, marks);
+    return visited;
+}
+
+/* Whether an entry comes before another in `by_number`. */
+RL_INLINE int precedes(const rl_entry *one, const rl_entry *other) {
+    if (one->number != other->number) return one->number < other->number;
+    uint32_t size = one->key_bytes < other->key_bytes ? one->key_bytes : other->key_bytes;
+    int order = memcmp(one->bytes, other->bytes, size);
+    return order != 0 ? order < 0 : one->key_bytes < other->key_bytes;
+}
+
+/* The leaf that is so far to the right of a path's, under the same parent; or else the path's own. */
+static const rl_node *sibling(const rl_path *path, int distance) {
+    if (path->depth < 2 || path->at[1] + distance >= path->nodes[1]->count) return path->nodes[0];
+    return path->nodes[1]->items[path->at[1] + distance].to;
+}
+
+int rl_filter_step(rl_filter *filter) {
+    rl_path path;
+    rl_table *table = &filter->items->table;
+    if (rl_pool_reserve() != 0) return -1;
+    if (filter->count > 0) {
+        rl_tree_at(table->by_number, filter->start, &path);
+        int removed = rest_of_leaf(&path, filter->count);
+        rl_tree_remove_marked(&table->by_number, &path, run_of_marks(path.at[0], removed));
+        filter->count -= (size_t)removed;
+        return removed;
+    }
+    if (rl_tree_at(table->by_hash, filter->position, &path) == NULL) return 0;
+    const rl_node *leaf = path.nodes[0];
+    uint64_t marks = 0;
+    int visited = leaf->count - path.at[0];
+    /* The entries lie all over the memory, so those of the next leaf are fetched meanwhile. */
+    const rl_node *next = sibling(&path, 1), *after_next = sibling(&path, 2);
+    for (int at = 0; at < after_next->count; at += 4) rl_prefetch(&after_next->items[at]);
+    for (int at = 0; at < next->count; at++) rl_prefetch(next->items[at].to);
+    for (int at = path.at[0]; at < leaf->count; at++) {
+        const rl_entry *entry = leaf->items[at].to;
+        int stays = precedes(entry, filter->first) | precedes(filter->last, entry);
+        marks |= (uint64_t)!stays << at;
+        filter->position += (size_t)stays;
+    }
+    take_out_marked(filter->items, &path, marks);
+    return visited;
 }

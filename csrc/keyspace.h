@@ -137,8 +137,31 @@ int rl_change_append(rl_change *change, const uint8_t *id, const void *value, ui
 /* Sets one of a stream's metadata, or removes it if `value` is NULL. */
 int rl_change_meta(rl_change *change, rl_key name, const void *value, uint32_t size);
 
-/* Removes the item at a position, which exists: for a hash or a sorted set, one in `by_number`. */
-int rl_change_remove_at(rl_change *change, size_t position);
+/* The three functions below do no more than one leaf's work, so callers repeat them. */
+
+/* Removes 1 ... `count` items from a position on, and returns how many.  The position exists: for a
+ * hash or a sorted set, it is one in `by_number`. */
+int rl_change_remove_at(rl_change *change, size_t position, size_t count);
+
+/* Visits 1 ... `count` elements of a list from an existing position on, and returns how many.  With
+ * `reverse`, positions count from the tail.  It removes those that equal `value`, and subtracts
+ * their number from `*left`.  It stops when that is 0, which it is not at first. */
+int rl_change_remove_equal(
+    rl_change *change, size_t position, size_t count, int reverse, const void *value, uint32_t size,
+    size_t *left
+);
+
+/* The removal of a long range from a sorted set, by one pass over all its members.  That spares a
+ * search for each removed one.  Until it is done, `items` may only be cleared. */
+typedef struct rl_filter {
+    rl_keyspace *items;           /* a copy of the sorted set */
+    const rl_entry *first, *last; /* of the range; the original keeps them alive */
+    size_t start, count;          /* what `by_number` still has of the range */
+    size_t position;              /* `by_hash` has nothing of the range before it */
+} rl_filter;
+
+/* Returns the number of members that it has visited, or 0 when the removal is done. */
+int rl_filter_step(rl_filter *filter);
 
 /* How many of the first `count` entries of a tree are in a slot. */
 size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot);

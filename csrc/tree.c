@@ -350,10 +350,8 @@ static int join(rl_node *node, int at) {
     return 1;
 }
 
-void rl_tree_remove(rl_node **root, rl_path *path) {
-    rl_tree_unshare(root, path);
-    count_along(path, -1, -(int)plain_of(path->nodes[0], path->at[0]));
-    take_item(path->nodes[0], path->at[0]);
+/* Restores the invariants along a path whose leaf has lost items. */
+static void rebalance(rl_node **root, rl_path *path) {
     for (int height = 1; height < path->depth; height++) {
         rl_node *node = path->nodes[height], *child = path->nodes[height - 1];
         int at = path->at[height];
@@ -370,6 +368,29 @@ void rl_tree_remove(rl_node **root, rl_path *path) {
         *root = top->count == 0 ? NULL : top->items[0].to;
         free_node(top);
     }
+}
+
+void rl_tree_remove(rl_node **root, rl_path *path) {
+    rl_tree_unshare(root, path);
+    count_along(path, -1, -(int)plain_of(path->nodes[0], path->at[0]));
+    take_item(path->nodes[0], path->at[0]);
+    rebalance(root, path);
+}
+
+void rl_tree_remove_marked(rl_node **root, rl_path *path, uint64_t marks) {
+    rl_tree_unshare(root, path);
+    rl_node *leaf = path->nodes[0];
+    int is_mixed = leaf->plain > 0 && leaf->plain < leaf->total, kept = 0, plain = 0;
+    for (int i = 0; i < leaf->count; i++) {
+        int is_marked = (int)(marks >> i & 1);
+        if (is_mixed && is_marked) plain += (int)plain_of(leaf, i);
+        leaf->items[kept] = leaf->items[i];
+        kept += !is_marked;
+    }
+    int removed = leaf->count - kept;
+    count_along(path, -removed, leaf->plain == leaf->total ? -removed : -plain);
+    leaf->count = (uint8_t)kept;
+    rebalance(root, path);
 }
 
 /* --- freeing ---------------------------------------------------------------------------------- */

@@ -90,6 +90,9 @@ void rl_tree_renumber(rl_path *path, uint64_t number);
 void rl_tree_insert(rl_node **root, rl_path *path, uint64_t rank, rl_entry *entry, int owns);
 void rl_tree_remove(rl_node **root, rl_path *path);
 
+/* Removes several entries of a path's leaf: the item at i, if bit i of `marks` is set. */
+void rl_tree_remove_marked(rl_node **root, rl_path *path, uint64_t marks);
+
 /* Gives up a reference in O(1).  Memory is freed by rl_tree_sweep. */
 void rl_tree_drop(rl_node *root);
 

@@ -640,7 +640,7 @@ cdef class Keyspace(Table):
                 _done(c.rl_change_insert(&change, min(position, length), _data(each), _size(each)))
                 length += 1
             if removed:
-                _done(c.rl_change_remove_at(&change, position + 1))
+                _done(c.rl_change_remove_at(&change, position + 1, 1))
         finally:
             c.rl_change_close(&change)
         return length
@@ -673,14 +673,63 @@ cdef class Keyspace(Table):
         cdef rl_entry *entry = self._find(key)
         if entry == NULL:
             return 0
-        cdef size_t _, length = self._open(&change, key, c.rl_entry_kind(entry) or c.RL_LIST)
+        cdef size_t done = 0, length = self._open(&change, key, c.rl_entry_kind(entry) or c.RL_LIST)
         count = min(count, length - min(start, length))
         try:
-            for _ in range(count):
-                _done(c.rl_change_remove_at(&change, start))
+            while done < count:
+                done += _done(c.rl_change_remove_at(&change, start, count - done))
         finally:
             c.rl_change_close(&change)
         return count
+
+    def remove_equal(self, key, element, size_t start, size_t count, size_t most, bint reverse):
+        """Visit up to `count` elements of a list like `listed`, and remove the first `most` that
+        equal `element`.  Returns how many it has removed."""
+        cdef rl_change change
+        cdef uint32_t size = _size(element)
+        cdef size_t visited = 0, left = most, length = self._open(&change, key, c.RL_LIST)
+        count = min(count, length - min(start, length))
+        try:
+            while visited < count and left:
+                visited += _done(c.rl_change_remove_equal(
+                    &change, start + visited - (most - left), count - visited, reverse,
+                    _data(element), size, &left,
+                ))
+        finally:
+            c.rl_change_close(&change)
+        return most - left
+
+    def removing_ranks(self, key, size_t start, size_t count, size_t step):
+        """Remove some, but not all, members of a sorted set, by one pass over all of them.
+
+        It yields after about every `step` members.  The key changes only after the last pause, and
+        must not be changed by others until then.
+        """
+        cdef rl_path path
+        cdef c.rl_filter removal
+        cdef c.rl_collection held
+        cdef size_t visited = 0, more = 1
+        value = self.get(key)
+        if type(value) is not SortedSet:
+            raise WrongTypeError(f"{key!r} holds a {self.type_of(key)}")
+        cdef SortedSet original = value, kept = self.get(key)
+        cdef size_t length = len(original)
+        if not 0 < count < length or start > length - count:
+            raise IndexError(start)
+        removal.items = &kept._space
+        removal.first = c.rl_tree_at(original._space.table.by_number, start, &path)
+        removal.last = c.rl_tree_at(original._space.table.by_number, start + count - 1, &path)
+        removal.start, removal.count, removal.position = start, count, 0
+        while more:
+            more = _done(c.rl_filter_step(&removal))
+            visited += more
+            if more and visited >= step:
+                visited = 0
+                yield
+        held.table = kept._space.table
+        _done(c.rl_keyspace_put(
+            &self._space, _key(key), &held, c.RL_TAG(c.RL_SORTED_SET), c.RL_SAME_NUMBER
+        ))
 
     def append(self, key, id, fields):
         """Add an entry to a stream, with an id above its `last_id`.  If `fields` is None, only

@@ -93,7 +93,19 @@ cdef extern from "keyspace.h":
         rl_change *change, const uint8_t *id, const void *value, uint32_t size
     ) noexcept
     int rl_change_meta(rl_change *change, rl_key name, const void *value, uint32_t size) noexcept
-    int rl_change_remove_at(rl_change *change, size_t position) noexcept
+    int rl_change_remove_at(rl_change *change, size_t position, size_t count) noexcept
+    int rl_change_remove_equal(
+        rl_change *change, size_t position, size_t count, bint reverse, const void *value,
+        uint32_t size, size_t *left
+    ) noexcept
+    ctypedef struct rl_filter:
+        rl_keyspace *items
+        const rl_entry *first
+        const rl_entry *last
+        size_t start
+        size_t count
+        size_t position
+    int rl_filter_step(rl_filter *filter) noexcept
     size_t rl_count_in_slot(rl_node *root, size_t count, uint32_t slot) noexcept
 
 cdef extern from "cut.h" nogil:

@@ -40,8 +40,11 @@ static int change_items(
     int result = rl_change_open(&change, space, key, kind);
     if (result < 0) return result;
     size_t count = rl_tree_count(change.items.table.by_hash);
-    if (value == NULL) {
-        result = count == 0 ? 0 : rl_change_remove_at(&change, (size_t)rand() % count);
+    size_t most = rand() % 50 ? 1 : 70;
+    if (value == NULL && count > 0 && kind == RL_LIST && rand() % 4 == 0) {
+        result = rl_change_remove_equal(&change, (size_t)rand() % count, 70, rand() % 2, "", 0, &most);
+    } else if (value == NULL) {
+        result = count == 0 ? 0 : rl_change_remove_at(&change, (size_t)rand() % count, most);
     } else if (kind == RL_LIST) {
         result = rl_change_insert(&change, (size_t)rand() % (count + 1), value, size);
     } else if (kind == RL_STREAM) {

@@ -103,6 +103,8 @@ def churn(seed: int, most: int) -> None:
                 both("set_meta", b"stream", name, rng.choice(items))
         else:
             both("pop", b"list", len(items), rng.random() < 0.5, rng.choice([1, 500, LONG]))
+            reach = at, rng.choice([1, 70, LONG]), rng.choice([0, 1, 5, LONG]), rng.random() < 0.5
+            both("remove_equal", b"list", rng.choice([b"", b"%d" % (step % 9)]), *reach)
             both("remove_members", b"set", items)
             both("remove_scores", b"zset", items)
             if spaces[1].type_of(b"stream") == "stream":
@@ -133,6 +135,57 @@ def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, most
     before = swept()
     churn(seed, most)
     assert swept() == before
+
+
+def sorted_set(count: int, scores: int) -> Any:
+    """A keyspace with one sorted set that expires, and has a few long members."""
+    space, rng = native.Keyspace(), random.Random(count)
+    for at in range(count):
+        space.set_score(b"zset", b"%d" % at + bytes(0 if at % 99 else 2000), rng.randrange(scores))
+    space.expire(b"zset", 7)
+    return space
+
+
+@pytest.mark.parametrize("scores", [1, 7, 10**6])
+@pytest.mark.parametrize(
+    ("length", "start", "count"),
+    [(2, 0, 1), (60, 1, 58), (5000, 0, 4999), (5000, 1, 4999), (5000, 900, 2500), (5000, 70, 1)],
+)
+def test_one_pass_removes_what_searches_do(
+    length: int, start: int, count: int, scores: int
+) -> None:
+    before = swept()
+    space = sorted_set(length, scores)
+    wanted, copy, whole = space.copy(), space.copy(), seen(space, 0)
+    wanted.remove_range(b"zset", start, count)
+    next(space.removing_ranks(b"zset", start, count, 1))  # abandoned
+    pauses = 0
+    for _ in space.removing_ranks(b"zset", start, count, 500):
+        assert len(space[b"zset"]) == length
+        pauses += 1
+    assert pauses >= (length + count) // (500 + 63)
+    assert all(seen(space, seed) == seen(wanted, seed) for seed in range(3))
+    assert (space.expiry(b"zset"), seen(copy, 0)) == (7, whole)
+    assert space.remove_range(b"zset", 0, length) == length - count
+    assert (len(space), space.value_bytes, space.score_count) == (0, 0, 0)
+    del space, wanted, copy
+    assert swept() == before
+
+
+@pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
+def test_one_pass_needs_a_part_of_a_sorted_set(kernel: Any) -> None:
+    space = kernel.Keyspace()
+    space.push(b"list", [b"a", b"b"], True)
+    for member in (b"a", b"b", b"c"):
+        space.set_score(b"zset", member, 1)
+    for key in (b"list", b"missing"):
+        with pytest.raises(kernel.WrongTypeError):
+            list(space.removing_ranks(key, 0, 1, 9))
+    for start, count in ((0, 0), (0, 3), (2, 2), (LONG, 1)):
+        with pytest.raises(IndexError):
+            list(space.removing_ranks(b"zset", start, count, 9))
+    list(space.removing_ranks(b"zset", 1, 2, 1))
+    assert list(space[b"zset"]) == [b"a"]
 
 
 @pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])

@@ -452,6 +452,28 @@ class Keyspace(Table):
         self._set(key, Stream(kept, old.last_id, old._meta) if is_stream else List(kept) or None)
         return len(old) - len(kept)
 
+    def remove_equal(
+        self, key: bytes, element: bytes, start: int, count: int, most: int, reverse: bool
+    ) -> int:
+        _check([element])
+        old: List = self._held(key, List)
+        found = old.find(element, start, count, _NEVER, reverse)[1][:most]
+        gone = {len(old) - 1 - at if reverse else at for at in found}
+        if gone:
+            kept = [each for at, each in enumerate(old._items) if at not in gone]
+            self._set(key, List(kept) or None)
+        return len(gone)
+
+    def removing_ranks(self, key: bytes, start: int, count: int, step: int) -> Iterator[None]:
+        old = self.get(key)
+        if type(old) is not SortedSet:
+            raise WrongTypeError(f"{key!r} holds a {self.type_of(key)}")
+        if not 0 < count < len(old) or start > len(old) - count:
+            raise IndexError(start)
+        for _ in range((len(old) + count) // max(step, 1)):
+            yield
+        self.remove_range(key, start, count)
+
     def append(self, key: bytes, id: bytes, fields: bytes | None) -> None:
         _check_id(id)
         if fields is not None:

@@ -204,7 +204,11 @@ def test_the_size_is_near_the_memory(keys: int, items: int) -> None:
     ],
 )
 @needs_speed
-def test_long_ranges_are_removed_in_steps(line: str, left: int) -> None:
+def test_long_ranges_are_removed_in_steps(
+    line: str, left: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # As in a far larger sorted set. `test_removals.py` counts the steps of a pass over all members.
+    monkeypatch.setattr("ringleader.services.store.machine.ranges._SEARCH_COST", 1)
     store, args = filled(1, 5000), line.encode().split()
     steps = store.applying(1, encode_batch(9, [args]))
     counts = [5000, *(len(store.data[args[1]]) for _ in steps), len(store.data[args[1]])]

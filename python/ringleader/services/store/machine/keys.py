@@ -275,6 +275,19 @@ class Keys:
             self.touched(key)
         return result
 
+    def remove_equal(
+        self, key: bytes, element: bytes, start: int, count: int, most: int, reverse: bool
+    ) -> int:
+        """Among `count` elements of a list from a position on, remove the first `most` that equal
+        `element`, and return how many. With `reverse`, positions count from the tail."""
+        try:
+            result = self.data.remove_equal(key, element, start, count, most, reverse)
+        except keyspace.WrongTypeError:
+            raise CommandError(WRONG_TYPE) from None
+        if result:
+            self.touched(key, result)
+        return result
+
     def add_members(self, key: bytes, members: list[bytes]) -> int:
         """Add members to a set, and count the new ones."""
         try:
@@ -416,13 +429,14 @@ class Keys:
             self.touched(key)
         return True
 
-    def touched(self, key: bytes) -> None:
+    def touched(self, key: bytes, times: int = 1) -> None:
         """Record that a key was modified, so that transactions which watch it fail.
 
-        Every write calls this, directly or through another method of this class.
+        Every write calls this, directly or through another method of this class. Versions are
+        replicated, so a released command never changes how many `times` it touches a key.
         """
         if key in self.watched:
-            self.watch_version += 1
+            self.watch_version += times
             self.watched[key] = self.watch_version
         if key in self.awaited:
             self.awaited[key]()

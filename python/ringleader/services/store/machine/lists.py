@@ -272,15 +272,16 @@ def lrem(store: Keys, args: list[bytes]) -> Steps[Reply]:
 
     A positive count removes the first ones, a negative count the last ones, and 0 all of them.
     """
-    key, count = args[1], integer(args[2])
-    elements = store.list_at(key)
-    if elements is None:
-        return 0
-    removed, reverse = 0, count < 0
-    matches = _matches(elements, args[3], reverse, 0, abs(count) or INT64_MAX, INT64_MAX)
-    for number, found in enumerate(matches):
-        if number:
+    key, count, element = args[1], integer(args[2]), args[3]
+    length = _length(store, key)
+    removed, most = 0, min(abs(count) or length, length)
+    # Only elements of the same size are compared.
+    step = min(STORE_STEP_ITEMS, STORE_STEP_BYTES // (len(element) + 1) + 1)
+    for visited in range(0, length, step):
+        if visited:
             yield None
-        for position in found:  # a position in `elements`, which still has the removed ones
-            removed += store.remove_range(key, position if reverse else position - removed, 1)
+        start = visited - removed
+        removed += store.remove_equal(key, element, start, step, most - removed, count < 0)
+        if removed == most:
+            break
     return removed

@@ -19,9 +19,9 @@ class _QueueKeys(Keys):  # type: ignore[misc]
     __slots__ = ("report",)
     report: Callable[[bytes], None]
 
-    def touched(self, key: bytes) -> None:
+    def touched(self, key: bytes, times: int = 1) -> None:
         """Record and report that a key was modified."""
-        super().touched(key)
+        super().touched(key, times)
         self.report(key)
 
 
