@@ -6,7 +6,6 @@ ringleader.consensus.log explains the design and lists the guarantees.
 """
 
 cimport cython
-cimport numpy as cnp
 from cpython.buffer cimport PyBuffer_FillInfo, PyObject_CheckBuffer
 from cpython.bytes cimport (
     PyBytes_AS_STRING,
@@ -48,7 +47,7 @@ from csrc.pyitems cimport (
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from ringleader._native.log cimport Block  # names its own .pxd, so that builds depend on it
 
-import numpy as np
+from numbers import Integral
 
 from ringleader.errors import (
     BlockError,
@@ -61,7 +60,15 @@ from ringleader.errors import (
     VersionError,
 )
 
-cnp.import_array()
+# Only the columns need NumPy, and a node reads none. `cimport numpy` would import it at once.
+cdef extern from "numpy/arrayobject.h":
+    ctypedef Py_ssize_t npy_intp
+    ctypedef struct PyArrayObject
+    enum: NPY_ARRAY_WRITEABLE, NPY_UINT8, NPY_UINT64
+    int PyArray_ImportNumPyAPI() except -1
+    object PyArray_SimpleNewFromData(int dimensions, npy_intp *shape, int type_number, void *data)
+    void PyArray_CLEARFLAGS(PyArrayObject *array, int flags)
+    int PyArray_SetBaseObject(PyArrayObject *array, object stolen) except -1
 
 assert RL_BLOCK_BYTES_MAX == 1073741824  # the default of max_bytes, which has to be a literal
 
@@ -255,20 +262,24 @@ cdef _Window window(object owner, rl_arena *held, const void *data, size_t size)
     return made
 
 
-cdef object array(object owner, int type_number, const void *data, cnp.npy_intp count):
+cdef object array(object owner, int type_number, const void *data, npy_intp count):
     """A read-only array over `owner`'s memory. Five times as fast as np.frombuffer."""
-    made = cnp.PyArray_SimpleNewFromData(1, &count, type_number, <void *>data)
-    cnp.PyArray_CLEARFLAGS(made, cnp.NPY_ARRAY_WRITEABLE)
-    cnp.set_array_base(made, owner)
+    if count == 0:
+        owner, data = b"", &nothing  # an empty array keeps no memory alive
+    PyArray_ImportNumPyAPI()
+    made = PyArray_SimpleNewFromData(1, &count, type_number, <void *>data)
+    PyArray_CLEARFLAGS(<PyArrayObject *><PyObject *>made, NPY_ARRAY_WRITEABLE)
+    Py_INCREF(owner)
+    PyArray_SetBaseObject(<PyArrayObject *><PyObject *>made, owner)
     return made
 
 
 cdef inline object word_array(object owner, const void *data, size_t size):
-    return array(owner, cnp.NPY_UINT64, data, <cnp.npy_intp>(size // 8)) if size else _no_words
+    return array(owner, NPY_UINT64, data, <npy_intp>(size // 8))
 
 
 cdef inline object byte_array(object owner, const void *data, size_t size):
-    return array(owner, cnp.NPY_UINT8, data, <cnp.npy_intp>size) if size else _no_bytes
+    return array(owner, NPY_UINT8, data, <npy_intp>size)
 
 
 cdef object window_words(_Window of):
@@ -277,11 +288,6 @@ cdef object window_words(_Window of):
 
 cdef object window_bytes(_Window of):
     return byte_array(of, of.data, <size_t>of.size)
-
-_no_words = np.empty(0, dtype=np.uint64)
-_no_words.flags.writeable = False
-_no_bytes = np.empty(0, dtype=np.uint8)
-_no_bytes.flags.writeable = False
 
 
 cdef inline void replace_item(tuple pair, Py_ssize_t at, object item):
@@ -469,7 +475,7 @@ cdef class Block:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
         exact = exact_payloads(payload_list(payloads))
         items = items_of(exact, &count)
-        if isinstance(terms, (int, np.integer)):
+        if isinstance(terms, (int, Integral)):
             listed = None
             read_word(terms, &word)
         else:
@@ -530,11 +536,13 @@ cdef class Block:
     @property
     def terms(self):
         """Each entry's term, with CONTROL_BIT set for a control entry."""
+        import numpy as np
         return np.frombuffer(self.data, "<u8", self.c.count, RL_BLOCK_HEADER_BYTES)
 
     @property
     def ends(self):
         """Where each payload ends in `payload`."""
+        import numpy as np
         return np.frombuffer(
             self.data, "<u8", self.c.count, RL_BLOCK_HEADER_BYTES + 8 * self.c.count
         )
@@ -547,6 +555,7 @@ cdef class Block:
     @property
     def payload(self):
         """All payloads, concatenated."""
+        import numpy as np
         return np.frombuffer(self.data, np.uint8)[
             RL_BLOCK_HEADER_BYTES + RL_BLOCK_ENTRY_BYTES * self.c.count:
         ]

@@ -15,8 +15,6 @@ from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 
 from operator import index as _index
 
-import numpy as np
-
 from ringleader import limits
 from ringleader.errors import LimitError, RowError, SettingError, SettingTypeError
 
@@ -144,15 +142,15 @@ def committed_map(tuple voters not None, match not None, quorum):
 
 
 cdef Py_ssize_t _ROWS_MAX = limits.GROUPS_MAX
-cdef object _NONE_FIRED = np.empty(0, dtype=np.uint32)
-_NONE_FIRED.flags.writeable = False
 
 
 cdef object _new_rows(size_t count):
+    import numpy as np  # only timers need it, and a node has none of them
     return np.empty(count, dtype=np.uint32)
 
 
 cdef bint _is_array(object o):
+    import numpy as np
     return isinstance(o, np.ndarray)
 
 
@@ -169,10 +167,13 @@ cdef class Timers:
     cdef uint8_t[::1] _soon
     cdef uint16_t[::1] _later
     cdef uint32_t[::1] _fired
+    cdef object _none_fired
     cdef Py_ssize_t _rows
     cdef readonly uint64_t now
 
     def __cinit__(self, *args, **kwargs):
+        self._none_fired = _new_rows(0)
+        self._none_fired.flags.writeable = False
         self._make_room(0)
 
     def __init__(self, rows):
@@ -182,6 +183,7 @@ cdef class Timers:
         self._make_room(wanted)
 
     cdef int _make_room(self, Py_ssize_t rows) except -1:
+        import numpy as np
         cdef size_t room = rl_timers_room(<size_t>max(rows, 1))
         cdef uint8_t[::1] soon = np.zeros(room, dtype=np.uint8)
         cdef uint16_t[::1] later = np.zeros(room, dtype=np.uint16)
@@ -250,7 +252,7 @@ cdef class Timers:
         cdef uint32_t[::1] out
         self.now += 1
         if count == 0:
-            return _NONE_FIRED
+            return self._none_fired
         fired = _new_rows(count)
         out = fired
         memcpy(&out[0], &self._fired[0], count * sizeof(uint32_t))

@@ -23,11 +23,9 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from itertools import combinations, product
-from typing import Any, Final, Literal, NoReturn, TypeAlias, final
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, TypeAlias, final
 
-import numpy as np
-from numpy.typing import NDArray
-
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     OutputError,
     OutputTypeError,
@@ -37,6 +35,12 @@ from ringleader.errors import (
 )
 from ringleader.kernels import quorum as _kernel
 from ringleader.limits import QUORUMS_CHECKED_MAX, VOTERS_MAX
+
+if TYPE_CHECKING:
+    import numpy as np
+    import numpy.typing as npt
+else:  # a node uses this module, but no function on arrays
+    np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
 
 __all__ = [
     "AtLeast",
@@ -684,10 +688,10 @@ def _as_system(voters: Iterable[NodeId] | QuorumSystem) -> QuorumSystem | None:
 
 
 def committed_groups(
-    match: NDArray[np.uint64],
+    match: npt.NDArray[np.uint64],
     quorum: int | None = None,
-    out: NDArray[np.uint64] | None = None,
-) -> NDArray[np.uint64]:
+    out: npt.NDArray[np.uint64] | None = None,
+) -> npt.NDArray[np.uint64]:
     """Compute the committed index of many groups in one call.
 
     Args:
@@ -715,12 +719,12 @@ def committed_groups(
 
 
 def committed_joint_groups(
-    incoming: NDArray[np.uint64],
-    outgoing: NDArray[np.uint64],
+    incoming: npt.NDArray[np.uint64],
+    outgoing: npt.NDArray[np.uint64],
     incoming_quorum: int | None = None,
     outgoing_quorum: int | None = None,
-    out: NDArray[np.uint64] | None = None,
-) -> NDArray[np.uint64]:
+    out: npt.NDArray[np.uint64] | None = None,
+) -> npt.NDArray[np.uint64]:
     """Compute the committed index of many groups that are in joint consensus, in one call.
 
     Args:
@@ -748,10 +752,10 @@ def committed_joint_groups(
 
 
 def vote_groups(
-    ballots: NDArray[np.int8],
+    ballots: npt.NDArray[np.int8],
     quorum: int | None = None,
-    out: NDArray[np.int8] | None = None,
-) -> NDArray[np.int8]:
+    out: npt.NDArray[np.int8] | None = None,
+) -> npt.NDArray[np.int8]:
     """Count the votes in the elections of many groups, in one call.
 
     Args:
@@ -775,7 +779,7 @@ def vote_groups(
 _DIMENSIONS: Final = 2
 
 
-def _checked_rows(array: NDArray[Any], dtype: type[np.generic], name: str) -> NDArray[Any]:
+def _checked_rows(array: npt.NDArray[Any], dtype: type[np.generic], name: str) -> npt.NDArray[Any]:
     if not isinstance(array, np.ndarray) or array.dtype != dtype:
         got = array.dtype if isinstance(array, np.ndarray) else type(array).__name__
         raise SettingTypeError(f"{name} must be a NumPy array of {np.dtype(dtype)}, not {got}")
@@ -785,11 +789,11 @@ def _checked_rows(array: NDArray[Any], dtype: type[np.generic], name: str) -> ND
 
 
 def _checked_out(
-    out: NDArray[Any] | None,
+    out: npt.NDArray[Any] | None,
     dtype: type[np.generic],
     groups: int,
-    inputs: tuple[NDArray[Any], ...],
-) -> NDArray[Any]:
+    inputs: tuple[npt.NDArray[Any], ...],
+) -> npt.NDArray[Any]:
     if out is None:
         return np.empty(groups, dtype)
     if not isinstance(out, np.ndarray) or out.dtype != dtype:
@@ -804,7 +808,7 @@ def _checked_out(
     return out
 
 
-def _majority_unless(quorum: int | None, rows: NDArray[Any]) -> int:
+def _majority_unless(quorum: int | None, rows: npt.NDArray[Any]) -> int:
     if quorum is None:
         return int(rows.shape[1]) // 2 + 1
     if isinstance(quorum, bool) or not isinstance(quorum, int):

@@ -22,14 +22,19 @@ import operator
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-
-import numpy as np
-from numpy.typing import NDArray
+from typing import TYPE_CHECKING
 
 from ringleader import kernels, limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import PolicyError, PolicyTypeError, _only_these, nearest
 from ringleader.placement.node import Node
 from ringleader.placement.values import read_only
+
+if TYPE_CHECKING:
+    import numpy as np
+    import numpy.typing as npt
+else:  # a node uses this module, but no function on arrays
+    np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
 
 #: Saved rings and the kernels use the positions.
 SPREADS = ("node", "zone", "dc", "even-zone", "even-dc")
@@ -273,7 +278,7 @@ class Replicas:
         return kernels.replicas.Rule(groups, dc_of, zone_of, wanted, SPREADS.index(self.spread))
 
 
-def closeness(nodes: Sequence[Node], dc: str, zone: str | None) -> NDArray[np.uint8]:
+def closeness(nodes: Sequence[Node], dc: str, zone: str | None) -> npt.NDArray[np.uint8]:
     """Rank nodes by distance: 0 in the zone, 1 in another zone of the datacenter, 2 elsewhere.
 
     If `zone` is None, all nodes of the datacenter have rank 1.

@@ -132,7 +132,9 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
-    from ringleader.node import serve as process
+    # structlog loads these, and 4 MB with them, for colored tracebacks, which a node never writes.
+    with _hidden("rich.console", "rich.pretty"):
+        from ringleader.node import serve as process
     from ringleader.runtime.config import environment
     from ringleader.runtime.lifecycle.environment import EnvironmentNode
     from ringleader.runtime.lifecycle.spec import NodeSpec
@@ -190,6 +192,18 @@ def _check(spec: NodeSpec, *, is_reload: bool) -> tuple[list[str], str]:
         f"{len(config.layout.of(name))} of them in {data}, and serves clients at "
         f"{node.listen}:{node.listen_port('port')}"
     )
+
+
+@contextlib.contextmanager
+def _hidden(*modules: str) -> Iterator[None]:
+    """Make imports of these modules fail in the `with` block, unless they are loaded already."""
+    absent = [name for name in modules if name not in sys.modules]
+    sys.modules.update(dict.fromkeys(absent))  # type: ignore[arg-type]
+    try:
+        yield
+    finally:
+        for name in absent:
+            del sys.modules[name]
 
 
 @contextlib.contextmanager

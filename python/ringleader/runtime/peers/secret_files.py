@@ -11,7 +11,6 @@ from pathlib import Path
 
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.peers.authority import MEMBERS, Authority, derive_seed
 from ringleader.storage import durable
 
 
@@ -33,6 +32,9 @@ def write_certificates(directory: Path, name: str, secrets: Sequence[str]) -> No
     Raises:
         OSError: a file cannot be written.
     """
+    # X.509 takes 2 MB. Only nodes with secrets need it, and they come here before they serve.
+    from ringleader.runtime.peers.authority import MEMBERS, Authority, derive_seed
+
     authorities, tls = [Authority(derive_seed(it, MEMBERS)) for it in secrets], tls_in(directory)
     durable.make_directory(directory)
     durable.make_directory(directory / identity.CERTIFICATES)
