@@ -22,10 +22,10 @@ from ringleader.replicated.channel import Channel
 from ringleader.replicated.loop_calls import loop_calls
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.context import current, in_command
-from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.hosting.dispatcher import release
 from ringleader.services.objects.methods import KeyedMethod
 from ringleader.services.objects.results import NO_METHOD
+from ringleader.services.objects.signatures import Signature
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class BoundMethod:
             `OBJECT_CALL_TIMEOUT_S` plus the time by which the method's deadline was raised.
     """
 
-    __slots__ = ("_claim", "_has_timeout", "_timeout_s", "channel", "method", "name")
+    __slots__ = ("_claim", "_has_timeout", "_is_plain", "_timeout_s", "channel", "method", "name")
 
     def __init__(
         self,
@@ -62,6 +62,8 @@ class BoundMethod:
             timeout_s = OBJECT_CALL_TIMEOUT_S + max(0.0, method.deadline_s - OBJECT_DEADLINE_S)
         self._timeout_s = timeout_s
         self._claim = claim if method.is_command else None
+        #: Whether a call needs neither a claim's generation nor a second attempt in another form.
+        self._is_plain = claim is None if method.is_command else method.fallback is None
 
     def __repr__(self) -> str:
         kind = "command" if self.method.is_command else "query"
@@ -75,9 +77,17 @@ class BoundMethod:
 
     async def aio(self, /, *args: Any, **kwargs: Any) -> Any:
         """Call the method from asyncio. A command whose task is cancelled applies at most once."""
-        arguments = self.method.pack(args, kwargs)
+        method, channel, calls = self.method, self.channel, loop_calls()
+        arguments = method.pack(args, kwargs)
         del args, kwargs  # the garbage collector would visit them while the call is pending
-        return self.method.unpack(await self.reply_aio(arguments))
+        if not (self._is_plain and channel.is_open and calls.free > 0):
+            return method.unpack(await self.reply_aio(arguments))
+        # The usual call can be sent at once, and saves the cost of a second coroutine.
+        future = calls.send(channel, method, self.name, arguments, monotonic() + self._timeout_s, 0)
+        await future
+        if (reply := future.reply) is None:
+            raise self._error(future.call, future.is_finished)
+        return method.unpack(reply)
 
     def with_key(self, key: str, /) -> BoundMethod:
         """Return this command with an idempotency key, such as the id of an order.
@@ -165,22 +175,16 @@ class BoundMethod:
             timeout_s = self._timeout_once_open(begun_s)
         calls = loop_calls()
         claim = 0 if self._claim is None else self._generation(self._claim)
-        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, calls.done, claim)
+        deadline_s = monotonic() + timeout_s
         if calls.free <= 0 and not await calls.wait_for_room(timeout_s):
             raise self._not_sent(
                 f"it waited {timeout_s:g} s behind {OBJECT_PENDING_CALLS_MAX} pending calls"
             )
-        finished, is_finished = calls.begin(call), False
-        try:
-            channel.submit(call)
-            is_finished = await finished
-        finally:
-            calls.end(call)
-            if not is_finished:
-                channel.cancel(call)
-        if is_finished and call.error is None and call.reply is not None:
-            return call.reply
-        raise self._error(call, is_finished)
+        future = calls.send(channel, self.method, self.name, arguments, deadline_s, claim)
+        await future
+        if future.reply is None:
+            raise self._error(future.call, future.is_finished)
+        return future.reply
 
     def _opening(self) -> tuple[concurrent.futures.Future[None], float, float]:
         """Return the future of the channel's opening, how long to wait for it, and the time."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any
@@ -24,6 +25,13 @@ class Journal:
     def write(self, line: int) -> int:
         self.lines.append(line)
         return len(self.lines) - 1
+
+
+class Forgetful(ClientSession):
+    """Takes a lost request for a refused one."""
+
+    def lost(self, request: Request, now_s: float, reason: str = "") -> None:
+        self.refused(request, now_s, reason)
 
 
 def run_with_faults(seed: int) -> set[type]:
@@ -90,12 +98,12 @@ def create_unknown_sessions(table: SessionTable[bytes], id: Any, now_ms: int) ->
         (SessionTable, "find", create_unknown_sessions),
         (Session, "may_apply", lambda self, n: n <= self.watermark or n - 1 in self.results),
         (Session, "may_apply", lambda self, n: n >= self.watermark),
-        (ClientSession, "lost", ClientSession.refused),
+        (sys.modules[__name__], "ClientSession", Forgetful),
     ],
     ids=["unknown session", "below the watermark", "gap", "unknown outcome"],
 )
 def test_breaking_a_rule_is_noticed(
-    monkeypatch: pytest.MonkeyPatch, owner: type, name: str, broken: Any
+    monkeypatch: pytest.MonkeyPatch, owner: object, name: str, broken: Any
 ) -> None:
     monkeypatch.setattr(owner, name, broken)
     with pytest.raises(AssertionError, match="a command applied"):

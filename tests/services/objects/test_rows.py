@@ -15,6 +15,8 @@ from support.object_shard import Item, Shard, Shop, restored
 
 from ringleader.consensus.ready import BytesSource
 from ringleader.errors import FormatError
+from ringleader.limits import SESSION_RESULTS_MAX
+from ringleader.runtime.groups.sessions import Session
 from ringleader.services.objects import entries, snapshots
 from ringleader.services.objects.codec import codec_of
 from ringleader.services.objects.copies import LiveCopy
@@ -93,6 +95,18 @@ def test_the_recorded_bytes_are_written_and_read() -> None:
     assert (shop, machine.count) == (Shop(5, {}, [Item("tea", 2.5), Item("milk")]), 2)
     for (kind, value), data in zip(VALUES, vectors["values"], strict=True):
         assert repr(codec_of(kind, "x").load(decode(bytes.fromhex(data)))) == repr(value)
+
+
+def test_a_run_stops_at_a_gap_and_at_the_end_of_the_window() -> None:
+    machine, last = switched().leader, SESSION_RESULTS_MAX
+    assert machine.rows is not None
+    add = machine.binding.models[""].methods["add"]
+    for numbers in ([last - 1, last, last + 1], [1, 2, 4]):
+        calls = [(number, "", add.fingerprint, 0, add.pack((), {})) for number in numbers]
+        run = Run((1, 1), 1, calls, Session(True, 0, 1, {last - 2: b"\0"}))
+        draft = Draft(1, machine.rows, machine.binding, machine.rows.last, {})
+        CommandJob(machine, draft, (1, 1), [run]).run(Guard(float))
+        assert run.replies == [*map(add.encode_result, (6, 7)), entries.AGAIN]
 
 
 def test_a_replica_needs_no_class_to_follow_the_log() -> None:

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """The caller's side of a client session, as a state machine without I/O or a clock.
 
 Members, clients and the simulator share it. It numbers the commands, sends them in runs, repeats
@@ -32,9 +33,9 @@ from ringleader.limits import (
 )
 from ringleader.runtime.groups.sessions import SessionId
 from ringleader.services.objects import entries
-from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.entries import OMITTED, Args, RunCall, Verb
 from ringleader.services.objects.results import NO_METHOD
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS
 
 

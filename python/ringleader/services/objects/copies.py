@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """A live copy of an object, on which methods run. It is a cache of the object's rows."""
 
 from __future__ import annotations
@@ -14,12 +15,14 @@ from ringleader.limits import (
     OBJECT_SMALL_ROWS_MAX,
 )
 from ringleader.services.objects import results
-from ringleader.services.objects.codec import Misfit
+from ringleader.services.objects.codec import Misfit, is_native
 from ringleader.services.objects.context import current
-from ringleader.services.objects.declarations import Signature
-from ringleader.services.objects.models import Model
+from ringleader.services.objects.fields import HEAD
+from ringleader.services.objects.models import Model, Slot
 from ringleader.services.objects.pages import Edits
 from ringleader.services.objects.rows import ObjectRows
+from ringleader.services.objects.signatures import Signature
+from ringleader.services.objects.values import encode
 
 #: The new bytes of rows, or None for those that are deleted.
 RowEdits: TypeAlias = dict[tuple[str, int], bytes | None]
@@ -29,6 +32,44 @@ _set: Final = object.__setattr__
 
 class Abandoned(BaseException):
     """Ends a thread whose method has exceeded its deadline."""
+
+
+class _LiveField:
+    """A field of a live copy, with a short way for values that need no check and no loading.
+
+    Attributes:
+        scalar: the field's class if MessagePack has it, as it has `int`. Otherwise it is None.
+    """
+
+    __slots__ = ("field", "head", "is_immutable", "key", "name", "scalar", "slot")
+
+    def __init__(self, slot: Slot, rows: dict[int, bytes]) -> None:
+        codec = slot.codec
+        self.field: Any = slot.make(codec, rows)
+        self.slot, self.name, self.key, self.head = slot, slot.name, slot.key, (slot.key, HEAD)
+        self.is_immutable = codec.is_immutable
+        self.scalar = codec.classes[0] if is_native(codec) else None
+
+    def compare(self, value: Any, seen: dict[int, Any]) -> Any:
+        """Do the same as `Field.compare`."""
+        if self.is_immutable and value is self.field.value:
+            return None
+        return encode(value) if type(value) is self.scalar else self.field.compare(value, seen)
+
+    def save(self, value: Any, difference: Any, edits: RowEdits) -> int:
+        """Adopt a value's difference, add the changed rows to `edits`, and return their bytes."""
+        field = self.field
+        if type(value) is self.scalar:
+            field.value = value
+            if difference == field.data:
+                return 0
+            field.data = edits[self.head] = difference
+            return len(difference)
+        size, rows = 0, field.save(difference)
+        for id, data in rows.items():
+            edits[self.key, id] = data
+            size += len(data) if data else 0
+        return size
 
 
 class LiveCopy:
@@ -48,7 +89,9 @@ class LiveCopy:
     """
 
     __slots__ = (
+        "_declared",
         "_fields",
+        "_is_custom",
         "_unsaved",
         "exists",
         "instance",
@@ -59,21 +102,20 @@ class LiveCopy:
     )
 
     def __init__(self, model: Model, rows: ObjectRows | None) -> None:
-        self.model = model
+        self.model, self._is_custom = model, model.is_custom
+        self._declared = model.declared
         self.exists, self.is_valid = rows is not None, True
         self.is_large = len(rows or ()) > OBJECT_SMALL_ROWS_MAX
         stored = _by_field(rows or {})
         self.is_complete = stored.keys() <= {slot.key for slot in model.slots}
         #: The rows of the defaults that are not stored yet.
         self._unsaved: RowEdits = {}
-        self._fields = []
+        self._fields: list[_LiveField] = []
         for slot in model.slots:
             if slot.key not in stored:
                 self._unsaved.update({(slot.key, id): data for id, data in slot.default.items()})
             try:
-                self._fields.append(
-                    (slot, slot.make(slot.codec, stored.get(slot.key, slot.default)))
-                )
+                self._fields.append(_LiveField(slot, stored.get(slot.key, slot.default)))
             except MemoryError:
                 raise
             except Exception as error:
@@ -81,7 +123,27 @@ class LiveCopy:
                     f"the stored {model.misfit(slot, error)}: restart the members with the newest "
                     "class"
                 ) from None
-        self.instance = model.build([field.value for _, field in self._fields])
+        self.instance = self._built()
+
+    def _built(self) -> Any:
+        """Return a new instance with the values of the fields."""
+        return self.model.build([live.field.value for live in self._fields])
+
+    def _attributes(self) -> list[Any]:
+        """Return the instance's attribute for each field."""
+        values = []
+        for live in self._fields:
+            values.append(getattr(self.instance, live.name))
+        return values
+
+    def _has_other_attributes(self) -> bool:
+        """Return whether the instance has an attribute that is not a field."""
+        attributes = getattr(self.instance, "__dict__", None)
+        if attributes:
+            for name in attributes:
+                if name not in self._declared:
+                    return True
+        return False
 
     def command(
         self, name: str, method: Signature, arguments: bytes
@@ -117,7 +179,8 @@ class LiveCopy:
             return results.refusal(VersionError, why), False
         except Exception:
             return results.INVALID_ARGUMENTS, False
-        outer, current.name = current.name, name
+        running = current.__dict__  # each use of `current` would look for this thread's part
+        outer, running["name"] = running.get("name"), name
         try:
             value = method.invoke(self.instance, *args)
         except BaseException as error:
@@ -128,10 +191,10 @@ class LiveCopy:
                 return results.refusal(StateError, why), False
             return results.failure(error, method.exceptions), True
         finally:
-            current.name = outer
+            running["name"] = outer
         try:
             result = method.encode_result(value)
-            if method.is_command:
+            if method.check_result is not None:
                 method.check_result(result)
         except Exception as error:
             problem = f"does not have the annotated type ({results.message_of(error)})"
@@ -152,35 +215,33 @@ class LiveCopy:
         """
         model, instance = self.model, self.instance
         try:
-            values = model.state(instance)
+            values = model.state(instance) if self._is_custom else self._attributes()
         except Exception as error:
             raise Misfit(f"the state of {model.name} cannot be read ({error!r})") from None
-        if not model.declared.issuperset(getattr(instance, "__dict__", ())):
+        if self._has_other_attributes():
             model.check_attributes(instance)
         seen: dict[int, Any] = {}
-        differences = []
+        changed = []
         edits: RowEdits = {}
         size = 0
         try:
-            for (slot, field), value in zip(self._fields, values):  # noqa: B905, for speed
-                if (difference := field.compare(value, seen)) is not None:
-                    differences.append((slot, field, difference))
+            for at, live in enumerate(self._fields):
+                if (difference := live.compare(values[at], seen)) is not None:
+                    changed.append((live, values[at], difference))
             self.is_valid = False
-            for slot, field, difference in differences:
-                for id, data in field.save(difference).items():
-                    edits[slot.key, id] = data
-                    size += len(data) if data else 0
-                if not model.is_custom:
-                    _set(instance, slot.name, field.value)
+            for live, value, difference in changed:
+                size += live.save(value, difference, edits)
+                if not self._is_custom and live.field.value is not value:
+                    _set(instance, live.name, live.field.value)
                 if size > OBJECT_CHANGE_BYTES_MAX:
                     raise Misfit(
                         f"changes by more than {OBJECT_CHANGE_BYTES_MAX} bytes: use several "
                         "commands, and keep large data in a dict that is a field of its own"
                     )
-            if model.is_custom and differences:  # `restore` may refer to the replaced values
-                self.instance = model.build([field.value])
+            if self._is_custom and changed:  # `restore` may refer to the replaced values
+                self.instance = self._built()
         except Exception as error:
-            raise model.misfit(slot, error) from None
+            raise model.misfit(live.slot, error) from None
         self.is_valid = True
         if len(edits) > OBJECT_SMALL_ROWS_MAX:
             self.is_large = True
@@ -188,41 +249,40 @@ class LiveCopy:
 
     def undo(self) -> None:
         """Discard what a call has changed, or else clear `is_valid`."""
-        model, instance = self.model, self.instance
+        instance = self.instance
         if not self.is_valid:
             return
-        if model.is_custom:
+        if self._is_custom:
             try:
                 self.is_valid = not self.save()
             except Misfit:
                 self.is_valid = False
             return
         seen: dict[int, Any] = {}
-        for slot, field in self._fields:
+        for live in self._fields:
+            field = live.field
             try:
-                value = getattr(instance, slot.name)
-                if (value is field.value and slot.codec.is_immutable) or field.is_clean(
-                    value, seen
-                ):
+                value = getattr(instance, live.name)
+                if (live.is_immutable and value is field.value) or field.is_clean(value, seen):
                     continue
             except Exception:
                 pass
             field.undo()
-            _set(instance, slot.name, field.value)
-        if not model.declared.issuperset(getattr(instance, "__dict__", ())):
-            self.instance = model.build([field.value for _, field in self._fields])
+            _set(instance, live.name, field.value)
+        if self._has_other_attributes():
+            self.instance = self._built()
 
     def follow(self, edits: RowEdits) -> None:
         """Adopt the changes that commands have made to other copies, or else clear `is_valid`."""
         self.is_valid = False
-        if self.model.is_custom:
+        if self._is_custom:
             return
         changed: dict[str, Edits] = _by_field(edits)
         try:
-            for slot, field in self._fields:
-                if slot.key in changed:
-                    field.follow(changed[slot.key])
-                    _set(self.instance, slot.name, field.value)
+            for live in self._fields:
+                if live.key in changed:
+                    live.field.follow(changed[live.key])
+                    _set(self.instance, live.name, live.field.value)
         except Exception:  # loading the copy again reports the cause
             return
         self.is_valid = True

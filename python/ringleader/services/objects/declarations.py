@@ -8,25 +8,20 @@ from __future__ import annotations
 import dataclasses
 import inspect
 import typing
-from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from collections.abc import Mapping
+from typing import Any
 
 from ringleader.errors import (
     ArgumentError,
     LimitError,
-    RemoteError,
     SchemaError,
     SnapshotRefused,
-    VersionError,
 )
 from ringleader.kernels import hashing
-from ringleader.limits import OBJECT_ARGUMENTS_BYTES_MAX, OBJECT_NAME_BYTES_MAX
+from ringleader.limits import OBJECT_NAME_BYTES_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.decorators import Command, Marked
-from ringleader.services.objects.values import DECODE_ERRORS, encode
-
-_NO_ARGUMENTS: Final = encode(())
+from ringleader.services.objects.signatures import Signature, hints_of
 
 
 def fingerprint_of(description: str) -> int:
@@ -49,153 +44,6 @@ def check_name(name: str) -> None:
         raise ArgumentError(f"the name {name!a} contains a lone surrogate: remove it") from None
     if size > OBJECT_NAME_BYTES_MAX:
         raise LimitError(f"an object's name has {size} bytes: use at most {OBJECT_NAME_BYTES_MAX}")
-
-
-def _hints(target: Any, cls: type, where: str) -> dict[str, Any]:
-    """Return the evaluated annotations of a class, or of one of its functions."""
-    names = None if target is cls else {base.__name__: base for base in reversed(cls.__mro__)}
-    try:
-        return typing.get_type_hints(target, localns=names, include_extras=True)
-    except Exception as error:
-        raise SchemaError(
-            f"the annotations of {where} cannot be evaluated ({error}): define the classes that "
-            "they name at the top of a module, and import them outside `TYPE_CHECKING`"
-        ) from None
-
-
-class Signature(ABC):
-    """The base class of what encodes the arguments and the result of one command or query.
-
-    Attributes:
-        where: the names of the class and the method, for messages.
-        types, returns: the annotations of the parameters by name, and that of the result.
-        description: the signature, from which the fingerprint is made.
-        invoke: runs the function with an instance and the decoded arguments, all by position.
-        arguments: decodes what `pack` returned. It may raise any exception for other bytes.
-        encode_result: encodes what the function returned.
-        fallback: the form of this method to call if the leader does not know this one, or None.
-        fallback_until_s: until this `time.monotonic()`, a query uses `fallback` at once.
-    """
-
-    description: str
-    fingerprint: int
-    arguments: Callable[[bytes], Any]
-    encode_result: Callable[[Any], bytes]
-    _decode_value: Callable[[bytes], Any]
-    fallback: Signature | None = None
-    fallback_until_s = 0.0
-
-    def __init__(
-        self, cls: type, name: str, marked: Marked[..., Any], exceptions: results.Exceptions
-    ) -> None:
-        self.name = name
-        self.is_command = isinstance(marked, Command)
-        self.function: Callable[..., Any] = marked.function
-        self.deadline_s = marked.deadline_s
-        self.exceptions = exceptions
-        self.where = where = f"{cls.__name__}.{name}"
-        parameters = self._parameters()
-        hints = _hints(self.function, cls, where)
-        for needed in (*(parameter.name for parameter in parameters), "return"):
-            if needed not in hints:
-                what = "its result" if needed == "return" else f"the parameter `{needed}`"
-                example = "-> None" if needed == "return" else f"{needed}: int"
-                raise SchemaError(f"{where} has no annotation for {what}: add one, as `{example}`")
-        self.types = {parameter.name: hints[parameter.name] for parameter in parameters}
-        self.returns = hints["return"]
-        self._signature = inspect.Signature(parameters)
-        self._keywords = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
-        self._positional = -1 if self._keywords else len(parameters)
-        self.invoke = self._invoke_with_keywords if self._keywords else self.function
-
-    def _parameters(self) -> list[inspect.Parameter]:
-        """Return the parameters after `self`, or refuse a function that cannot be replicated."""
-        function, where = inspect.unwrap(self.function), self.where
-        if (
-            inspect.iscoroutinefunction(function)
-            or inspect.isasyncgenfunction(function)
-            or inspect.isgeneratorfunction(function)
-        ):
-            raise SchemaError(
-                f"{where} is asynchronous or a generator, but it must finish at once: make it a "
-                f"plain `def` that returns its result. Callers can still await `{self.name}.aio()`"
-            )
-        parameters = list(inspect.signature(self.function).parameters.values())
-        if not parameters:
-            raise SchemaError(f"{where} has no parameter `self`: add it")
-        for each in parameters:
-            if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
-                raise SchemaError(
-                    f"{where} takes any number of arguments in `{each.name}`: take a list or a "
-                    "dict instead"
-                )
-        return parameters[1:]
-
-    def _invoke_with_keywords(self, instance: Any, *args: Any) -> Any:
-        first = len(args) - len(self._keywords)
-        keywords = dict(zip(self._keywords, args[first:], strict=True))
-        return self.function(instance, *args[:first], **keywords)
-
-    def _check_defaults(self) -> None:
-        for each in self._signature.parameters.values():
-            if each.default is not each.empty and (why := self._misfit(each.name, each.default)):
-                raise SchemaError(f"{why}: change the parameter's default or its annotation")
-
-    @abstractmethod
-    def _misfit(self, name: str, value: Any) -> str | None:
-        """Return why a value is not valid for the parameter `name`, or None if it is."""
-
-    @abstractmethod
-    def _encode_arguments(self, args: tuple[Any, ...]) -> bytes:
-        """Encode a value for each parameter, or raise `ArgumentError`."""
-
-    @abstractmethod
-    def check_result(self, result: bytes) -> None:
-        """Raise if the caller could not decode what `encode_result` has returned."""
-
-    def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
-        """Validate and encode the arguments of a call, with the defaults of those that it omits.
-
-        Raises:
-            ArgumentError: the arguments do not fit the signature or the annotations.
-            LimitError: the encoded arguments are too long.
-        """
-        if kwargs or len(args) != self._positional:
-            try:
-                bound = self._signature.bind(*args, **kwargs)
-            except TypeError as error:
-                raise ArgumentError(f"{self.where}{self._signature}: {error}") from None
-            bound.apply_defaults()
-            args = tuple(bound.arguments.values())
-        elif not args:
-            return _NO_ARGUMENTS
-        return self.pack_all(args)
-
-    def pack_all(self, args: tuple[Any, ...]) -> bytes:
-        """Do the same as `pack`, given a value for each parameter in order."""
-        data = self._encode_arguments(args)
-        if len(data) > OBJECT_ARGUMENTS_BYTES_MAX:
-            raise LimitError(
-                f"the arguments of {self.where} have {len(data)} bytes, and the limit is "
-                f"{OBJECT_ARGUMENTS_BYTES_MAX}: divide them among several calls"
-            )
-        return data
-
-    def unpack(self, result: bytes) -> Any:
-        """Return the value in a result of this method, or raise the exception in it."""
-        try:
-            return self._decode_value(result)
-        except DECODE_ERRORS as error:
-            problem = str(error)
-        if not result.startswith(results.FAILED):
-            raise RemoteError(
-                f"{self.where} ran, but its result does not have the annotated type ({problem}): "
-                "correct the method or its annotation"
-            )
-        raised = results.exception(result, self.exceptions)
-        if isinstance(raised, VersionError):
-            raise VersionError(f"`{self.description}` was not run, because {raised}")
-        raise raised
 
 
 class Declaration:
@@ -244,7 +92,7 @@ class Declaration:
         return None if isinstance(found, Marked) else found
 
     def _custom_state(self) -> dict[str, Any]:
-        hints = _hints(self.cls.snapshot, self.cls, f"{self.name}.snapshot")
+        hints = hints_of(self.cls.snapshot, self.cls, f"{self.name}.snapshot")
         if "return" not in hints:
             raise SchemaError(
                 f"{self.name}.snapshot has no annotation for its result: add one, as `-> bytes`"
@@ -258,7 +106,7 @@ class Declaration:
                 f"{self.name} is not a dataclass, so its state is not known: add `@dataclass` and "
                 "annotate its fields, or define `snapshot` and `restore`"
             )
-        hints = _hints(cls, self.cls, self.name)
+        hints = hints_of(cls, self.cls, self.name)
         names = [field.name for field in dataclasses.fields(cls)]
         for name, kind in hints.items():
             is_constant = typing.ClassVar in (kind, typing.get_origin(kind))
@@ -354,7 +202,7 @@ def predecessor(cls: type) -> type | None:
     where = f"{cls.__name__}.upgrade"
     names = list(inspect.signature(upgrade).parameters)
     if inspect.ismethod(upgrade) and len(names) == 1:
-        older = _hints(upgrade, cls, where).get(names[0])
+        older = hints_of(upgrade, cls, where).get(names[0])
         if isinstance(older, type):
             return older
     raise SchemaError(

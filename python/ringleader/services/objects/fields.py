@@ -28,7 +28,6 @@ from ringleader.services.objects.codec import (
     Misfit,
     check_factory,
     check_mapping,
-    is_native,
     note,
     subscript,
 )
@@ -84,12 +83,12 @@ class Field(ABC):
 
 
 class WholeField(Field):
-    """A field whose head holds its whole value."""
+    """A field whose head holds its whole value. `data` is that row."""
 
-    __slots__ = ("_data",)
+    __slots__ = ("data",)
 
     def __init__(self, codec: Codec, rows: dict[int, bytes]) -> None:
-        self.codec, self._data = codec, rows[HEAD]
+        self.codec, self.data = codec, rows[HEAD]
         self.undo()
 
     def compare(self, value: Any, seen: dict[int, Any]) -> Any:
@@ -98,41 +97,22 @@ class WholeField(Field):
         if is_same and self.codec.is_immutable:
             return None
         data = encode(self.codec.dump(value, seen))
-        return None if is_same and data == self._data else data
+        return None if is_same and data == self.data else data
 
     def save(self, difference: bytes) -> Edits:
         """Load the new encoding."""
-        before, self._data = self._data, difference
+        before, self.data = self.data, difference
         self.value = self.codec.load(decode(difference))
         return {} if before == difference else {HEAD: difference}
 
     def follow(self, rows: Edits) -> None:
         """Load the new head."""
-        self._data = rows[HEAD] or b""
+        self.data = rows[HEAD] or b""
         self.undo()
 
     def undo(self) -> None:
         """Load the head again."""
-        self.value = self.codec.load(decode(self._data))
-
-
-class ScalarField(WholeField):
-    """A field of a type that MessagePack has. A value of exactly that type needs no loading."""
-
-    __slots__ = ()
-
-    def compare(self, value: Any, seen: dict[int, Any]) -> Any:
-        """Return the value and its encoding, unless it is the same object."""
-        if value is self.value:
-            return None
-        if type(value) is not self.codec.classes[0]:
-            value = self.codec.dump(value, seen)
-        return value, encode(value)
-
-    def save(self, difference: Any) -> Edits:
-        """Adopt the value."""
-        before, (self.value, self._data) = self._data, difference
-        return {} if before == self._data else {HEAD: self._data}
+        self.value = self.codec.load(decode(self.data))
 
 
 class _PagedField(Field):
@@ -505,7 +485,7 @@ def field_class(codec: Codec, default: Any) -> MakeField:
     ):
         factory = getattr(default, "default_factory", None) if kind is defaultdict else None
         return lambda codec, rows: DictField(codec, rows, factory)
-    return ScalarField if is_native(codec) else WholeField
+    return WholeField
 
 
 def rows_of(
@@ -516,7 +496,7 @@ def rows_of(
     Raises:
         Misfit: the value does not fit the annotation.
     """
-    if make in (WholeField, ScalarField):
+    if make is WholeField:
         yield {HEAD: encode(codec.dump(value, seen))}
         return
     field = make(codec, {})

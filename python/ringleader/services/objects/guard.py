@@ -1,9 +1,9 @@
+# cython: auto_pickle=False
 """The interfaces between work that runs a user's methods, and the threads that do that work."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final, Protocol, TypeAlias
 
 from ringleader.errors import DeadlineExceeded
@@ -16,13 +16,14 @@ Ticket: TypeAlias = tuple[float, float, str]
 _FAILED: Final = results.FAILED[0]
 
 
-@dataclass(slots=True)
 class MethodCounters:
     """Counts how often one replica has run a method, how often it failed, and how long it took."""
 
-    calls: int = 0
-    errors: int = 0
-    seconds: float = 0.0
+    __slots__ = ("calls", "errors", "seconds")
+
+    def __init__(self) -> None:
+        self.calls = self.errors = 0
+        self.seconds = 0.0
 
     def add(self, result: bytes, seconds: float) -> None:
         """Count one call."""
@@ -48,27 +49,28 @@ class Guard:
     def __init__(self, timer: Callable[[], float], *, is_local: bool = False) -> None:
         self.timer = timer
         self.is_local, self.is_revoked = is_local, False
-        self._running: dict[Ticket, bool] = {}
+        #: The running method by its start. Whoever removes it decides, in one atomic step.
+        self._running: dict[float, Ticket] = {}
 
     def begin(self, deadline_s: float, where: str) -> Ticket:
         """Note that a method begins."""
         ticket = self.timer(), deadline_s, where
-        self._running[ticket] = True
+        self._running[ticket[0]] = ticket
         return ticket
 
     def end(self, ticket: Ticket) -> float:
         """Return the time at which a method ends, or raise `Abandoned` if it was revoked."""
-        if not self._running.pop(ticket, False):
+        if self._running.pop(ticket[0], None) is None:
             raise Abandoned
         return self.timer()
 
     def revoke(self, *, at_once: bool = False) -> Ticket | None:
         """Take the job away if its method is overdue, and return that method."""
-        for ticket in [*self._running]:
+        for ticket in self._running.copy().values():
             is_due = at_once or self.timer() > ticket[0] + ticket[1]
-            if is_due and self._running.pop(ticket, False):
+            if is_due and (taken := self._running.pop(ticket[0], None)) is not None:
                 self.is_revoked = True
-                return ticket
+                return taken
         return None
 
 

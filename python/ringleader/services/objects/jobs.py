@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """The leader's work with a user's code: a batch of commands, a query, and an upgrade.
 
 A job runs on another thread than consensus, and changes no replicated state. Commands run on a
@@ -18,17 +19,19 @@ from ringleader.limits import (
     OBJECT_CONVERSION_S,
     OBJECT_DEFAULTS_KEPT,
     OBJECT_QUICK_CALLS,
+    SESSION_RESULTS_MAX,
 )
 from ringleader.runtime.groups.sessions import Session, SessionId
 from ringleader.services.objects import entries, results, rows
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.copies import Abandoned, LiveCopy, RowEdits, evict
 from ringleader.services.objects.entries import AGAIN, BatchId, Change, RunCall
-from ringleader.services.objects.guard import Guard, Ticket, overdue
+from ringleader.services.objects.guard import Guard, MethodCounters, Ticket, overdue
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.methods import KEYED, decode_keyed
 from ringleader.services.objects.models import Binding, Model
 from ringleader.services.objects.rows import DROPPED, KEY_ROW, KEYS, STAGED, ObjectRows, Rows
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 
@@ -91,6 +94,10 @@ class CommandJob:
         self.changes: dict[tuple[str, str], Change] = {}
         self.claim: int | None = None
         self._machine, self._draft = machine, draft
+        self._copies, self._forms = draft.copies, draft.binding.forms
+        #: The method of the last command, and its counters.
+        self._counted: Signature | None = None
+        self._counters = MethodCounters()
         self._newest_claim = machine.claim
         self._ahead = [*draft.ahead.values(), self.changes]
         #: Released programs free an object by resetting it, so there must be a limit to those.
@@ -141,13 +148,17 @@ class CommandJob:
         self, run: Run, session: Session[bytes], guard: Guard, context: CommandContext
     ) -> None:
         session.advance(run.watermark)
-        stored, replies = session.results, run.replies
+        stored, new, replies = session.results, run.new, run.replies
+        # The successor of a command that has just run may apply, if it is within the window.
+        successor, end = None, session.watermark + SESSION_RESULTS_MAX
         for number, name, fingerprint, claim, arguments in run.calls[len(replies) :]:
             result = stored.get(number)
             if result is None:
                 if self._stopped is not None:
                     result, self._stopped = self._stopped, None
-                elif self._is_full() or not session.may_apply(number):
+                elif self._is_full() or not (
+                    successor == number < end or session.may_apply(number)
+                ):
                     replies.append(AGAIN)
                     continue
                 else:
@@ -160,8 +171,9 @@ class CommandJob:
                         result = self._run_keyed(name, arguments, guard)
                     else:
                         result, _ = self._run_command(name, fingerprint, arguments, guard)
-                stored[number] = run.new[number] = result
+                stored[number] = new[number] = result
                 self._size += len(result)
+                successor = number + 1
             replies.append(result)
 
     def _run_keyed(self, name: str, wrapped: bytes, guard: Guard) -> bytes:
@@ -170,11 +182,11 @@ class CommandJob:
             key, fingerprint, arguments = decode_keyed(wrapped)
         except DECODE_ERRORS:
             return results.INVALID_ARGUMENTS
-        if (found := self._draft.binding.forms.get(fingerprint)) is None:
+        if (found := self._forms.get(fingerprint)) is None:
             return results.NO_METHOD
-        id = f"{found[0].kind}:{len(name)}:{name}{key}"
+        id = KEYS, f"{found[0].kind}:{len(name)}:{name}{key}"
         call = hashing.xxh3_64(arguments, fingerprint)
-        if (kept := self._rows(KEYS, id)) is not None:
+        if (kept := self._rows(id)) is not None:
             _, first_call, first_result = rows.decode_key_row(kept[KEY_ROW])
             why = f"the idempotency key {key!r} was used for another call: give each its own key"
             return (
@@ -182,27 +194,29 @@ class CommandJob:
             )
         result, has_effect = self._run_command(name, fingerprint, arguments, guard)
         if has_effect:
-            self._record(KEYS, id, True, {KEY_ROW: encode((self._draft.now_ms, call, result))})
+            self._record(id, True, {KEY_ROW: encode((self._draft.now_ms, call, result))})
         return result
 
     def _run_command(
         self, name: str, fingerprint: int, arguments: bytes, guard: Guard
     ) -> tuple[bytes, bool]:
         """Run a command. Return its result, and False if it was refused or undone."""
-        found, copies = self._draft.binding.forms.get(fingerprint), self._draft.copies
-        if found is None or not found[1].is_command:
+        found, copies = self._forms.get(fingerprint), self._copies
+        if found is None:
             return results.NO_METHOD, False
         model, method = found
+        if not method.is_command:
+            return results.NO_METHOD, False
         key = model.kind, name
         copy = copies.pop(key, None)  # it comes back only if the method ends in time
         if method is model.delete:
-            if exists := self._rows(*key) is not None:
-                self._record(*key, True, None)
+            if exists := self._rows(key) is not None:
+                self._record(key, True, None)
             return method.encode_result(exists), True
         if copy is None:
             evict(copies)
             try:
-                copy = LiveCopy(model, self._rows(*key))
+                copy = LiveCopy(model, self._rows(key))
             except (VersionError, SnapshotRefused) as error:
                 return results.refusal(VersionError, str(error)), False
         is_new = not copy.exists
@@ -216,38 +230,41 @@ class CommandJob:
         )
         seconds = guard.end(ticket) - ticket[0]
         self._seconds += seconds
-        self._machine.counters_of(model, method).add(result, seconds)
+        if method is not self._counted:
+            self._counted, self._counters = method, self._machine.counters_of(model, method)
+        self._counters.add(result, seconds)
         if is_dropped:
-            self._record(*key, True, None)
-            self._record(DROPPED, model.kind, True, {})
+            self._record(key, True, None)
+            self._record((DROPPED, model.kind), True, {})
             return result, True
         if copy.is_valid:
             copies[key] = copy
         if edits or (is_new and copy.exists):
-            self._record(model.kind, name, is_new, edits)
+            self._record(key, is_new, edits)
         return result, edits is not None
 
-    def _record(self, kind: str, name: str, is_new: bool, edits: RowEdits | None) -> None:
-        earlier = self.changes.get((kind, name))
+    def _record(self, key: tuple[str, str], is_new: bool, edits: RowEdits | None) -> None:
+        earlier = self.changes.get(key)
         if earlier is None or earlier[3] is None or is_new or edits is None:
-            self.changes[kind, name] = kind, name, is_new, edits
+            self.changes[key] = key[0], key[1], is_new, edits
             self._size += rows.size_of(edits or {})
             return
         merged = earlier[3]
-        for key, data in edits.items():
-            self._size += len(data or b"") - len(merged.get(key) or b"")
-            merged[key] = data
+        for row, data in edits.items():
+            old = merged.get(row)
+            self._size += (0 if data is None else len(data)) - (0 if old is None else len(old))
+            merged[row] = data
 
-    def _rows(self, kind: str, name: str) -> ObjectRows | None:
+    def _rows(self, key: tuple[str, str]) -> ObjectRows | None:
         """Return a copy of an object's rows in the draft, or None if it does not exist there.
 
         Some of the batches may be committed by now. Applying their changes twice does no harm.
         """
         with self._machine.lock:
-            found = self._draft.rows.get(kind, name)
+            found = self._draft.rows.get(*key)
             found = None if found is None else found.copy()
         for changes in self._ahead:
-            if (change := changes.get((kind, name))) is not None:
+            if (change := changes.get(key)) is not None:
                 found = rows.changed(found, change)
         return found
 

@@ -38,7 +38,7 @@ from ringleader.runtime.groups.sessions import SessionId, SessionTable
 from ringleader.services.objects import entries, results, snapshots
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.copies import may_be_signal
-from ringleader.services.objects.declarations import Signature, fingerprint_of
+from ringleader.services.objects.declarations import fingerprint_of
 from ringleader.services.objects.entries import (
     AGAIN,
     Args,
@@ -54,6 +54,7 @@ from ringleader.services.objects.models import Binding, Catalog, Model
 from ringleader.services.objects.readers import Readers
 from ringleader.services.objects.rows import STAGED, Rows, is_class, size_of
 from ringleader.services.objects.schema import Method, Schema, Version
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 if TYPE_CHECKING:

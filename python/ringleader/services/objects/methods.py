@@ -15,10 +15,11 @@ from ringleader.errors import ArgumentError, LimitError, MisuseError, SchemaErro
 from ringleader.limits import OBJECT_KEY_BYTES_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.codec import Codec, Misfit, codec_of, load_result
-from ringleader.services.objects.declarations import Signature, fingerprint_of
+from ringleader.services.objects.declarations import fingerprint_of
 from ringleader.services.objects.decorators import Marked, command, query
 from ringleader.services.objects.schema import Method
 from ringleader.services.objects.shapes import text_of
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
 #: A coded result begins with this MessagePack extension, which no other result does.
@@ -114,9 +115,6 @@ class CodedMethod(Signature):
 
     def _dump_result(self, value: Any) -> bytes:
         return _CODED + encode(self._dump(self._result, value, self.returns))
-
-    def check_result(self, result: bytes) -> None:
-        """Do nothing, because `encode_result` has checked the value."""
 
     def _load_result(self, result: bytes) -> Any:
         if result.startswith(_CODED):

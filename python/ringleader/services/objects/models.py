@@ -19,16 +19,16 @@ from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
 from ringleader.services.objects.bounded import is_bounded
-from ringleader.services.objects.codec import Codec, Misfit, codec_of
+from ringleader.services.objects.codec import Codec, Misfit, codec_of, is_native
 from ringleader.services.objects.declarations import (
     Declaration,
-    Signature,
     fingerprint_of,
     predecessor,
 )
 from ringleader.services.objects.methods import CodedMethod, built_in
 from ringleader.services.objects.rows import ObjectRows
 from ringleader.services.objects.schema import Schema
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
 _REMEDY: Final = (
@@ -199,7 +199,7 @@ class Model(Declaration):
             slot.key
             for slot in self.slots
             if self.is_custom
-            or slot.make in fields.UNTRACKED
+            or (slot.make in fields.UNTRACKED and not is_native(slot.codec))
             or not _has_immutable_items(slot.codec)
         }
         return sum(len(data) for (key, _), data in rows.items() if key in keys)

@@ -16,11 +16,11 @@ from ringleader.errors import SnapshotRefused, VersionError
 from ringleader.limits import OBJECT_COPY_WAIT_S, OBJECT_NAMES_MAX, OBJECT_ROW_LOAD_S
 from ringleader.services.objects import results
 from ringleader.services.objects.copies import LiveCopy, RowEdits, evict
-from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.entries import AGAIN, Change
 from ringleader.services.objects.guard import Guard, MethodCounters
 from ringleader.services.objects.models import Binding, Model
 from ringleader.services.objects.rows import Rows
+from ringleader.services.objects.signatures import Signature
 
 
 class _Reader:

@@ -28,11 +28,11 @@ from ringleader.limits import (
 from ringleader.services.objects import results, values
 from ringleader.services.objects.declarations import (
     Declaration,
-    Signature,
     fingerprint_of,
     predecessor,
 )
 from ringleader.services.objects.decorators import Marked
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 #: The field number of an object's first piece, which holds all of its fields.
@@ -75,6 +75,8 @@ class Method(Signature):
             self._decode_whole_result if self._returns_records else self._decode_result
         )
         self.encode_result = encode
+        if self.is_command:
+            self.check_result = self._decode_value
         if self.is_command and "float" in result:
             self.encode_result = self._encode_with_floats
         self._check_defaults()
@@ -135,10 +137,6 @@ class Method(Signature):
         if values.loses_data(data, encode(decoded)):
             raise TypeError(f"decoding it {_LOSS}")
         return decoded
-
-    def check_result(self, result: bytes) -> None:
-        """Raise one of `DECODE_ERRORS` if the caller could not decode a result."""
-        self._decode_value(result)
 
 
 class Version(Declaration):

@@ -8,15 +8,12 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from types import FunctionType
 
-from support.injection import Changes, patched
+from support.injection import Changes, Target, file_of, load, patched
 from support.mutants import Mutant, Outcome, Table, main
 
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session, SessionTable
-from ringleader.services.objects.caller import ClientSession
-from ringleader.services.objects.jobs import CommandJob
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.readers import Readers
 from ringleader.services.objects.rows import Rows
@@ -26,6 +23,8 @@ from ringleader.sim.runner import run as run_once
 from ringleader.sim.scenarios.objects.oracle import ObjectOracle
 from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
+#: These are compiled, so a run with a bug in one of them uses a copy of the file.
+CALLER, JOBS = "services/objects/caller.py", "services/objects/jobs.py"
 #: Without the model of the table, only a broken promise to a caller can catch a bug.
 _PROMISES_ONLY: Changes = ((ObjectOracle.applied, "self._check_sessions(machine)", "pass"),)
 
@@ -34,8 +33,12 @@ def run(changes: Changes, consensus: str, seed: int) -> Outcome:
     """Run one seed with `changes` made. After `consensus` may come ", changes", to end replay."""
     consensus, switches = consensus.partition(",")[0], "," in consensus
     settings = Settings(seed, "lan-3", duration_us=3_000_000, consensus=consensus)
+    module = sys.modules[ObjectScenario.__module__]
+    if any(isinstance(target, str) for target, _, _ in changes):
+        in_files = [(it if isinstance(it, str) else file_of(it), *texts) for it, *texts in changes]
+        module, changes = load(module, tuple(in_files)), ()
     with patched(changes):
-        failure = run_once(settings, scenario=ObjectScenario(switches=switches)).failure
+        failure = run_once(settings, scenario=module.ObjectScenario(switches=switches)).failure
     if failure is None:
         return Outcome(seed)
     return Outcome(seed, frozenset({failure.number}), failure.text)
@@ -43,13 +46,13 @@ def run(changes: Changes, consensus: str, seed: int) -> Outcome:
 
 def _bug(
     invariant: int,
-    function: FunctionType,
+    target: Target,
     old: str,
     new: str,
     consensus: str = "raft",
     baseline: Changes = _PROMISES_ONLY,
 ) -> Mutant:
-    return Mutant(((function, old, new),), frozenset({invariant}), consensus, baseline)
+    return Mutant(((target, old, new),), frozenset({invariant}), consensus, baseline)
 
 
 MUTANTS = {
@@ -90,7 +93,7 @@ MUTANTS = {
         16, Session.may_apply, "number - 1 in self.results", "True", "paxos"
     ),
     "rule 4: a command that may have applied moves to a new session": _bug(
-        15, ClientSession._reopen, "if call.may_have_applied:", "if False:"
+        15, CALLER, "if call.may_have_applied:", "if False:"
     ),
     "rule 4: an idle session stays": _bug(
         16, SessionTable.expire, "while sessions and", "while False and", baseline=()
@@ -102,17 +105,17 @@ MUTANTS = {
         16, SessionTable.find, "self._sessions.move_to_end(id)", "pass", baseline=()
     ),
     "rule 5: a lost attempt counts as refused": _bug(
-        15, ClientSession.lost, "call.may_have_applied = True", "pass"
+        15, CALLER, "call.may_have_applied = True", "pass"
     ),
     "rule 5: a later refusal settles a command": _bug(
         15,
-        ClientSession._take_writes,
+        CALLER,
         "call.is_in_flight = True",
         "call.is_in_flight, call.may_have_applied = True, False",
         "paxos",
     ),
     "rule 5: a command in flight is reported as not applied": _bug(
-        15, ClientSession._fail, " or call.is_in_flight", ""
+        15, CALLER, " or call.is_in_flight", ""
     ),
     "a snapshot loses the stored results": _bug(
         5, SessionTable.restore, "watermark, results))", "watermark, {}))"
@@ -136,7 +139,7 @@ MUTANTS = {
         13, Replica.read, " or not self.driver.reads_now()", ""
     ),
     "a local query does not wait for answered commands": _bug(
-        13, ClientSession._on_results, "self.index = max(self.index, index)", "pass"
+        13, CALLER, "self.index = max(self.index, index)", "pass"
     ),
     "a change inside a dict's value is missed": _bug(
         5, _ReadTrackedDict.__getitem__, "self.touched.add(key)", "pass", "raft, changes"
@@ -152,10 +155,10 @@ MUTANTS = {
         "raft, changes",
     ),
     "the leader runs a repeated command again": _bug(
-        15, CommandJob._run_calls, "stored.get(number)", "None", "raft, changes"
+        15, JOBS, "stored.get(number)", "None", "raft, changes"
     ),
     "a reloaded copy lacks the batches in flight": _bug(
-        5, CommandJob._rows, "in self._ahead:", "in ():", "raft, changes"
+        5, JOBS, "in self._ahead:", "in ():", "raft, changes"
     ),
     "a query's copy does not catch up": _bug(
         13, Readers._note, "reader.pending.update(edits)", "pass", "raft, changes"

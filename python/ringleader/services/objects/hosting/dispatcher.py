@@ -51,7 +51,7 @@ class Dispatcher(ABC):
         is_open: whether calls are accepted, which is so between `open` and `close`.
         open_by_s: until this `time.monotonic()`, calls without a timeout wait for `open`.
         error: what calls raise after `close`, or None before it.
-        due: the shards whose sessions may have something to send.
+        due: the shards whose sessions may have something to send. The set is never replaced.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -257,7 +257,8 @@ class Dispatcher(ABC):
     def flush(self) -> None:
         """Send what the sessions have to send. Call this again soon while `due` is not empty."""
         now_s = monotonic()
-        due, self.due = self.due, set()
+        due = [*self.due]
+        self.due.clear()
         for shard in due:
             session = self.sessions[shard]
             if self.can_send(shard):

@@ -153,6 +153,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         """Bind the service to its runtime, and start the watchdog before any command is applied."""
         super().attach(runtime)
         self.calls.attach(runtime)
+        self.inputs = self.calls.due, self.claim.listeners
         runtime.router.read_ms_max = round(1000 * self.catalog.query_s_max)
         self.members = MemberTable(runtime)
         self.workers = Workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)

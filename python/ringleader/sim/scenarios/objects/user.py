@@ -24,9 +24,9 @@ from ringleader.errors import (
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.codec import Misfit
 from ringleader.services.objects.copies import LiveCopy
-from ringleader.services.objects.declarations import Signature
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
 from ringleader.sim import profiles
 from ringleader.sim.cluster import Cluster

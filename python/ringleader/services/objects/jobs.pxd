@@ -1,0 +1,37 @@
+# C types for jobs.py, which documents the fields.
+cimport cython
+
+from ringleader.services.objects.copies cimport LiveCopy
+from ringleader.services.objects.guard cimport Guard, MethodCounters
+from ringleader.services.objects.signatures cimport Signature
+
+
+@cython.final
+cdef class CommandJob:
+    cdef readonly object id
+    cdef readonly list runs
+    cdef readonly Py_ssize_t done
+    cdef readonly dict changes
+    cdef readonly object claim
+    cdef object _machine
+    cdef object _draft
+    cdef dict _copies
+    cdef dict _forms
+    cdef object _counted
+    cdef MethodCounters _counters
+    cdef object _newest_claim
+    cdef list _ahead
+    cdef bint _drops
+    cdef Py_ssize_t _position
+    cdef Py_ssize_t _size
+    cdef double _seconds
+    cdef object _stopped
+
+    cdef bint _is_full(self) except -1
+    @cython.locals(stored=dict, new=dict, replies=list)
+    cdef _run_calls(self, run, session, Guard guard, context)
+    @cython.locals(copies=dict, copy=LiveCopy, edits=dict, ticket=tuple, seconds=double,
+                   method=Signature, found=tuple)
+    cdef tuple _run_command(self, name, fingerprint, arguments, Guard guard)
+    @cython.locals(earlier=tuple, merged=dict)
+    cdef _record(self, tuple key, bint is_new, dict edits)
