@@ -1,8 +1,8 @@
-"""A replicated counter beside PySyncObj: three processes each, which also make the calls.
+"""A replicated counter beside PySyncObj, and a large dict, each in three processes that call it.
 
-In each round, every contestant starts a new group and takes all loads. In the first rounds, its
-leader is then killed. Only one group runs at a time, because an idle group with ticks of 1 ms would
-slow down the others.
+In each round, every contestant starts a new group and takes all loads. Its leader is then killed.
+Election timeouts are random, so further rounds only kill a leader. Only one group runs at a time,
+because an idle group with ticks of 1 ms would slow down the others.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from statistics import median
 
 from bench.cluster.loads import Times, TimesResult
 from bench.objects.group import Group, running
-from bench.objects.member import PYSYNCOBJ
+from bench.objects.member import DICT, PYSYNCOBJ, VALUE_BYTES
 from bench.support.cases import ONLY_PAGE, progress, scaled, wanted
 from bench.support.harness import Absent, Record, Verdict
 from bench.support.peers import missing
 from bench.support.report import figure
 
 OURS, FLOOR = "ringleader", "floor"
-#: PySyncObj at its defaults, and with its best settings.
+#: PySyncObj at its defaults, and with its best settings and our election timeouts.
 DEFAULT_PEER, TUNED_PEER = "PySyncObj", "PySyncObj, tuned"
 KINDS = {OURS: "ours", DEFAULT_PEER: "peer"}
 ROUNDS = scaled(3 if ONLY_PAGE else 5, 1)
@@ -29,8 +29,12 @@ TURN_SECONDS = scaled(0.5 if ONLY_PAGE else 1.0, 0.1)
 WARM_UP_SECONDS = scaled(0.2, 0.02)
 #: The leader is killed this long after the calls begin, and they go on for twice as long.
 KILL_SECONDS = 0.25
-KILL_ROUNDS = 3
+KILL_ROUNDS = scaled(5 if ONLY_PAGE else 11, 1)
 TRIES = 3
+#: The keys of the two dicts, by the names of their objects.
+DICT_KEYS = {"large": scaled(1_000_000, 2_000), "small": 100}
+#: A time within this factor of the peer's is a tie.
+TIE = 1.05
 
 #: What was measured, by the key of its row and by contestant, with one value for each round.
 Values = dict[str, dict[str, list[float]]]
@@ -61,7 +65,7 @@ ROWS = {
     "serial": Row(
         "One command of a replicated object, called at the leader",
         "ms",
-        (Goal(0.015, DEFAULT_PEER), Goal(1.3, TUNED_PEER)),
+        (Goal(0.015, DEFAULT_PEER), Goal(TIE, TUNED_PEER)),
     ),
     "threads": Row("Commands of a replicated object from 32 threads", "/s", (Goal(2, TUNED_PEER),)),
     "pending": Row("Commands of a replicated object, 1,000 pending", "/s", (Goal(3, TUNED_PEER),)),
@@ -69,7 +73,11 @@ ROWS = {
         "CPU time of all members for a command, 1,000 pending", "µs", (Goal(0.35, DEFAULT_PEER),)
     ),
     "failed": Row("Leader killed: failed calls of 16 threads", "calls", (Goal(0),)),
-    "pause": Row("Leader killed: the longest pause of a caller", "s"),
+    "pause": Row(
+        "Leader killed: the longest pause of a caller, with equal election timeouts",
+        "s",
+        (Goal(TIE, TUNED_PEER),),
+    ),
     "query": Row("A linearizable query at the leader", "µs"),
     "local": Row("A local query", "µs"),
 }
@@ -77,6 +85,18 @@ ROWS = {
 BASELINES = {
     "floor": "three processes that only pass a message and sync it",
     "sync": "one write with `fdatasync`",
+}
+
+SMALL_DICT = "the same with a dict of 100 keys"
+NO_SNAPSHOT = "the same without a snapshot"
+_MEGABYTES = f"{DICT_KEYS['large'] * VALUE_BYTES / 1e6:g} MB"
+DICT_ROWS = {
+    "key": Row(
+        f"A command that changes one key of a dict of {_MEGABYTES}", "ms", (Goal(2, SMALL_DICT),)
+    ),
+    "snapshot": Row(
+        "The longest command while all members save a snapshot of it", "ms", (Goal(50),)
+    ),
 }
 
 
@@ -105,14 +125,18 @@ def fail_over(group: Group) -> dict[str, float]:
     return {"pause": pause_s, "failed": group.check(caller)["failed"]}
 
 
-def turn(library: str, kills: bool) -> dict[str, float]:
-    """Take all measures of one contestant once, by the keys of `ROWS` and `BASELINES`."""
+def turn(library: str, only_kills: bool) -> dict[str, float]:
+    """Take the measures of one contestant once, by the keys of `ROWS` and `BASELINES`."""
+    if only_kills and library == FLOOR:
+        return {}
     with running(library) as group:
         if library == FLOOR:
             leader = group.leader()
             both = leader.ask("serial", TURN_SECONDS), leader.ask("sync", TURN_SECONDS / 2)
             return {"floor": both[0] * 1e3, "sync": both[1] * 1e3}
         load(group, "serial", WARM_UP_SECONDS)
+        if only_kills:
+            return fail_over(group)
         found = {"serial": load(group, "serial", TURN_SECONDS)[0] * 1e3}
         found["threads"], _ = load(group, "threads", 32, TURN_SECONDS)
         found["pending"], cpu_s = load(group, "pending", 1000, TURN_SECONDS)
@@ -120,19 +144,19 @@ def turn(library: str, kills: bool) -> dict[str, float]:
         if library == OURS:
             for key in ("query", "local"):
                 found[key] = group.leader().ask("queries", key == "local", TURN_SECONDS / 2) * 1e6
-        return found | fail_over(group) if kills else found
+        return found | fail_over(group)
 
 
 def measure(libraries: list[str]) -> Values:
     """Give each contestant a turn in each round. A peer's turn that breaks off is taken again."""
     values: Values = defaultdict(lambda: defaultdict(list))
-    for round_number in range(ROUNDS):
-        progress(f"Round {round_number + 1} of {ROUNDS}.")
+    for round_number in range(KILL_ROUNDS):
+        progress(f"Round {round_number + 1} of {KILL_ROUNDS}.")
         for at in range(len(libraries)):
             library = libraries[(at + round_number) % len(libraries)]
             for tries_left in reversed(range(TRIES if library in PYSYNCOBJ else 1)):
                 try:
-                    found = turn(library, kills=round_number < KILL_ROUNDS)
+                    found = turn(library, only_kills=round_number >= ROUNDS)
                     break
                 except (RuntimeError, AssertionError):
                     if not tries_left:
@@ -183,3 +207,41 @@ def test_counter(record: Record) -> None:
                 for measured, name in BASELINES.items():
                     found.entries.append(Times(name, values[measured][FLOOR], kind="floor"))
             record(f"times of {key}", found.as_json(), found.seconds())
+
+
+def dict_round(group: Group, values: Values) -> None:
+    """Change keys of both dicts, and then of the large one with and without a snapshot."""
+    leader = group.leader()
+    followers = [member for member in group.members if member is not leader]
+    for name, contestant in (("small", SMALL_DICT), ("large", OURS)):
+        leader.ask("use", name, DICT_KEYS[name])
+        leader.ask("begin")
+        values["key"][contestant].append(leader.ask("serial", TURN_SECONDS) * 1e3)
+        assert not leader.ask("check")["failed"], "calls failed"
+    leader.ask("begin")
+    for follower in followers:
+        follower.send("snapshot")
+    longest_s, took_s = leader.ask("snapshot_pause")
+    for follower in followers:
+        follower.answer()
+    values["snapshot"][OURS].append(longest_s * 1e3)
+    values["snapshot"][NO_SNAPSHOT].append(leader.ask("longest", took_s) * 1e3)
+    leader.ask("check")
+
+
+def test_large_dict(record: Record) -> None:
+    values: Values = defaultdict(lambda: defaultdict(list))
+    with running(DICT) as group:
+        progress(f"Filling a dict of {_MEGABYTES}.")
+        for name, count in DICT_KEYS.items():
+            group.leader().ask("fill", name, count)
+        for member in group.members:  # none of the snapshots that filling has caused is left
+            member.ask("snapshot")
+        for _ in range(ROUNDS):
+            dict_round(group, values)
+    for key, row in DICT_ROWS.items():
+        entries = {OURS: Times(OURS, values[key].pop(OURS), kind="ours")}
+        entries |= {name: Times(name, each, kind="floor") for name, each in values[key].items()}
+        verdicts = [verdict(row, goal, entries) for goal in row.goals]
+        found = TimesResult(row.title, row.unit, [*entries.values()], [], verdicts)
+        record(f"times of {key}", found.as_json(), found.seconds())

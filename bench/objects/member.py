@@ -18,9 +18,10 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
+from random import Random
 from statistics import median
 from time import perf_counter
 from typing import Any
@@ -29,12 +30,17 @@ from bench.objects.yardstick import Yardstick
 
 #: How long a call waits, in both libraries.
 TIMEOUT_S = 3.0
+#: The range from which our members draw their election timeouts.
+EQUAL_TIMEOUTS = {"raftMinTimeout": 0.5, "raftMaxTimeout": 1.0}
 #: The settings of PySyncObj in addition to its journal and dump file, by the name in the tables.
 PYSYNCOBJ: dict[str, dict[str, Any]] = {
     "PySyncObj": {},
-    "batching off": {"appendEntriesUseBatch": False},
-    "1 ms ticks": {"autoTickPeriod": 0.001, "appendEntriesPeriod": 0.002},
+    "batching off": {"appendEntriesUseBatch": False, **EQUAL_TIMEOUTS},
+    "1 ms ticks": {"autoTickPeriod": 0.001, "appendEntriesPeriod": 0.002, **EQUAL_TIMEOUTS},
 }
+#: The name of our members that replicate a dict, and the size of its values.
+DICT = "ringleader with a dict"
+VALUE_BYTES = 100
 
 
 class Library(ABC):
@@ -131,8 +137,10 @@ class Ringleader(Library):
     """Uses the public API with its default settings: mutual TLS, and a sync for each write."""
 
     def start(self, me: int, ports: list[int], secret: str) -> None:
-        from ringleader.errors import OutcomeUnknown, Unavailable
-        from ringleader.replicated import command, query, replicate
+        from ringleader.limits import MEMBER_ELECTION_MS
+        from ringleader.replicated import command, query
+
+        assert [*EQUAL_TIMEOUTS.values()] == [MEMBER_ELECTION_MS / 1000, MEMBER_ELECTION_MS / 500]
 
         @dataclass
         class Counter:
@@ -147,12 +155,19 @@ class Ringleader(Library):
             def value(self) -> int:
                 return self.total
 
-        members = {f"m{number}": f"127.0.0.1:{port}" for number, port in enumerate(ports)}
-        self.member = replicate(
-            Counter, me=f"m{me}", members=members, directory=self.directory, secret=secret
-        ).start()
+        self._replicate(Counter, me, ports, secret)
         self.counter = self.member.get(timeout=TIMEOUT_S)
-        self.add, self.errors = self.counter.add, (OutcomeUnknown, Unavailable)
+        self.add = self.counter.add
+
+    def _replicate(self, cls: type, me: int, ports: list[int], secret: str) -> None:
+        from ringleader.errors import OutcomeUnknown, Unavailable
+        from ringleader.replicated import replicate
+
+        members = {f"m{number}": f"127.0.0.1:{port}" for number, port in enumerate(ports)}
+        self.member: Any = replicate(
+            cls, me=f"m{me}", members=members, directory=self.directory, secret=secret
+        ).start()
+        self.errors = OutcomeUnknown, Unavailable
 
     def role(self) -> str:
         return self.member.status()["shards"][0]["role"] if self.member.ready else ""
@@ -186,6 +201,77 @@ class Ringleader(Library):
             times.append(perf_counter())
         assert set(results) == {total}, "a query has a wrong result"
         return median(end - begin for begin, end in pairwise(times)) / lap
+
+
+class RingleaderDict(Ringleader):
+    """Replicates dicts. Each command replaces the value of one key, and counts."""
+
+    def start(self, me: int, ports: list[int], secret: str) -> None:
+        from ringleader.replicated import command, query
+
+        @dataclass
+        class Table:
+            total: int = 0
+            items: dict[str, bytes] = field(default_factory=dict)
+
+            @command(deadline=60)
+            def extend(self, count: int) -> None:
+                numbers = range(len(self.items), len(self.items) + count)
+                self.items.update({f"key {at}": os.urandom(VALUE_BYTES) for at in numbers})
+
+            @command
+            def put(self, key: str, value: bytes, number: int) -> int:
+                if key not in self.items:
+                    raise KeyError(key)
+                self.items[key] = value
+                self.total += number
+                return self.total
+
+            @query
+            def value(self) -> int:
+                return self.total
+
+        self._replicate(Table, me, ports, secret)
+
+    def fill(self, name: str, count: int) -> None:
+        """Give a new object `count` keys."""
+        table = self.member.get(name, timeout=60)
+        for first in range(0, count, 10_000):
+            table.extend(min(10_000, count - first))
+
+    def use(self, name: str, count: int) -> None:
+        """Have the next loads change random keys of an object that has `count` of them."""
+        put, random = self.member.get(name, timeout=60).put, Random(count)
+        self.add = lambda number: put(
+            f"key {random.randrange(count)}", random.randbytes(VALUE_BYTES), number
+        )
+
+    def snapshot(self) -> None:
+        """Save a snapshot of this replica, as it does by itself when its log has grown."""
+        node = self.member._node
+        [replica] = node.runtime.shards
+        index = replica.applied_index
+        while replica.snapshot_index < index:
+            node.call(replica.take_snapshot)
+            time.sleep(0.05)
+
+    def snapshot_pause(self) -> tuple[float, float]:
+        """Return the longest seconds of one caller's commands during a snapshot, and its length."""
+        longest_s, begun_s = 0.0, perf_counter()
+        with ThreadPoolExecutor(1) as pool:
+            saving = pool.submit(self.snapshot)
+            while not (longest_s and saving.done()):
+                longest_s = max(longest_s, self.longest(0.0))
+            saving.result()
+        return longest_s, perf_counter() - begun_s
+
+    def longest(self, seconds: float) -> float:
+        """Return the longest seconds of one caller's commands. It makes at least one."""
+        times = [perf_counter()]
+        while len(times) == 1 or times[-1] < times[0] + seconds:
+            self.results.append(self.add(1))
+            times.append(perf_counter())
+        return max(end - begin for begin, end in pairwise(times))
 
 
 class PySyncObj(Library):
@@ -259,7 +345,8 @@ def main() -> None:
     if name in PYSYNCOBJ:
         member = PySyncObj(directory, PYSYNCOBJ[name])
     else:
-        member = {"ringleader": Ringleader, "floor": Yardstick}[name](directory)
+        kinds = {"ringleader": Ringleader, DICT: RingleaderDict, "floor": Yardstick}
+        member = kinds[name](directory)
     for line in sys.stdin:
         method, *arguments = json.loads(line)
         print(json.dumps(getattr(member, method)(*arguments)), flush=True)

@@ -91,7 +91,7 @@ LIBRARIES = {
     "PySyncObj": Library(
         "Three processes talk over TCP, with a journal and a dump file. It neither syncs nor "
         "encrypts. In each row, its tuned form is the better of two settings: batching off, or "
-        "ticks of 1 ms.",
+        "ticks of 1 ms. Both draw their election timeouts from 0.5 to 1 s, as we do.",
         "pysyncobj",
     ),
     "redis-py": Library("Its `key_slot` gets keys that are already `bytes`.", "redis.crc", "redis"),
