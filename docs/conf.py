@@ -10,7 +10,8 @@ extensions = ["myst_parser", "sphinx_reredirects"]
 html_theme = "furo"
 myst_heading_anchors = 4  # methods and subcommands have headings of the fourth level
 moved = tomllib.loads(Path(__file__).with_name("redirects.toml").read_text(encoding="utf-8"))
-redirects = {old: f"/{new}.html" for old, new in moved.items()}
+# The addresses are relative, so that the manual works from a folder and below any path.
+redirects = {old: f"{'../' * old.count('/')}{new}.html" for old, new in moved.items()}
 
 
 def add_toctrees(app, name, source):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import posixpath
+import runpy
 import tomllib
 from pathlib import Path
 
@@ -51,3 +53,10 @@ def test_every_old_address_leads_to_a_page() -> None:
 
 def test_no_redirect_overwrites_a_page() -> None:
     assert [page for page in REDIRECTS if exists(page)] == []
+
+
+def test_redirects_work_wherever_the_manual_is_served() -> None:
+    built = runpy.run_path(str(DOCS / "conf.py"))["redirects"]
+    for old, new in REDIRECTS.items():
+        reached = posixpath.normpath(posixpath.join("/manual", posixpath.dirname(old), built[old]))
+        assert reached == f"/manual/{new}.html"
