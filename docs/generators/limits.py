@@ -109,7 +109,8 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
     ),
     "### Connections": (
         "A node closes a connection that exceeds a limit. It also closes one that sends a line "
-        "which begins with `POST` or `Host:`, so that web pages cannot write to it.",
+        "which begins with `POST` or `Host:`, so that web pages cannot write to it. A client "
+        "that merely sends faster than it can be served is slowed down.",
         {
             "the time to authenticate": "{CLIENT_HANDSHAKE_SECONDS}",
             "a command before authentication": "{CLIENT_PREAUTH_ARGUMENTS_MAX} arguments, of "
@@ -121,6 +122,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "the time to send one command": "{CLIENT_PARTIAL_SECONDS}, plus a second for each "
             "{CLIENT_PARTIAL_BYTES_PER_SECOND}",
             "the time for which a client reads none of its replies": "{CLIENT_STALLED_SECONDS}",
+            "the silence before TCP probes a client's machine": "{CLIENT_KEEPALIVE_SECONDS}",
             "the unread messages of a subscriber": "{PUBSUB_UNREAD_BYTES_MAX}",
         },
     ),
