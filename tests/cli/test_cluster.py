@@ -368,9 +368,9 @@ def test_serve_checks_before_it_starts(
 ) -> None:
     local.prepare(tmp_path / "c", local.Options())
     file = str(tmp_path / "c" / "cluster.toml")
-    assert "no node 'eu1' (did you mean 'eu-1'?)" in refused(
-        "serve", "--config", file, "--node", "eu1"
-    )
+    unknown = refused("serve", "--config", file, "--node", "eu1")
+    assert "no node 'eu1' (did you mean 'eu-1'?)" in unknown
+    assert "was added later, mount its disk" in unknown
     assert "No such file" in refused("serve", "--config", "none.toml", "--node", "a")
     result = run("serve", "--config", file, "--node", "eu-1", "--check")
     assert result.exit_code == 0

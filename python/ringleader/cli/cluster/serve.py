@@ -235,6 +235,7 @@ def _node(
     given the flags.
     """
     from ringleader.cli.cluster.finding import check_store
+    from ringleader.errors import ClusterFileError
     from ringleader.node import local
     from ringleader.runtime.config.parse import load_config
     from ringleader.runtime.datadir import identity
@@ -256,7 +257,14 @@ def _node(
             or directory is not None
             or name not in standalone.local_node_names(config)
         ):
-            config.node(name)
+            try:
+                config.node(name)
+            except ClusterFileError as error:
+                raise ClusterFileError(
+                    f"{error}. If {name} was added later, mount its disk, and give no --dir "
+                    "together with --config. If its directory is lost, run "
+                    "`ringleader cluster replace` on another node"
+                ) from None
             return config, name, folder
     check_store(folder)
     config, own = standalone.load(folder)
