@@ -17,7 +17,8 @@ These modules assemble them:
 
     service     the interfaces that a service implements
     host        the node's only way to clocks, randomness, files, threads and sockets
-    runtime     one node: its log, peers, replicas and router, and the turn that drives them
+    runtime     one node: its log, peers, replicas and router
+    turn        the work of each wake-up of the event loop
     lifecycle   the description of a node, and the one sequence that starts and stops it
     admission   whether the node may vote, given the history of its data directory
     registry    the replicas that run on the node

@@ -3,6 +3,7 @@
 decorators    `@command` and `@query`
 context       `now()`, `random()` and `object_name()` inside a method
 declarations  the fields, methods and versions that a class declares
+signatures    the signatures of methods, and their packed calls
 results       return values and exceptions as bytes
 entries       the commands in the log, and their replies
 caller        the caller's side of a session
