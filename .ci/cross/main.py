@@ -43,11 +43,11 @@ PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/test_ke
 PORTABLE += ["tests/consensus", "tests/storage", "tests/locks", "tests/sim/test_transcripts.py"]
 NODES = ["tests/platforms/test_nodes.py", "-m", "soak"]
 #: QEMU is more than ten times as slow, so ARM runs the tests of what the processor can change: all
-#: kernels, the logs on disk, and a member. It leaves out the cases that run only plain Python, and
-#: the harness that this machine's compiler builds.
+#: kernels, the logs on disk, and a member. It leaves out the cases that run only plain Python, the
+#: harness that this machine's compiler builds, and a test of resident memory, which counts QEMU's.
 EMULATED = ["tests/native", "--ignore=tests/native/test_c_harness.py", *EVERYWHERE]
 EMULATED += ["tests/storage/test_directory.py", "tests/storage/test_shared.py"]
-EMULATED += ["-k", "not reference] and not reference-"]
+EMULATED += ["-k", "not reference] and not reference- and not test_resident_memory"]
 FULL = dict.fromkeys(TARGETS, (*PORTABLE, "-m", "not slow")) | {"arm": tuple(EMULATED)}
 
 
