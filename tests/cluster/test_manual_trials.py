@@ -52,7 +52,7 @@ def test_the_datacenters_run_as_printed(operator):
 
 def test_a_node_joins_with_the_printed_command(operator):
     operator.leave_running(
-        f"ringleader up --dcs eu --nodes-per-dc 3 --base-port {operator.port}", "Ready"
+        f"ringleader up --dcs eu --nodes-per-dc 3 --shards 4 --base-port {operator.port}", "Ready"
     )
     said = operator.run("ringleader cluster add eu-4")
     assert "in another terminal" in said
