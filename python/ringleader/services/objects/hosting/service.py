@@ -21,6 +21,7 @@ from ringleader.limits import (
     OBJECT_WAITING_QUIET_S,
 )
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.groups.succession import hasten_election
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import planned_nodes
 from ringleader.runtime.monitor.health import LocalNodeStatus, MethodStatus, ObjectsStatus
@@ -310,9 +311,14 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         return MemberInfo(PYTHON, PROCESSOR, fingerprint, self._needs_old_classes, is_starting)
 
     def peer_changed(self, is_connected: bool) -> None:
-        """Tell a peer that has just connected about this member."""
+        """Tell a peer that has just connected about this member, or prepare to succeed one."""
         if is_connected:
             self.members.announce(self._own_info(), at_once=True)
+            return
+        for replica in self.runtime.shards:
+            leader = None if replica.leads else replica.leader
+            if leader is not None and not self.runtime.peers.answers(str(leader)):
+                hasten_election(replica)
 
     def receive(self, peer: str, data: bytes) -> None:
         """Handle a peer's information or checksum, and drop anything else."""
