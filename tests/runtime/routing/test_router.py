@@ -255,6 +255,17 @@ def test_a_leader_that_came_too_late_is_not_said_to_be_busy() -> None:
     assert code([router.timeout_error(0)]) == "TRYAGAIN"
 
 
+def test_a_leader_that_is_heard_but_cannot_be_reached_is_not_said_to_be_busy(
+    group: NodeGroup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Only the leader's own link works. A transaction across shards then parks no command."""
+    router = group["b"].router
+    assert code([router.timeout_error(0)]) == "TRYAGAIN"
+    monkeypatch.setattr(router.peers, "connected", lambda peer: False)
+    monkeypatch.setattr(router.peers, "silent", lambda peer: False)
+    assert code([router.timeout_error(0)]) == "CLUSTERDOWN"
+
+
 def test_a_removed_node_does_not_wait_for_connections() -> None:
     group = NodeGroup()
     for name in "bc":

@@ -628,10 +628,10 @@ class Router:
         titles = {shard: f"database {it}" for it, shard in self.shard_of_database.items()}
         title = titles.get(number, f"shard {number}")
         leader = self.known_leader(number) if number < len(self.local_replicas) else None
-        unserved_s = self._unserved_s.get(number)
+        peers, unserved_s = self.peers, self._unserved_s.get(number)
         if (
             leader is not None
-            and (leader == self.name or not self.peers.silent(leader))
+            and (leader == self.name or (peers.connected(leader) and not peers.silent(leader)))
             and (unserved_s is None or unserved_s < self.clock.now_s() - self.timeout_s)
         ):
             return ReplyError(
