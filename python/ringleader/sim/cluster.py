@@ -14,7 +14,7 @@ from random import Random
 from ringleader.consensus.config import CoreConfig
 from ringleader.consensus.driver import Driver
 from ringleader.consensus.membership import ConfChange, NodeId
-from ringleader.sim.family import CoreFactory
+from ringleader.sim.family import CoreFactory, family
 from ringleader.sim.groups import NeighbourGroups
 from ringleader.sim.nemesis import Decision, Nemesis, schedule
 from ringleader.sim.paced import PacedMachine, SimPacer
@@ -344,3 +344,10 @@ class Cluster(World):
         else:
             if problem:
                 self.checker.violate(13, None, problem)
+
+
+def draw_config(
+    profile: Profile, faults: Faults, random: Random, consensus: str = "raft"
+) -> CoreConfig:
+    """Draw random settings for the cores of a run, as `Cluster` does by default."""
+    return family(consensus).draw_config(profile, faults, random)
