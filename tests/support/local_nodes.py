@@ -24,6 +24,10 @@ def running_nodes(directory: Path) -> Iterator[int]:
         try:
             assert up.stdout is not None
             assert up.stdout.readline(), Path(log.name).read_text("utf-8")
+            # `up` reports after a minute even if the nodes are not ready, as in a busy emulator.
+            status = [sys.executable, "-m", "ringleader", "status", "--dir", directory]
+            done = subprocess.run([*status, "--wait", "600"], capture_output=True)
+            assert done.returncode == 0, done.stdout + done.stderr
             yield port
         finally:
             up.terminate()
