@@ -625,8 +625,6 @@ class Router:
     def timeout_error(self, number: int) -> ReplyError:
         """Return the reply to a command that was not executed in time: TRYAGAIN if its shard had a
         leader all the while, and else CLUSTERDOWN."""
-        titles = {shard: f"database {it}" for it, shard in self.shard_of_database.items()}
-        title = titles.get(number, f"shard {number}")
         leader = self.known_leader(number) if number < len(self.local_replicas) else None
         peers, unserved_s = self.peers, self._unserved_s.get(number)
         if (
@@ -635,13 +633,22 @@ class Router:
             and (unserved_s is None or unserved_s < self.clock.now_s() - self.timeout_s)
         ):
             return ReplyError(
-                f"TRYAGAIN {title} was busy for {self.timeout_s:g} s: its leader {leader} has not "
-                f"executed this command{self.error_suffix}"
+                f"TRYAGAIN {self._title(number)} was busy for {self.timeout_s:g} s: its leader "
+                f"{leader} has not executed this command{self.error_suffix}"
             )
+        return self.no_leader_error(number)
+
+    def no_leader_error(self, number: int) -> ReplyError:
+        """Return the CLUSTERDOWN reply to a command that found no leader in time."""
         return ReplyError(
-            f"CLUSTERDOWN {title} had no leader that could be reached for "
+            f"CLUSTERDOWN {self._title(number)} had no leader that could be reached for "
             f"{self.timeout_s:g} s: this command was not executed{self.error_suffix}"
         )
+
+    def _title(self, number: int) -> str:
+        """Return how an error names a shard."""
+        titles = {shard: f"database {it}" for it, shard in self.shard_of_database.items()}
+        return titles.get(number, f"shard {number}")
 
     # --- commands that shards did not answer ----------------------------------------------------
 

@@ -208,7 +208,7 @@ class _Transaction:
             return
         for shard in self.parts:
             if not coordinator.sender.has_leader(shard):  # or the others would stay locked
-                self._why = REMOVED if router.is_removed else router.timeout_error(shard)
+                self._why = REMOVED if router.is_removed else router.no_leader_error(shard)
                 self._sleep()
                 return
         claims.update(dict.fromkeys(self._slots, self))

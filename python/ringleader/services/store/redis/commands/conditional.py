@@ -149,7 +149,7 @@ def _blocked_move(session: RedisSession, args: list[bytes], overdue_s: float) ->
     now_s = state.router.clock.now_s()
     for shard in map(session.shards.__getitem__, slots):
         if now_s > overdue_s and not state.transactions.sender.has_leader(shard):
-            return state.transactions.router.timeout_error(shard)
+            return state.transactions.router.no_leader_error(shard)
     return (yield from _moving(session, args, slots, now_s + state.router.timeout_s))
 
 
