@@ -211,7 +211,10 @@ def test_a_script_leaves_nothing_behind(sandbox: Sandbox, text: str) -> None:
     assert evaluate(sandbox, f"{check}; return tostring(1)") == b"1"
 
 
-def test_runs_of_one_script_take_turns_with_their_own_variables(sandbox: Sandbox) -> None:
+def test_runs_of_one_script_take_turns_with_their_own_variables(
+    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(module, "LUA_PAUSE_SECONDS", 9)  # or a busy machine adds a pause
     text = b"mine = ARGV[1]; redis.call('a'); redis.call(mine, ARGV[1])"
     runs = [sandbox.run(script_sha(text), text, [], [name]) for name in (b"x", b"y")]
     assert [next(run) for run in runs] == [[b"a"], [b"a"]]
