@@ -168,6 +168,27 @@ def test_a_backup_is_one_moment(
 
 
 @pytest.mark.soak
+def test_a_restored_node_that_loses_its_directory_returns_by_itself(tmp_path: Path) -> None:
+    file = tmp_path / "backup"
+    with CellCluster(tmp_path / "c") as cluster:
+        cluster.start()
+        call(cluster, "eu-1", "SET", "k", "saved")
+        run("backup", file, "--config", cluster.config)
+        cluster.kill(*cluster.nodes)
+        restore(file, cluster, int(time.time()), *cluster.nodes)
+        cluster.start()
+        call(cluster, "eu-1", "SET", "later", "too")
+
+        cluster.kill("eu-3")
+        shutil.rmtree(cluster.nodes["eu-3"].directory)
+        cluster.launch("eu-3")
+        logs(cluster, "eu-3", "votes in all its shards")
+        cluster.kill("eu-1")
+        assert call(cluster, "eu-3", "GET", "k") == b"saved"
+        assert call(cluster, "eu-3", "GET", "later") == b"too"
+
+
+@pytest.mark.soak
 def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     with CellCluster(tmp_path / "c", settings={"limits": {"patience_ms": 1000}}) as cluster:

@@ -192,8 +192,10 @@ class Disks:
         if report is not None:
             self._reports[peer] = report
             if report.your_disk != self.id and self._state == NEW and not self.refetch.incarnation:
-                identity.update(self.directory, {identity.STATE: LOST})
-                self._state = LOST
+                restored = about.restored or self.restored
+                changes = {identity.STATE: LOST, identity.RESTORED: restored.hex() or None}
+                identity.update(self.directory, changes)
+                self._state, self.restored = LOST, restored
         self.on_report()
         if peer in self.mismatched and is_voting and self._shares(peer):
             return (
@@ -201,6 +203,15 @@ class Disks:
                 "lost"
             )
         return ""
+
+    def lost_restored_disk(self, about: About) -> bool:
+        """Return whether a peer shows that this empty node has been part of a restored cluster.
+
+        Such a node has lost its data. Any other empty node may only have been left out of the
+        restore, and must not connect, because it would then count as a new member.
+        """
+        is_empty = self.state == NEW and not (self.restored or self.is_new)
+        return is_empty and bool(about.restored) and about.your_disk not in (b"", UNKNOWN, self.id)
 
     def _is_of_another_cluster(self, peer: str, about: About) -> bool:
         """Return whether the peer comes from a separate bootstrap of a cluster with the same name.

@@ -166,6 +166,8 @@ class HelloExchange:
         """
         peer = self._dialer.peers.get(hello.name)
         reason, text = self._check_hello(link, hello, peer)
+        if not reason and self.disks is not None and self.disks.lost_restored_disk(hello.about):
+            self.restored = hello.about.restored
         if reason in ("", "unknown") and self._finds_prior_cluster(link, hello):
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
