@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,6 +16,7 @@ from ringleader.node.backup.schedule import ScheduledBackups, is_due
 from ringleader.runtime.config import environment
 from ringleader.runtime.config.cluster import BackupSchedule, ClusterConfig
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.host import Host
 from ringleader.runtime.lifecycle.environment import provisional
 
 #: 2026-12-28, at midnight UTC.
@@ -102,3 +105,12 @@ def test_a_backup_that_would_not_fit_into_the_cgroup_is_refused() -> None:
     check(900)
     with pytest.raises(StorageError, match="needs 352 MiB"):
         check(800)
+
+
+@pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="The test needs a named pipe.")
+def test_a_backup_that_hangs_is_ended(tmp_path: Path) -> None:
+    os.mkfifo(pipe := tmp_path / "cluster.toml")
+    runtime: Any = SimpleNamespace(host=Host())
+    (service := ScheduledBackups()).attach(runtime)
+    with pytest.raises(StorageError, match=r"had not ended after 0\.1 s"):
+        asyncio.run(service._run(["backup", str(tmp_path / "file"), f"--config={pipe}"], 0.1))

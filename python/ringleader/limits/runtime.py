@@ -129,6 +129,8 @@ BACKUP_MANIFEST_BYTES_MAX: Final = 2**24
 #: The pause before a scheduled backup that has failed is tried again, and the length of its error.
 BACKUP_RETRY_S: Final = 300.0
 BACKUP_ERROR_CHARS_MAX: Final = 500
+#: A scheduled backup fails if it takes longer than its interval, and also longer than this.
+BACKUP_TIMEOUT_S_MIN: Final = 6 * 3600.0
 #: How far the token of a restore may be behind the clock, and ahead of it.
 RESTORE_AGE_S_MAX: Final = 86_400
 RESTORE_SKEW_S_MAX: Final = 60

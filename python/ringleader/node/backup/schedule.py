@@ -19,7 +19,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
 from ringleader.errors import StorageError
-from ringleader.limits import BACKUP_ERROR_CHARS_MAX, BACKUP_RETRY_S, MEMORY_BASE_BYTES
+from ringleader.limits import (
+    BACKUP_ERROR_CHARS_MAX,
+    BACKUP_RETRY_S,
+    BACKUP_TIMEOUT_S_MIN,
+    MEMORY_BASE_BYTES,
+)
 from ringleader.node import child
 from ringleader.node.backup.folder import BackupFolder, KeptBackup
 from ringleader.runtime.config.cluster import BackupSchedule
@@ -34,6 +39,7 @@ if TYPE_CHECKING:
     from ringleader.runtime.runtime import Runtime
 
 _POLL_S: Final = 1.0
+_KILL_S: Final = 10.0
 
 
 def is_due(schedule: BackupSchedule, node: str, newest_s: float | None, now_s: float) -> bool:
@@ -108,7 +114,8 @@ class ScheduledBackups(Service):
         options = [f"--dir={runtime.directory}" if config.epoch else f"--config={config.path}"]
         options += ["--no-locks"] * (not schedule.with_locks)
         options += ["--no-freeze"] * (not schedule.freeze)
-        await self._run(["backup", str(path), *options])
+        timeout_s = max(schedule.interval_s, BACKUP_TIMEOUT_S_MIN)
+        await self._run(["backup", str(path), *options], timeout_s)
         await self._find_newest(folder)
         seconds = round(host.monotonic_s() - began_s, 1)
         runtime.logger.info("backup verified", file=str(path), seconds=seconds)
@@ -129,8 +136,8 @@ class ScheduledBackups(Service):
                 "have left: give the node more memory"
             )
 
-    async def _run(self, arguments: list[str]) -> None:
-        """Run a command of ringleader, and raise `StorageError` with its error if it fails."""
+    async def _run(self, arguments: list[str], timeout_s: float) -> None:
+        """Run a command of ringleader, and raise `StorageError` if it fails or takes too long."""
         # The event loop would start the process with fork(), which takes long in a large node.
         process = subprocess.Popen(
             [sys.executable, "-P", "-m", "ringleader", *arguments],
@@ -140,7 +147,14 @@ class ScheduledBackups(Service):
         with contextlib.suppress(OSError):  # if memory runs out, Linux is to spare the node
             Path(f"/proc/{process.pid}/oom_score_adj").write_bytes(b"1000")
         try:
-            _, errors = await self.runtime.host.in_thread(process.communicate)
+            _, errors = await self.runtime.host.in_thread(process.communicate, None, timeout_s)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            with contextlib.suppress(subprocess.TimeoutExpired):  # a hung disk can outlast SIGKILL
+                await self.runtime.host.in_thread(process.communicate, None, _KILL_S)
+            raise StorageError(
+                f"it had not ended after {timeout_s:g} s: check the disk of backup.dir"
+            ) from None
         finally:
             process.terminate()  # if it still runs, it removes its unfinished file and ends
         if process.returncode < 0:
