@@ -45,6 +45,9 @@ from ringleader.limits import (
     DRIVER_PENDING_MAX,
 )
 
+#: The text of `Driver.failed` after `close`.
+CLOSED = "this replica was closed"
+
 
 class Recovered:
     """The state that a storage loads at startup. An empty storage returns the defaults.
@@ -248,7 +251,7 @@ class Driver:
     def close(self) -> None:
         """Stop for good, as after a failure. Pending proposals end as unknown, reads as refused."""
         if self.failed is None:
-            self._fail(MisuseError("this replica was closed"))
+            self._fail(MisuseError(CLOSED))
         self.wake()
 
     def defers(self, call: Callable[[], None]) -> bool:

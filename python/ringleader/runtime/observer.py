@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from ringleader.consensus.driver import CLOSED
 from ringleader.errors import StorageError
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -126,7 +127,9 @@ class NodeObserver:
 
     def log_faults(self, faults: Mapping[int, Fault]) -> None:
         """Log the faults of this node's replicas that have begun or ended since the last call."""
-        before, self._faults = self._faults, {n: f for n, f in faults.items() if f.kind in _EVENTS}
+        # The node has closed some replicas on purpose, and has logged why.
+        logged = {n: f for n, f in faults.items() if f.kind in _EVENTS and f.why != CLOSED}
+        before, self._faults = self._faults, logged
         begun: dict[Fault, list[str]] = {}
         for number, fault in sorted(self._faults.items()):
             if before.get(number) != fault:

@@ -265,7 +265,7 @@ class _Draft:
                 f"{dcs[0]}=N`"
             )
         first, *others = self.map.nodes.values()
-        if not others and not first.has_joined and self._is_store:
+        if not (others or first.has_joined or self.map.removed) and self._is_store:
             self.notes.append(
                 f"from now on, start {first.name} with `serve --dir` and without --config: with "
                 "its cluster file, it would bootstrap a new cluster if its data directory were "
