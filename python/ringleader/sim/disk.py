@@ -168,8 +168,8 @@ class SimDisk:
         self._do((None, name, _File()))
 
     def append(self, name: str, data: Bytes) -> None:
-        """Append to a file. If the disk is full, append a random prefix and raise
-        `StorageError`."""
+        """Append to a file. If the disk is full, raise `StorageError`, after appending a random
+        prefix of what `capacity_bytes` has room for."""
         file = self._file(name)
         count = len(data)
         if self.full or self._capacity_bytes is not None:
