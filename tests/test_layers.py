@@ -163,6 +163,7 @@ KNOW_CORES = (
     "consensus/",
     "runtime/groups/",
     "runtime/routing/router.py",
+    "runtime/routing/serving.py",
     "runtime/membership/",
     "runtime/registry.py",
     "services/store/split_log.py",

@@ -70,7 +70,9 @@ async def measure(directory):
             await asyncio.sleep(0.01)
         while not leader.shards[0].leads:
             await asyncio.sleep(0.01)
-        return [await cheapest(nodes, leader.own.port, *command) for command in (SET, GET)]
+        follower = next(it for it in nodes if it is not leader)
+        cases = (leader, SET), (leader, GET), (follower, GET)
+        return [await cheapest(nodes, node.own.port, *command) for node, command in cases]
 
 
 @pytest.mark.skipif(
@@ -78,10 +80,13 @@ async def measure(directory):
     reason="The counts are those of the compiled modules.",
 )
 def test_a_command_takes_few_turns_and_interpreted_calls(tmp_path):
-    (set_turns, set_calls), (get_turns, get_calls) = asyncio.run(measure(tmp_path))
+    (set_turns, set_calls), (get_turns, get_calls), forwarded = asyncio.run(measure(tmp_path))
     # A quorum needs one follower, and then a SET takes 5 turns and about 100 calls. On a slow disk,
     # the other follower takes part in each SET too.
     assert 3 <= set_turns <= 8
     assert 0 < set_calls <= 160
     assert get_turns == 0
     assert 0 < get_calls <= 4
+    # A lone GET through a follower takes 3 turns and about 53 calls, most of them for its frames.
+    assert 2 <= forwarded[0] <= 3
+    assert 0 < forwarded[1] <= 60

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import deque
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -76,7 +77,8 @@ def test_commands_apply_once_across_leader_changes(tmp_path: Path, consensus: st
             with adding(cluster[caller]) as results:
                 # The leader applies some commands, but its replies never leave.
                 peers = cluster[leader]._node.runtime.peers
-                peers._flush_responses = lambda peer: None
+                for peer in peers.dialer.peers.values():
+                    peer.responses = deque(maxlen=0)
                 wait_for(lambda: cluster[caller].status()["objects"]["pending"] == 4, "calls")
                 cluster.stop(leader)
             watch.close()

@@ -14,8 +14,8 @@ from ringleader.consensus.raft import Config, Raft
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine import commands
 from ringleader.services.store.machine.commands import find

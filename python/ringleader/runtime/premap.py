@@ -14,8 +14,8 @@ from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.rejoin import QuorumRejoin, Rejoin, TwoReplicaRejoin
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.registry import ReplicaRegistry
 
 

@@ -51,8 +51,8 @@ from ringleader.runtime.monitor.state import NodeState, ReplicaStates
 from ringleader.runtime.net import tls
 from ringleader.runtime.observer import NodeObserver, database_statuses, shard_status
 from ringleader.runtime.peers.auth import Credentials
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
@@ -393,13 +393,12 @@ class Runtime:
 
     def _on_requests(self, peer: str, requests: Sequence[PeerRequest], respond: Responder) -> None:
         """Execute the commands that a peer has forwarded, and its requests to rejoin a group."""
-        for request in requests:
-            if request.args and request.args[0] in rejoin.REQUESTS:
-                premap.serve_rejoin(self.registry, peer, request, respond)
-        self.router.serve(
-            [each for each in requests if not each.args or each.args[0] not in rejoin.REQUESTS],
-            respond,
-        )
+        commands = [it for it in requests if not it.args or it.args[0] not in rejoin.REQUESTS]
+        if len(commands) < len(requests):
+            for request in requests:
+                if request.args and request.args[0] in rejoin.REQUESTS:
+                    premap.serve_rejoin(self.registry, peer, request, respond)
+        self.router.serve(commands, respond)
         self.wake()
 
     # --- periodic work --------------------------------------------------------------------------

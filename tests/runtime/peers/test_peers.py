@@ -41,14 +41,15 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.host import Host
 from ringleader.runtime.net.handshake import TlsContext
+from ringleader.runtime.peers import calls as calls_module
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import dial as dial_module
 from ringleader.runtime.peers import link as link_module
-from ringleader.runtime.peers import peer as peer_module
 from ringleader.runtime.peers import peers as peers_module
 from ringleader.runtime.peers.advice import ADVICE
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.messages import MessagesWriter
-from ringleader.runtime.peers.peer import Peer, Responder
+from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.peers.reader import FrameReader
 
@@ -99,6 +100,7 @@ def fast(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dial_module, "PEER_HANDSHAKE_SECONDS", 0.3)
     monkeypatch.setattr(dial_module, "PEER_REFUSED_SECONDS", 0.2)
     monkeypatch.setattr(peers_module, "PEER_PING_SECONDS", 0.02)
+    monkeypatch.setattr(calls_module, "PEER_PING_SECONDS", 0.02)
 
 
 # --- a cluster in one process -------------------------------------------------------------------
@@ -759,7 +761,7 @@ def test_a_slow_peer_costs_no_more_than_the_limit(run: Callable[[Test], None]) -
 def test_requests_of_a_peer_that_takes_no_responses_are_refused(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_RESPONSE_BYTES_MAX", 2_000_000)
+    monkeypatch.setattr(calls_module, "PEER_RESPONSE_BYTES_MAX", 2_000_000)
 
     async def test() -> None:
         def large(request: c.PeerRequest) -> c.PeerResponse:
@@ -806,8 +808,7 @@ def test_requests_of_a_peer_that_takes_no_responses_are_refused(
 def test_long_responses_that_come_all_at_once(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_UNREAD_BYTES_MAX", 2_000_000)
-    monkeypatch.setattr(peer_module, "PEER_UNREAD_BYTES_MAX", 2_000_000)
+    monkeypatch.setattr(calls_module, "PEER_UNREAD_BYTES_MAX", 2_000_000)
 
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -849,7 +850,7 @@ def test_one_turn_cannot_queue_without_bound(run: Callable[[Test], None]) -> Non
 def test_calls_that_wait_are_bounded(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(peers_module, "PEER_CALLS_MAX", 10)
+    monkeypatch.setattr(calls_module, "PEER_CALLS_MAX", 10)
 
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:

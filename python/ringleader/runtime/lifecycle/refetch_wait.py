@@ -32,8 +32,8 @@ from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.net import tls
 from ringleader.runtime.peers.auth import Credentials
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.service import Service, is_shard

@@ -8,10 +8,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from ringleader.limits import (
-    PEER_UNREAD_BYTES_MAX,
-    SHARDS_MAX,
-)
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
@@ -107,7 +103,8 @@ class Peer:
         self.incarnation = -1
         #: The `About` in its last HELLO.
         self.about = About()
-        self.respond: Responder | None = None
+        #: The `calls.Responder` for the requests of the peer's present process.
+        self.respond: Done | None = None
         self.requests: list[PeerRequest] = []
         self.responses: list[PeerResponse] = []
         #: Unanswered requests: id -> (callback, deadline).
@@ -117,6 +114,8 @@ class Peer:
         #: Bytes of the requests, and of the responses, that wait for `flush`.
         self.request_bytes = 0
         self.response_bytes = 0
+        #: The limit of `response_bytes`, as of the last check.
+        self.response_room = 0
         #: Responses that the socket has not taken: (end offset in the link's stream, size); and
         #: their total size.
         self.written_answers: deque[tuple[int, int]] = deque()
@@ -146,6 +145,13 @@ class Peer:
         """
         return self.out if self.out is not None else self.incoming
 
+    def find_room(self, queue_bytes_max: int) -> bool:
+        """Recompute the free space in the send queue, and return whether more fits."""
+        if self.out is None:
+            return False
+        self.room = queue_bytes_max - self.out.queued_bytes()
+        return max(self.writer.bytes, self.request_bytes) < self.room
+
     def answer_bytes(self) -> int:
         """Return the bytes of the responses to this peer that the socket has not sent yet.
 
@@ -174,61 +180,3 @@ class Peer:
         The fastest recent round trip is used, because the error is up to half of a round trip.
         """
         return min(self.round_trips)[1] if self.round_trips else None
-
-
-class Responder:
-    """Sends at most one response to each request that one run of a peer's process has sent.
-
-    Requests for a shard are executed in the order in which they were sent. After a refusal, all
-    requests with the same or a lower epoch are refused too. The epoch is a counter that the sender
-    raises only when it has seen the refusal.
-    """
-
-    __slots__ = ("_incarnation", "_peer", "_refused", "_respond")
-
-    def __init__(
-        self, respond: Callable[[Peer, int, PeerResponse], None], peer: Peer, incarnation: int
-    ) -> None:
-        #: Shard -> the last epoch with a refused request.
-        self._refused: dict[int, int] = {}
-        self._respond = respond
-        self._peer = peer
-        self._incarnation = incarnation
-
-    def __call__(self, response: PeerResponse) -> None:
-        """Queue the response to a peer's request.
-
-        While the peer has too many unread responses, a reply longer than
-        `limits.PEER_LONG_REPLY_BYTES` is replaced by the status "unknown".
-        """
-        self._respond(self._peer, self._incarnation, response)
-
-    def refuse(self, id: int, shard: int, epoch: int, leader: str = "") -> None:
-        """Queue the response that a forwarded command was not executed, naming the `leader`.
-
-        Later commands for the same shard must be refused too, which keeps their order, until the
-        peer has seen this refusal and raised its counter `epoch`.
-        """
-        self.end_epoch(shard, epoch)
-        self(PeerResponse(id, "refused", b"", leader))
-
-    def end_epoch(self, shard: int, epoch: int) -> None:
-        """Note that a command was refused, so that `refuses` is true for the rest of its epoch."""
-        if epoch > self._refused.get(shard, -1) and shard < SHARDS_MAX:
-            self._refused[shard] = epoch
-
-    def refuses(self, shard: int, epoch: int) -> bool:
-        """Return whether a peer's forwarded command must be refused, as an earlier one was.
-
-        That keeps the order of a shard's commands. `epoch` is a counter that the peer raises once
-        it has seen the refusal.
-        """
-        return epoch <= self._refused.get(shard, -1)
-
-    @property
-    def is_full(self) -> bool:
-        """True if the peer has so many unread responses that long ones are dropped.
-
-        Callers can check this to avoid encoding such a response.
-        """
-        return self._peer.answer_bytes() > PEER_UNREAD_BYTES_MAX

@@ -9,7 +9,8 @@ responses while the dialled one is down.
     call()      reports the outcome of a request exactly once
 
 `Peers` owns a `Dialer`, which opens the connections, and a `HelloExchange`, which checks them.
-`peer.py` has the state of each peer. The memory for a peer is bounded by `limits.PEER_*`.
+`calls.py` handles requests and responses, and `peer.py` has the state of each peer. The memory for
+a peer is bounded by `limits.PEER_*`.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -28,21 +29,15 @@ from ringleader.limits import (
     CLOCK_SKEW_MS_MAX,
     PEER_BULK_BYTES_PER_MS,
     PEER_BULK_SECONDS,
-    PEER_CALLS_MAX,
-    PEER_LONG_REPLY_BYTES,
     PEER_PING_SECONDS,
     PEER_QUEUE_BYTES_MAX,
     PEER_QUIET_TICKS,
-    PEER_RESPONSE_BYTES_MAX,
     PEER_SILENT_SECONDS,
-    PEER_STEP_REQUESTS,
-    PEER_UNREAD_BYTES_MAX,
     PEER_WAITING_BYTES_MAX,
 )
-from ringleader.runtime.base import replies
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.deadline import Deadline
-from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.datadir.level import Level
@@ -51,12 +46,13 @@ from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import NOT_OFFERED, Credentials
 from ringleader.runtime.peers.authenticator import Authenticator
-from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+from ringleader.runtime.peers.calls import DROPPED, Calls, Responder, mark
+from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.dial import Dialer, PeerConfig
 from ringleader.runtime.peers.hello import HelloExchange
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter, replica_id_bits
-from ringleader.runtime.peers.peer import Done, Peer, PeerCounters, PeerNode, Responder
+from ringleader.runtime.peers.peer import Peer, PeerCounters, PeerNode
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
 
 __all__ = ["Peers"]
@@ -67,16 +63,6 @@ _ALPHA = 0.125
 _PINGS_MAX = 64
 #: A peer that has not dialled back for this many ticks may not know our address.
 _ONE_WAY_TICKS = 6
-_DROPPED = "message dropped"
-#: UNCERTAIN, because this module does not know whether the command was a write.
-_TOO_LARGE = replies.pack(
-    replies.ReplyError(
-        "UNCERTAIN the command was executed, and its reply is too large to be passed on between "
-        "nodes: ask the leader of the shard itself"
-    )
-)
-#: Approximate size of a request without its arguments.
-_REQUEST_BYTES = 64
 
 
 class Peers:
@@ -171,6 +157,19 @@ class Peers:
             on_disconnect=self._on_disconnect,
             on_closed=lambda link: self._rpc_calls.pop(link, None),
         )
+        self.scheduler = scheduler or Scheduler()
+        #: The peers with something for the next `flush`.
+        self.dirty: list[Peer] = []
+        self._calls = Calls(
+            self.dialer,
+            self.scheduler,
+            self._peer,
+            self.dirty,
+            queue_bytes_max,
+            on_requests,
+            on_call,
+        )
+        self.call = self._calls.call
         self.hello = hello = HelloExchange(
             self.dialer,
             level=self.level,
@@ -180,20 +179,15 @@ class Peers:
             clock=clock,
             more_about=more_about,
             dials_back=dials_back,
-            on_incarnation=self._on_incarnation,
+            on_incarnation=self._calls.on_incarnation,
             on_connect=self._on_connect,
         )
         self.auth: Authenticator = hello.auth
         self.announce, self.raise_level = hello.announce, hello.raise_level
         self.refused = self.dialer.refused
         self._on_messages = on_messages
-        self._on_requests = on_requests
         self._on_data = on_data
         self._on_peer = on_peer
-        self._on_call = on_call
-        self.scheduler = scheduler or Scheduler()
-        self._requests = SerialQueue(self.scheduler)
-        self._outcomes = SerialQueue(self.scheduler)
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
         self.on_bulk_frame = on_bulk_frame
@@ -205,9 +199,6 @@ class Peers:
         self._unknown_peer.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
-        #: The peers with something for the next `flush`.
-        self.dirty: list[Peer] = []
-        self._next_request = 1
         self._next_ping = 1
         self._has_own_timer = has_own_timer
         self._ticking: asyncio.TimerHandle | None = None
@@ -225,18 +216,18 @@ class Peers:
         """Send what is queued, and close all peer connections. Pending requests end as "lost"."""
         if self.dialer.is_stopping:
             return
-        self._requests.finish()
+        self._calls.finish_requests()
         for peer in self.dialer.peers.values():
             if peer.flush_delay_s:
-                self._mark(peer)
+                mark(peer, self.dirty)
         self.flush()
         if self._ticking is not None:
             self._ticking.cancel()
         await self.dialer.stop()
         for peer in self.dialer.peers.values():
-            self._lose_calls(peer)
+            self._calls.lose(peer)
         await asyncio.sleep(0)  # lets their callbacks run
-        self._outcomes.finish()
+        self._calls.finish_outcomes()
 
     def drain(self) -> None:
         """Tell the peers that this node is stopping, so that none transfers leadership to it."""
@@ -319,7 +310,7 @@ class Peers:
                 if peer is None:
                     if not self.dialer.epoch:  # a group's log may be ahead of the map, or behind it
                         why = "it is not in the cluster"
-                        self.dialer.log_refusal(str(message.to), "unknown", why, _DROPPED)
+                        self.dialer.log_refusal(str(message.to), "unknown", why, DROPPED)
                     continue
                 if (
                     may_wait
@@ -329,14 +320,14 @@ class Peers:
                     continue
                 number += replica_id_bits(message.sender, message.to)
             writer = peer.writer
-            if writer.bytes >= peer.room and not self._find_room(peer):
+            if writer.bytes >= peer.room and not peer.find_room(self._queue_bytes_max):
                 peer.counters.messages_dropped += 1
                 continue
             try:
                 writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
-                self.dialer.log_refusal(peer.name, "message", str(error), _DROPPED)
+                self.dialer.log_refusal(peer.name, "message", str(error), DROPPED)
                 continue
             if delay_s and writer.bytes < PEER_WAITING_BYTES_MAX:
                 if delay_s > peer.flush_delay_s:
@@ -354,42 +345,17 @@ class Peers:
             NodeNotFound: there is no such peer.
         """
         peer = self._peer(peer_name)
-        if peer.writer.bytes >= peer.room and not self._find_room(peer):
+        if peer.writer.bytes >= peer.room and not peer.find_room(self._queue_bytes_max):
             peer.counters.messages_dropped += 1
             return False
         peer.writer.add_data(data)
-        self._mark(peer)
+        mark(peer, self.dirty)
         return True
 
     def queued_bytes(self, peer_name: str) -> int:
         """Return the bytes that wait to be sent to a peer."""
         peer = self._peer(peer_name)
         return peer.writer.bytes + (0 if peer.out is None else peer.out.queued_bytes())
-
-    def call(self, peer_name: str, request: PeerRequest, done: Done) -> bool:
-        """Queue a request to a peer, and set `request.id`. Return False if it cannot be queued.
-
-        `done` is called exactly once, in a later iteration of the event loop, with the peer's
-        response. If the connection breaks or the request's timeout (`budget_ms`) passes, the status
-        is "unsent" (certainly not executed) or "lost" (possibly executed).
-
-        Raises:
-            NodeNotFound: there is no such peer.
-        """
-        peer = self._peer(peer_name)
-        request.id = self._next_request
-        self._next_request += 1
-        has_room = peer.request_bytes < peer.room or self._find_room(peer)
-        if not has_room or len(peer.calls) >= PEER_CALLS_MAX:
-            peer.counters.requests_unsent += 1
-            self.loop.call_soon(done, PeerResponse(request.id, "unsent"))
-            return False
-        peer.calls[request.id] = done, self.loop.time() + request.budget_ms / 1000
-        peer.requests.append(request)
-        peer.request_bytes += sum(map(len, request.args)) + _REQUEST_BYTES
-        self._mark(peer)
-        self._on_call()
-        return True
 
     def flush(self) -> None:
         """Write all queued messages, requests and responses to their peers' connections.
@@ -425,100 +391,17 @@ class Peers:
                 counters.messages_out += peer.writer.count
                 pieces = peer.writer.take()
             if peer.requests:
-                requests, peer.requests = peer.requests, []
-                made, too_large = c.frames(c.REQUESTS, requests)
-                pieces += made
-                counters.requests_out += len(requests) - len(too_large)
-                for request in too_large:
-                    self._settle_soon(peer, request.id, "unsent")
+                pieces += self._calls.take_requests(peer)
             peer.request_bytes = 0
             if pieces:
                 self._write(peer, link, pieces)
         if peer.responses:
-            self._flush_responses(peer)
+            self._calls.flush_responses(peer)
         if link is not None:
             peer.room = self._queue_bytes_max - link.queued_bytes()
 
-    def _flush_responses(self, peer: Peer) -> None:
-        """Write one peer's queued responses, with an error in place of each that is too large."""
-        responses, peer.responses = peer.responses, []
-        peer.response_bytes = 0
-        link = peer.answering
-        if link is None:
-            peer.counters.responses_dropped += len(responses)
-            return
-        made, too_large = c.frames(c.RESPONSES, responses)
-        if too_large:
-            peer.counters.responses_dropped += len(too_large)
-            why = "it is too large for any frame"
-            self.dialer.log_refusal(peer.name, "response", why, _DROPPED)
-            # Send an error, so that the caller neither waits nor retries.
-            more, _ = c.frames(
-                c.RESPONSES, [PeerResponse(each.id, "done", _TOO_LARGE) for each in too_large]
-            )
-            made += more
-        peer.counters.responses_out += len(responses) - len(too_large)
-        if not made:
-            return
-        self._write(peer, link, made)
-        size = sum(map(len, made))
-        peer.written_answers.append((link.written_bytes, size))
-        peer.written_answer_bytes += size
-
     def _write(self, peer: Peer, link: Link[Peer], pieces: list[bytes]) -> None:
         peer.counters.bytes_out += link.write(pieces, peer.delay_seconds)
-
-    def _mark(self, peer: Peer) -> None:
-        """Note that this peer has queued data, which the next `flush` must write to its socket."""
-        if not peer.is_dirty:
-            peer.is_dirty = True
-            self.dirty.append(peer)
-
-    def _find_room(self, peer: Peer) -> bool:
-        """Recompute the free space in a peer's send queue, and return whether more fits."""
-        if peer.out is None:
-            return False
-        peer.room = self._queue_bytes_max - peer.out.queued_bytes()
-        return max(peer.writer.bytes, peer.request_bytes) < peer.room
-
-    def _respond(self, peer: Peer, incarnation: int, response: PeerResponse) -> None:
-        """Queue a response, unless the peer has restarted, is unreachable or has a full queue."""
-        link = peer.answering
-        if (
-            peer.incarnation != incarnation
-            or link is None
-            or peer.response_bytes + link.queued_bytes() >= self._queue_bytes_max
-        ):
-            peer.counters.responses_dropped += 1
-            return
-        is_long = len(response.reply) > PEER_LONG_REPLY_BYTES
-        if is_long and peer.answer_bytes() > PEER_UNREAD_BYTES_MAX:
-            # Replies from the log come in bursts, long after `_serve` admitted their requests.
-            peer.counters.responses_dropped += 1
-            response = PeerResponse(response.id, "unknown")
-        peer.responses.append(response)
-        peer.response_bytes += len(response.reply) + _REQUEST_BYTES
-        self._mark(peer)
-
-    def _serve(
-        self, peer: Peer, respond: Responder, requests: list[PeerRequest], came_s: float
-    ) -> Iterator[None]:
-        """Pass a peer's forwarded commands on for execution, and yield after every few.
-
-        The commands are refused while too many responses to that peer are unsent.
-        """
-        for start in range(0, len(requests), PEER_STEP_REQUESTS):
-            some = requests[start : start + PEER_STEP_REQUESTS]
-            if (waited_s := self.loop.time() - came_s) > PEER_PING_SECONDS:
-                for request in some:
-                    request.budget_ms -= int(waited_s * 1000)
-            if peer.answer_bytes() > PEER_RESPONSE_BYTES_MAX:
-                peer.counters.requests_refused += len(some)
-                for request in some:
-                    respond.refuse(request.id, request.shard, request.epoch)
-            else:
-                self._on_requests(peer.name, some, respond)
-            yield None
 
     # --- status of peers ------------------------------------------------------------------------
 
@@ -654,19 +537,9 @@ class Peers:
             for piece in data:
                 self._on_data(peer.name, piece)
         elif kind == c.REQUESTS:
-            counters.requests_in += len(value)
-            assert peer.respond is not None
-            self._requests.add(self._serve(peer, peer.respond, value, self.loop.time()))
+            self._calls.on_requests(peer, value)
         elif kind == c.RESPONSES:
-            counters.responses_in += len(value)
-            outcomes = []
-            for response in value:
-                call = peer.calls.pop(response.id, None)
-                if call is None:
-                    counters.responses_late += 1
-                else:
-                    outcomes.append((call[0], response))
-            self._outcomes.add(self._deliver(outcomes))
+            self._calls.on_responses(peer, value)
         elif kind == c.PING:
             peer.is_draining = value.draining
             clock = self.hello.clock
@@ -730,12 +603,6 @@ class Peers:
             self._bulk_until_s = self.loop.time() + PEER_BULK_SECONDS + bulk_ms / 1000
         self.on_bulk_frame(source.peer.name if source and source.peer else "")
 
-    def _on_incarnation(self, peer: Peer) -> None:
-        """Discard the responses for the peer's previous process, because the peer has restarted."""
-        peer.respond = Responder(self._respond, peer, peer.incarnation)
-        peer.responses.clear()
-        peer.response_bytes = 0
-
     def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
         """Open the peer's send queue, ping the peer, and report that it is reachable."""
         peer.room = self._queue_bytes_max
@@ -747,8 +614,7 @@ class Peers:
         peer.room = 0
         peer.counters.messages_dropped += peer.writer.count
         peer.writer.take()
-        peer.request_bytes = 0
-        self._lose_calls(peer)
+        self._calls.lose(peer)
         self._on_peer(peer.name, False)
 
     # --- time -----------------------------------------------------------------------------------
@@ -784,12 +650,8 @@ class Peers:
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:
                     self.hello.on_map_mismatch(peer.node)
         for peer in self.dialer.peers.values():
-            late = [number for number, (_, until) in peer.calls.items() if until < now]
-            if late:
-                waiting = {request.id for request in peer.requests}
-                for number in late:
-                    self._settle(peer, number, "unsent" if number in waiting else "lost")
-                peer.requests = [request for request in peer.requests if request.id in peer.calls]
+            if peer.calls:
+                self._calls.expire(peer, now)
 
     def _ping(self, peer: Peer, link: Link[Peer]) -> None:
         number, self._next_ping = self._next_ping, self._next_ping + 1
@@ -818,44 +680,3 @@ class Peers:
         elif abs(skew) < 0.8 * CLOCK_SKEW_MS_MAX and peer.is_skewed:
             peer.is_skewed = False
             self.dialer.log.info("clocks agree again", peer=peer.name, ahead_ms=round(skew))
-
-    # --- outcomes -------------------------------------------------------------------------------
-
-    def _deliver(self, outcomes: list[tuple[Done, PeerResponse]]) -> Iterator[None]:
-        """Pass peers' responses to the callbacks of their requests, and yield after every few."""
-        for start in range(0, len(outcomes), PEER_STEP_REQUESTS):
-            for done, response in outcomes[start : start + PEER_STEP_REQUESTS]:
-                try:
-                    done(response)
-                except Exception as error:  # the other callbacks must still run
-                    self.loop.call_exception_handler(
-                        {"message": "a call's `done` raised", "exception": error}
-                    )
-            yield None
-
-    def _settle(self, peer: Peer, number: int, status: c.ResponseStatus) -> None:
-        """End a request to a peer that will get no response, with the status "unsent" or "lost"."""
-        call = peer.calls.pop(number, None)
-        if call is None:
-            return
-        if status == "unsent":
-            peer.counters.requests_unsent += 1
-        else:
-            peer.counters.requests_lost += 1
-        self._outcomes.add(self._deliver([(call[0], PeerResponse(number, status))]))
-        if status == "unsent":
-            # Until the caller knows, its later requests could overtake this one on a new link.
-            self._outcomes.finish()
-
-    def _settle_soon(self, peer: Peer, number: int, status: c.ResponseStatus) -> None:
-        self.loop.call_soon(self._settle, peer, number, status)
-
-    def _lose_calls(self, peer: Peer) -> None:
-        """End all requests to a peer: sent ones as "lost", and queued ones as "unsent"."""
-        unsent, peer.requests = peer.requests, []
-        for request in unsent:
-            self._settle_soon(peer, request.id, "unsent")
-        waiting = {request.id for request in unsent}
-        for number in list(peer.calls):
-            if number not in waiting:
-                self._settle_soon(peer, number, "lost")

@@ -24,8 +24,8 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base import replies
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.relay import NO_SHARD
 

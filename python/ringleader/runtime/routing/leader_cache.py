@@ -87,6 +87,16 @@ class LeaderCache:
             return None if leader is None else str(leader)
         return self._claimant(number)
 
+    def reachable_leader(self, number: int) -> str | None:
+        """Return the node that leads a shard, if that is this node or a peer that answers.
+
+        The shard may be one of a newer cluster map than this node has.
+        """
+        leader = self.known_leader(number) if number < len(self.local_replicas) else None
+        if leader is None or leader == self.name:
+            return leader
+        return leader if self.peers.connected(leader) and not self.peers.silent(leader) else None
+
     def _is_unaware(self, replica: Replica) -> bool:
         """Return whether a peer has announced that it leads a shard, and the local `replica` of
         that shard knows no leader or only an older term.

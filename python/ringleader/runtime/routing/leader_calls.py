@@ -14,8 +14,8 @@ from ringleader.errors import FormatError
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.replica import Args, Replica
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.relay import NO_SHARD
 

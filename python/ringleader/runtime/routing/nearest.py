@@ -27,10 +27,10 @@ from ringleader.limits import READONLY_CHOICE_S, READONLY_FALLBACK_S, REQUEST_AR
 from ringleader.runtime.groups.machine import CommandTable
 from ringleader.runtime.groups.replica import Args
 from ringleader.runtime.groups.routing import PENDING, Origin, ReadPosition
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.routing.leader_cache import LeaderCache
-from ringleader.runtime.routing.relay import RemoteWaiter
+from ringleader.runtime.routing.serving import RemoteWaiter
 
 REQUEST: Final = b"READ.STALE"
 #: The feature level from which all nodes know this request, and that of `freshness`.

@@ -1,8 +1,9 @@
+# cython: auto_pickle=False
 """Tracks the commands that a `Router` has parked or forwarded, and handles their responses."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
 
@@ -15,7 +16,6 @@ from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.replica import Args
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.peers.codec import PeerResponse
-from ringleader.runtime.routing import pipelines
 from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.nearest import IN_FLIGHT, NearestReads
 from ringleader.runtime.routing.relay import ARRAY, StreamRelay
@@ -32,23 +32,19 @@ class PendingRouter(Protocol):
 
     clock: ReplicaClock
     commands: CommandTable
+    end_epoch: Callable[[str, int, int], None]
     in_flight: dict[str, dict[int, PendingCommand]]
     leaders: LeaderCache
     nearest: NearestReads
+    next_order: Callable[[], int]
     pipelined_count: int
     relay: StreamRelay
     scheduler: Scheduler
     timeout_s: float
     uncertain: int
 
-    def next_order(self, count: int = 1) -> int:
-        """Take the next `count` numbers that order the retries of commands, and return the last."""
-
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until it can be sent again."""
-
-    def end_epoch(self, peer: str, number: int, epoch: int) -> None:
-        """Let `peer` accept forwarded commands for a shard again, after it has refused one."""
 
 
 class PendingCommand:
@@ -65,20 +61,6 @@ class PendingCommand:
             to keep commands in order.
         attempt: how often the command was sent. Responses to earlier attempts are ignored.
     """
-
-    __slots__ = (
-        "args",
-        "attempt",
-        "command",
-        "deadline_s",
-        "epoch",
-        "number",
-        "order",
-        "origin",
-        "peer",
-        "router",
-        "waiter",
-    )
 
     def __init__(
         self,
@@ -185,54 +167,3 @@ class PendingCommand:
             self.router.uncertain += self.command.is_write
             reply = UNCERTAIN if self.command.is_write else UNANSWERED
         self.waiter.resolve(reply)
-
-
-class PendingPipeline(PendingCommand):
-    """Tracks several writes of one connection that are forwarded in one request.
-
-    The inherited attributes describe the first write. The others have the next numbers of `order`.
-    """
-
-    __slots__ = ("commands", "waiters")
-
-    def __init__(
-        self,
-        router: PendingRouter,
-        origin: Origin,
-        commands: list[Args],
-        number: int,
-        waiters: Sequence[ReplyWaiter],
-    ) -> None:
-        first, now_s = commands[0], router.clock.now_s()
-        command = router.commands.find(first[0])
-        super().__init__(router, origin, command, first, number, waiters[0], now_s)
-        router.next_order(len(commands) - 1)
-        router.pipelined_count += len(commands)
-        self.commands = commands
-        self.waiters = waiters
-
-    def settle(self, peer: str, response: PeerResponse, has_others: bool) -> None:
-        """Deliver the replies of the writes, and settle each of the others as a single command."""
-        count = len(self.commands)
-        self.router.pipelined_count -= count
-        answers: list[Any] = []
-        if response.status == "done":
-            try:
-                answers, failed = pipelines.unpack_outcomes(response.reply, count)
-            except FormatError:
-                response = PeerResponse(0, "unknown")
-        if not answers:
-            failed = dict.fromkeys(range(count), response)
-        pipelines.deliver(self.waiters, answers, failed)
-        for at, outcome in failed.items():
-            self._single(at).settle(peer, outcome, has_others)
-
-    def _single(self, at: int) -> PendingCommand:
-        """Return the write at position `at` as it would be if it had been forwarded alone."""
-        router, args = self.router, self.commands[at]
-        command = router.commands.find(args[0])
-        single = PendingCommand(
-            router, self.origin, command, args, self.number, self.waiters[at], 0.0
-        )
-        single.order, single.deadline_s, single.epoch = self.order + at, self.deadline_s, self.epoch
-        return single

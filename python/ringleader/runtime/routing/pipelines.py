@@ -25,8 +25,8 @@ from ringleader.limits import (
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.replies import OK, Reply
 from ringleader.runtime.groups.routing import ReplyWaiter
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Responder
 
 #: The feature level from which all nodes know pipelines.
 LEVEL: Final = 5

@@ -24,12 +24,11 @@ import struct
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final, final
+from typing import Final, final
 from weakref import WeakSet, WeakValueDictionary
 
 from ringleader.errors import FormatError
 from ringleader.limits import (
-    PEER_LONG_REPLY_BYTES,
     SHARDS_MAX,
     STREAM_ARRAY_ITEMS,
     STREAM_IDLE_SECONDS,
@@ -52,7 +51,6 @@ from ringleader.runtime.base.replies import (
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Scheduler, Steps
 from ringleader.runtime.base.streams import (
     PACKED_KINDS,
-    StringStream,
     held_bytes,
     is_long,
     packed_part,
@@ -60,8 +58,9 @@ from ringleader.runtime.base.streams import (
     unpacked_parts,
 )
 from ringleader.runtime.datadir.level import FIRST, Level
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Done, Responder
+from ringleader.runtime.peers.peer import Done
 
 #: The shard number of these requests. No shard has it, so a refusal ends no shard's epoch.
 NO_SHARD: Final = SHARDS_MAX
@@ -216,32 +215,6 @@ class _RemoteStream(ReplyStream):
             return replies.unpack(deferred.reply.reply)
         except FormatError:
             raise CommandError(_LOST) from None
-
-
-class RemoteWaiter:
-    """Sends the reply to a forwarded command back to the node that forwarded it."""
-
-    __slots__ = ("pack", "request", "respond")
-
-    def __init__(
-        self, request: PeerRequest, respond: Responder, pack: Callable[[Any], Any]
-    ) -> None:
-        self.pack = pack
-        self.request = request
-        self.respond = respond
-
-    def resolve(self, reply: Any) -> None:
-        """Encode a forwarded command's reply, and send it back to the node that forwarded it.
-
-        A very long string stays here, for that node to pull in pieces.
-        """
-        is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
-        if is_long and self.respond.is_full:
-            self.respond(PeerResponse(self.request.id, "unknown"))  # the reply would be dropped
-        else:
-            if is_long and len(reply) > STREAM_VALUE_BYTES:
-                reply = StringStream(reply)
-            self.respond(PeerResponse(self.request.id, "done", self.pack(reply), ""))
 
 
 @final

@@ -10,26 +10,25 @@ leader is lost before it answers, the outcome depends on the command:
     a write with a request id       repeated until its deadline (`requests.py`), then -UNCERTAIN
     a write that may have run       -UNCERTAIN: never a false OK, never a false failure
 
-A command travels to another node as a `PeerRequest`. The requests of one turn share a frame. A
-pipeline of writes travels as one request (`pipelines.py`). Those of its writes that get no reply
-continue as single commands.
+`forwarding.py` sends a command to another node, where `serving.py` executes it. The requests of one
+turn share a frame. A pipeline of writes travels as one request (`pipelines.py`). Those of its
+writes that get no reply continue as single commands.
 
 On each shard, the commands of one connection take effect in order, however often they are refused.
 A command is held back while an older one of its connection is parked, or is on another node and may
-be refused. After a node refuses a request, it refuses all later ones, until the router has seen the
-refusal and begins a new *epoch* of requests to that node.
+be refused.
 
 A READONLY read of a shard without a local replica goes to the nearest replica (`nearest.py`).
 
-A request carries its shard's generation, which rises with each split, in the upper bits of its
-epoch. A node that routes by another generation refuses it. `splits.py` changes the generation.
+`splits.py` changes the routes when a shard is split.
 """
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
-from typing import Any, Literal, TypeAlias
+from typing import Any
 
 from ringleader.consensus.constants import LEADER
 from ringleader.limits import (
@@ -42,7 +41,7 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups import request_ids
-from ringleader.runtime.groups.attachments import ATTACHED, FORMS, Attachments
+from ringleader.runtime.groups.attachments import Attachments
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
@@ -54,9 +53,10 @@ from ringleader.runtime.groups.routing import (
     ReplyWaiter,
 )
 from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.peers.peer import Responder
 from ringleader.runtime.routing import freshness, nearest, pipelines
+from ringleader.runtime.routing.forwarding import Forwarder
 from ringleader.runtime.routing.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.routing.leader_calls import LeaderCalls
 from ringleader.runtime.routing.parking import Parking
@@ -65,24 +65,18 @@ from ringleader.runtime.routing.pending import (
     UNANSWERED,
     UNCERTAIN,
     PendingCommand,
-    PendingPipeline,
 )
-from ringleader.runtime.routing.pipelines import PipelineWaiter, ServedPipeline
-from ringleader.runtime.routing.relay import NO_SHARD, RemoteWaiter, StreamRelay
+from ringleader.runtime.routing.pending_pipeline import PendingPipeline
+from ringleader.runtime.routing.pipelines import PipelineWaiter
+from ringleader.runtime.routing.relay import StreamRelay
 from ringleader.runtime.routing.requests import PatientWaiter, Requests
+from ringleader.runtime.routing.serving import GENERATION_SHIFT, RemoteWaiter, RequestServer
 from ringleader.runtime.routing.splits import SplitRouting
-
-Mode: TypeAlias = Literal["write", "read", "ordered"]
 
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
 
-#: The default in `Origin.remote`: no command for this shard is on another node.
-_NONE_IN_FLIGHT = (0, "", 0)
-#: This value matches no epoch, so later commands wait for those in flight.
-_BROKEN = -1
 #: This is subtracted from a command's order, to put it before all commands that were parked.
 _EARLIER = 2**62
-_GENERATION_SHIFT = 48
 #: A shorter gap between two ticks is no stall, because an idle node sleeps until its next poll.
 _SLEEP_MS_MAX = 1500 * POLL_PERIOD_S
 
@@ -106,6 +100,7 @@ class Router:
     Attributes:
         leaders: knows where each shard's replicas and leader are.
         nodes_of_shard, local_replicas, known_leader: those of `leaders`.
+        in_flight, end_epoch: those of `forwarder`, which sends commands to other nodes.
         shard_count, slot_shards, shard_of_database: see `CommandRouter`.
         uncertain: the number of commands that were answered with UNCERTAIN.
         forwarded: the number of commands that were sent to other nodes.
@@ -143,8 +138,6 @@ class Router:
         self.commands = commands
         self.clock = clock
         self.timeout_s = timeout_s
-        #: How long a leader may work on a read. A forwarded one is not repeated meanwhile.
-        self.read_ms_max = 0
         self.scheduler = scheduler or Scheduler()
         self.relay = StreamRelay(
             peers.call, peers.connected, clock.now_s, self.scheduler, level, random_bytes
@@ -172,15 +165,18 @@ class Router:
         self.uncertain = 0
         self.forwarded = 0
         self.pipelined_count = 0
-        #: The forwarded commands that are not answered yet, by node and by order.
-        self.in_flight: dict[str, dict[int, PendingCommand]] = {}
+        #: Returns the next of the numbers that order the retries of commands.
+        self.next_order: Callable[[], int] = itertools.count(1).__next__
+        self.forwarder = forwarder = Forwarder(
+            leaders, self._generations, self._attachments, clock, self.next_order
+        )
+        self.in_flight = forwarder.in_flight
+        self.end_epoch: Callable[[str, int, int], None] = forwarder.end_epoch
+        self._server = RequestServer(self, self._attachments, self._serve_other)
         self._parking = Parking(self.scheduler, lambda number: number in self._splits.draining)
         self._parked = self._parking.commands
         #: When a command last had to wait for each shard to be served at all.
         self._unserved_s: dict[int, float] = {}
-        self._last_order = 0
-        #: The current epoch of requests, by node and shard. The first epoch is 0.
-        self._epochs: dict[tuple[str, int], int] = {}
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._tick_gap_s = 0.0
@@ -413,12 +409,12 @@ class Router:
             or count > PEER_PIPELINE_COMMANDS_MAX
             or self.pipelined_count + count > PEER_CALLS_MAX
             or self._parking.count >= PENDING_COMMANDS_MAX
-            or (leader := self._remote_leader(origin, number)) is None
+            or (leader := self.forwarder.leader_for(origin, number)) is None
         ):
             return False
         self.forwarded += count
         pending = PendingPipeline(self, origin, commands, number, waiters)
-        self._forward(pending, leader, pipelines.pack_commands(commands))
+        self.forwarder.send(pending, leader, pipelines.pack_commands(commands))
         return True
 
     def _send(self, pending: PendingCommand) -> None:
@@ -431,13 +427,18 @@ class Router:
         number = pending.number
         replica = self.local_replicas[number]
         command, origin = pending.command, pending.origin
-        is_local = replica is not None and pending.is_local and self.leaders.is_readable(replica)
-        if replica is not None and is_local and not (replica.leads and replica.driver.reads_now()):
+        is_stale = origin.readonly and not command.is_write
+        if (
+            is_stale
+            and replica is not None
+            and self.leaders.is_readable(replica)
+            and not (replica.leads and replica.driver.reads_now())
+        ):
             reply = replica.stale.read(pending.args, pending.waiter, origin.lag_max_s, origin)
             if reply is not PENDING:
                 pending.waiter.resolve(reply)
             return
-        if replica is not None and replica.leads:
+        if replica is not None and replica.core.role_number == LEADER:
             is_split = replica.has_wrong_generation and not replica.holds.is_urgent(pending.args)
             if number in origin.remote or is_split:
                 self.park(pending)
@@ -457,17 +458,16 @@ class Router:
                 else:
                     pending.waiter.resolve(reply)
             return
-        is_stale = origin.readonly and not command.is_write
         if is_stale and self._send_to_nearest(pending):
             return
-        leader = self._remote_leader(origin, number)
+        leader = self.forwarder.leader_for(origin, number)
         if leader is None:
             self.park(pending)
         else:
             if is_stale:
                 self.nearest.note_linearizable(origin, number)
             self.forwarded += 1
-            self._forward(pending, leader, pending.args)
+            self.forwarder.send(pending, leader, pending.args)
 
     def _send_to_nearest(self, pending: PendingCommand) -> bool:
         """Send a READONLY read to another node's replica, and return whether that was possible."""
@@ -479,76 +479,13 @@ class Router:
             or not (route := self.nearest.route(origin, number, pending.args, self.clock.now_s()))
         ):
             return False
-        peer, args = route
         self.forwarded += 1
-        count = origin.remote.get(number, _NONE_IN_FLIGHT)[0]
-        origin.remote[number] = count + 1, peer, nearest.IN_FLIGHT
-        budget_ms = max(1, int((pending.deadline_s - self.clock.now_s()) * 1000))
-        pending.peer = peer
-        pending.attempt += 1
-        self.in_flight.setdefault(peer, {})[pending.order] = pending
-        epoch = self._generations[number] << _GENERATION_SHIFT
-        request = PeerRequest(0, NO_SHARD, "read", args, budget_ms, epoch)
-        self.peers.call(peer, request, partial(pending.answered, pending.attempt))
+        self.forwarder.send_stale(pending, *route)
         return True
-
-    def _remote_leader(self, origin: Origin, number: int) -> str | None:
-        """Return the node to which a connection's next command for a shard can be forwarded now,
-        or None if the command must wait."""
-        replica = self.local_replicas[number]
-        in_flight, last_peer, epoch = origin.remote.get(number, _NONE_IN_FLIGHT)
-        after = origin.pending.get(number)
-        leader = self.leaders.leader_of(number)
-        if (
-            leader is None
-            or leader == self.name
-            or (in_flight and (last_peer, epoch) != (leader, self._epochs.get((leader, number), 0)))
-            or (after and replica is not None and replica.has_unanswered(after))
-            or not self.peers.connected(leader)
-        ):
-            return None
-        return leader
-
-    def _forward(self, pending: PendingCommand, leader: str, args: Args) -> None:
-        """Send the request for a command or a pipeline, with the arguments `args`, to `leader`."""
-        origin, number = pending.origin, pending.number
-        in_flight = origin.remote.get(number, _NONE_IN_FLIGHT)[0]
-        current = self._epochs.get((leader, number), 0)
-        origin.remote[number] = in_flight + 1, leader, current
-        mode: Mode = "write" if pending.command.is_write else "ordered" if in_flight else "read"
-        budget_ms = max(1, int((pending.deadline_s - self.clock.now_s()) * 1000))
-        if mode == "read":
-            budget_ms += self.read_ms_max
-        pending.peer, pending.epoch = leader, current
-        pending.attempt += 1
-        self.in_flight.setdefault(leader, {})[pending.order] = pending
-        epoch = self._generations[number] << _GENERATION_SHIFT | current
-        if args[-1] is ATTACHED:
-            args = self._attachments.forwarded(args, leader, number, epoch)
-        if not origin.number:
-            origin.number = self.next_order()
-        request = PeerRequest(0, number, mode, args, budget_ms, epoch, origin.number)
-        if not self.peers.call(leader, request, partial(pending.answered, pending.attempt)):
-            origin.remote[number] = in_flight + 1, leader, _BROKEN  # until "unsent" is reported
-
-    def next_order(self, count: int = 1) -> int:
-        """Take the next `count` numbers that order the retries of commands, and return the last."""
-        self._last_order += count
-        return self._last_order
 
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until its shard has a reachable leader, or the command times out."""
         self._parking.add(pending)
-
-    def end_epoch(self, peer: str, number: int, epoch: int) -> None:
-        """Let `peer` accept forwarded commands for a shard again, after it has refused one.
-
-        Forwarded commands carry a counter, the epoch. After one refusal, the peer refuses all
-        further commands of that epoch, to keep their order. This increments the counter, if it is
-        still `epoch`.
-        """
-        if self._epochs.get((peer, number), 0) == epoch:
-            self._epochs[peer, number] = epoch + 1
 
     @property
     def needs_ticks(self) -> bool:
@@ -560,9 +497,7 @@ class Router:
         """Retry or time out commands that await a leader, finish splits, and call the watchers."""
         now_s = self.clock.now_s()
         self._tick_gap_s, self._ticked_s = now_s - self._ticked_s, now_s
-        for peer, commands in list(self.in_flight.items()):  # a retry may add a peer
-            if commands and self.peers.silent(peer):
-                self._give_up(peer, commands)
+        self.forwarder.give_up_silent()
         if self._splits.draining:
             self._finish_splits()
         if self._parked:
@@ -572,12 +507,6 @@ class Router:
         self.relay.tick(now_s)
         if self.relay.level.active >= nearest.LEVEL:
             self._refresher.tick(now_s)
-
-    def _give_up(self, peer: str, commands: dict[int, PendingCommand]) -> None:
-        """Treat commands forwarded to a silent node as lost, if their shard has a new leader."""
-        for pending in list(commands.values()):
-            if self.leaders.leader_of(pending.number) not in (None, peer):
-                pending.answered(pending.attempt, PeerResponse(0, "lost"))
 
     def _retry(self) -> None:
         """Send the commands that await a leader if there is one now, and fail overdue ones."""
@@ -625,12 +554,9 @@ class Router:
     def timeout_error(self, number: int) -> ReplyError:
         """Return the reply to a command that was not executed in time: TRYAGAIN if its shard had a
         leader all the while, and else CLUSTERDOWN."""
-        leader = self.known_leader(number) if number < len(self.local_replicas) else None
-        peers, unserved_s = self.peers, self._unserved_s.get(number)
-        if (
-            leader is not None
-            and (leader == self.name or (peers.connected(leader) and not peers.silent(leader)))
-            and (unserved_s is None or unserved_s < self.clock.now_s() - self.timeout_s)
+        leader, unserved_s = self.leaders.reachable_leader(number), self._unserved_s.get(number)
+        if leader is not None and (
+            unserved_s is None or unserved_s < self.clock.now_s() - self.timeout_s
         ):
             return ReplyError(
                 f"TRYAGAIN {self._title(number)} was busy for {self.timeout_s:g} s: its leader "
@@ -718,75 +644,19 @@ class Router:
         stalled_ms = max(self._tick_gap_s, self.clock.now_s() - self._ticked_s) * 1000
         if stalled_ms < _SLEEP_MS_MAX:
             stalled_ms = 0.0
-        pack, count = self.relay.pack, len(self.local_replicas)
-        for request in requests:
-            number, epoch = request.shard, request.epoch
-            replica = self.local_replicas[number] if 0 <= number < count else None
-            args = request.args
-            command: Any = self.commands.find(args[0]) if args else None
-            if command is None and args and args[0] in FORMS:
-                args = self._attachments.restored(args)
-                command = self.commands.find(args[0]) if args else None
-            writes = None if command else pipelines.unpack_commands(args, self.commands.find)
-            if (
-                replica is None
-                or (command is None and not writes)
-                or not replica.leads
-                or stalled_ms > request.budget_ms
-                or (
-                    (
-                        epoch >> _GENERATION_SHIFT != replica.generation
-                        or respond.refuses(number, epoch)
-                        or number in self._parking.filling
-                    )
-                    and not replica.holds.is_urgent(args)
-                )
-            ):
-                if number == NO_SHARD:
-                    self._serve_other(request, respond)
-                    continue
-                leader = replica.leader if replica is not None else None
-                respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
-                continue
-            if writes:
-                self._serve_pipeline(replica, writes, ServedPipeline(request, respond, len(writes)))
-                continue
-            waiter = RemoteWaiter(request, respond, pack)
-            if request.mode == "read" and not command.is_write:
-                reply = replica.read(command, args, waiter)
-                if reply is not PENDING:
-                    waiter.resolve(reply)
-            else:
-                self._enqueue_forwarded(replica, args, waiter)
+        self._server.serve(requests, respond, stalled_ms, self._parking.filling)
 
     def _serve_other(self, request: PeerRequest, respond: Responder) -> None:
         """Answer a request that is no command for a shard's leader."""
         name = request.args[0] if request.args else b""
         if name == nearest.REQUEST:
-            self.nearest.serve(request, request.epoch >> _GENERATION_SHIFT, respond)
+            self.nearest.serve(request, request.epoch >> GENERATION_SHIFT, respond)
         elif name == freshness.REQUEST:
             self._refresher.serve(request, respond)
         elif name in self.leader_calls.handlers:
             self.leader_calls.serve(request, respond)
         else:
             self.relay.serve(request, respond)
-
-    def _serve_pipeline(self, replica: Replica, writes: list[Args], served: ServedPipeline) -> None:
-        """Queue the writes of a forwarded pipeline: all at once, unless some may find no room."""
-        waiters = served.waiters()
-        may_refuse = self.is_full or replica.number in self.space_errors
-        if may_refuse or not replica.enqueue_all(writes, waiters, None):
-            for args, waiter in zip(writes, waiters, strict=True):
-                self._enqueue_forwarded(replica, args, waiter)
-
-    def _enqueue_forwarded(self, replica: Replica, args: Args, waiter: ReplyWaiter) -> None:
-        """Queue another node's command for the log, or answer that there is no room for it."""
-        if (self.is_full or self.space_errors) and (
-            refusal := self.no_space_error(replica.number, self.commands.find(args[0]), args)
-        ):
-            waiter.resolve(refusal)
-        elif not replica.enqueue(args, waiter):
-            waiter.resolve(BUSY)
 
     def no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""

@@ -11,7 +11,6 @@ from support.node_group import NodeGroup
 from support.scale import seeds
 
 from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, ReplyError
-from ringleader.runtime.groups import attachments
 from ringleader.runtime.groups.routing import Origin
 from ringleader.services.store.machine import scripts, store
 from ringleader.services.store.machine.batches import encode_batch
@@ -159,7 +158,7 @@ def test_a_text_travels_only_when_the_leader_lacks_it() -> None:
         return got
 
     assert answers(INCR) + answers(INCR) == [[1], [2]]
-    group["a"].router._attachments = attachments.Attachments()  # as after a restart
+    group["a"].router._attachments.__init__()  # as after a restart
     group["b"].router.requests.wake = lambda: None  # so that the next two leave together
     assert answers(INCR, [b"INCR", b"n"]) + answers(INCR) == [[3], [4], [5]]
     assert sent == [True, False, False, False, False]

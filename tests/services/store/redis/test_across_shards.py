@@ -234,7 +234,7 @@ def test_a_blocked_move_ends_behind_a_lock_that_stays(cluster: Cluster, monkeypa
 def test_an_outage_closes_a_whole_line_of_blocked_moves(cluster: Cluster) -> None:
     cluster.ask("RPUSH X 0 1 2 3")
     state = cluster.states["a"]
-    state.transactions.sender.has_leader = lambda shard: shard != 1  # type: ignore[method-assign]
+    state.transactions.router.leaders.reachable_leader = lambda shard: None if shard == 1 else "a"
     clients = [Client(cluster, "a").send("BLMOVE X Y LEFT RIGHT 0") for _ in range(4)]
     late_s = state.router.clock.now_s() + 2.5 * state.router.timeout_s
     cluster.until(lambda: state.router.clock.now_s() > late_s, 2000)

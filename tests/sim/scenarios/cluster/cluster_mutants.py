@@ -42,7 +42,7 @@ from ringleader.runtime.membership.planner import (
 )
 from ringleader.runtime.membership.planner.requests import Cancel, OpenDatabase, SetPolicy, Split
 from ringleader.runtime.monitor import verdict
-from ringleader.runtime.routing import pending
+from ringleader.runtime.routing.pending_pipeline import PendingPipeline
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.routing.splits import SplitRouting
 from ringleader.sim.runner import SECOND, Settings, run
@@ -324,10 +324,10 @@ MUTANTS = {
     "old-slots-after-a-split": Mutant(
         "6", SplitRouting.switch, "self.shard_of_slot[:], ", "_, ", "membership"),
     "refused-pipeline-retried-backwards": Mutant(
-        "13", pending.PendingPipeline._single, "self.order + at", "self.order - at",
+        "13", PendingPipeline._single, "self.order + at", "self.order - at",
         "all,pipelines"),
     "lost-pipeline-retried": Mutant(
-        "13 15", pending.PendingPipeline.settle, "range(count), response)",
+        "13 15", PendingPipeline.settle, "range(count), response)",
         "range(count), PeerResponse(0, 'refused'))", "all,pipelines"),
     "healthy-with-a-failed-replica": Mutant(
         "8", verdict.node_problems, "if is_own or not found:", "if False:", "none", Failing),

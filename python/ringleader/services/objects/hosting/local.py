@@ -82,11 +82,7 @@ class LocalDispatcher(Dispatcher):
 
     def can_send(self, shard: int) -> bool:
         """Return whether this node leads the shard, or is connected to a node that does."""
-        leader = self._router.known_leader(shard) if self._is_attached else None
-        if leader is None:
-            return False
-        runtime = self.runtime
-        return leader == runtime.name or (runtime.peers.answers(leader))
+        return self._is_attached and self._router.leaders.reachable_leader(shard) is not None
 
     def send(self, shard: int, request: Request) -> None:
         """Pass a session's request to the router."""

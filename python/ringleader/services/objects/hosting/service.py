@@ -155,7 +155,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         super().attach(runtime)
         self.calls.attach(runtime)
         self.inputs = self.calls.due, self.claim.listeners
-        runtime.router.read_ms_max = round(1000 * self.catalog.query_s_max)
+        runtime.router.forwarder.read_ms_max = round(1000 * self.catalog.query_s_max)
         self.members = MemberTable(runtime)
         self.workers = Workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)
         self.make_replica = partial(ObjectReplica, runner=self.workers)

@@ -207,7 +207,7 @@ class _Transaction:
             self._sleep()
             return
         for shard in self.parts:
-            if not coordinator.sender.has_leader(shard):  # or the others would stay locked
+            if not router.leaders.reachable_leader(shard):  # or the others would stay locked
                 self._why = REMOVED if router.is_removed else router.no_leader_error(shard)
                 self._sleep()
                 return

@@ -133,7 +133,7 @@ class Recovery:
         shards = [
             shard
             for shard, state in inquiry.states.items()
-            if state in (0, unwanted) and sender.has_leader(shard)
+            if state in (0, unwanted) and sender.router.leaders.reachable_leader(shard)
         ]
         for shard in shards:
             answered = partial(self._answered, inquiry, shard)

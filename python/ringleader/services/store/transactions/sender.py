@@ -36,14 +36,6 @@ class Sender:
         self.deferred: list[tuple[int, list[bytes], Callable[[Reply], None]]] = []
         self.on_deferred: Callable[[], None] | None = None
 
-    def has_leader(self, shard: int) -> bool:
-        """Return whether this node knows the leader of a shard, and is connected to it."""
-        router = self.router
-        if shard >= len(router.local_replicas):
-            return False  # the coordinator had a newer cluster map
-        leader = router.known_leader(shard)
-        return leader is not None and (leader == router.name or router.peers.connected(leader))
-
     def send(
         self, shard: int, args: list[bytes], done: Callable[[Reply], None], is_repeat: bool = False
     ) -> None:

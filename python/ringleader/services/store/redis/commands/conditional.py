@@ -146,10 +146,10 @@ def _blocked_move(session: RedisSession, args: list[bytes], overdue_s: float) ->
     state, slots = session.state, set(map(slot_of, args[1:3]))
     if session.origin.is_closed or state.blocking.is_stopping:
         return _TOO_SLOW
-    now_s = state.router.clock.now_s()
+    router, now_s = state.transactions.router, state.router.clock.now_s()
     for shard in map(session.shards.__getitem__, slots):
-        if now_s > overdue_s and not state.transactions.sender.has_leader(shard):
-            return state.transactions.router.no_leader_error(shard)
+        if now_s > overdue_s and not router.leaders.reachable_leader(shard):
+            return router.no_leader_error(shard)
     return (yield from _moving(session, args, slots, now_s + state.router.timeout_s))
 
 

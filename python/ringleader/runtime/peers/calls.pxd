@@ -1,0 +1,31 @@
+# C types for calls.py, which documents the fields.
+cimport cython
+from libc.stdint cimport int64_t
+
+
+cdef class Calls
+
+cpdef mark(peer, list dirty)
+
+
+cdef class Responder:
+    cdef dict _refused
+    cdef Calls _calls
+    cdef object _peer, _incarnation
+
+    cpdef bint refuses(self, shard, epoch) except -1
+
+
+@cython.final
+cdef class Calls:
+    cdef object _dialer, _loop, _now_s, _find, _queue_bytes_max, _on_requests, _on_call
+    cdef object _requests, _outcomes
+    cdef list _dirty
+    cdef int64_t _next_id
+
+    @cython.locals(calls=dict, size=int64_t, id=object)
+    cpdef bint call(self, peer_name, request, done) except -1
+    @cython.locals(calls=dict, outcomes=list, call=tuple)
+    cpdef on_responses(self, peer, list responses)
+    @cython.locals(responses=list, queued=int64_t, size=int64_t)
+    cdef _respond(self, peer, response)
