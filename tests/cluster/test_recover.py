@@ -60,6 +60,7 @@ def test_one_command_recovers_from_a_dead_and_a_damaged_node(
         assert [(it["name"], it["shards"]) for it in nodes] == [(survivor, 2), (damaged, 2)]
         assert read_all(cluster, damaged, KEYS) == VALUES
         assert token(cluster, damaged) > before + 2**40
+        assert "replica failed" not in cluster.nodes[survivor].log.read_text("utf-8")
         # The node that was declared lost returns, and learns of its removal.
         write(cluster, damaged, ["later"])
         cluster.launch(dead)

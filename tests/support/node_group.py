@@ -154,7 +154,9 @@ class Node:
 
     # What a client does.
 
-    def ask(self, *args: bytes | str, origin: Origin | None = None) -> list[Any]:
+    def ask(
+        self, *args: bytes | str, origin: Origin | None = None, is_alone: bool = False
+    ) -> list[Any]:
         """The list in which the reply stands, or will."""
         words = [arg.encode() if isinstance(arg, str) else arg for arg in args]
         command = find(words[0])
@@ -162,7 +164,7 @@ class Node:
         answer = Answer()
         number = self.group.shard_of(words[1])
         reply = self.router.execute(
-            origin if origin is not None else self.origin, command, words, number, answer
+            origin if origin is not None else self.origin, command, words, number, answer, is_alone
         )
         if reply is not PENDING:
             answer.resolve(reply)
@@ -170,6 +172,7 @@ class Node:
 
     def turn(self) -> None:
         self.router.requests.flush()
+        self.router.shared_gets.flush()
         dirty, self.dirty[:] = list(self.dirty), []
         for replica in dirty:
             if replica.flush():

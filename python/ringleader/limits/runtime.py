@@ -189,6 +189,13 @@ READONLY_REFRESH_AGE_S: Final = 1.0  # and asks the leader at this age, at the l
 READONLY_REFRESH_SHARDS_MAX: Final = 256  # one such request names at most this many shards
 READONLY_CHOICE_S: Final = 0.25  # the nearest replica is chosen again after this time
 READONLY_FALLBACK_S: Final = 0.5  # after it has failed a read, the leader is asked for this long
+#: The most GETs that share a request, and the longest round trip to a leader that gets such ones.
+SHARED_GETS_MAX: Final = 128
+SHARED_GETS_ROUND_TRIP_MS_MAX: Final = 10
+#: Shared GETs that have no response after this time are forwarded one by one.
+SHARED_GETS_TIMEOUT_MS: Final = 250
+#: After a leader has answered none of them, its shard's GETs are not shared for this long.
+SHARED_GETS_FALLBACK_S: Final = 0.5
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 PENDING_COMMANDS_MAX: Final = 2**17
 #: When a shard has a leader again, each tick reduces the commands that wait for it by this many.

@@ -197,7 +197,7 @@ class Runtime:
             self.level,
             host.random_bytes,
         )
-        self.router.requests.wake = self.wake
+        self.router.requests.wake = self.router.shared_gets.wake = self.wake
         self.observer = NodeObserver(config, logger, self.router, self.peers)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()

@@ -4,7 +4,8 @@
 An iteration of the loop first takes in all commands, messages and finished disk writes. Then one
 *turn* does the work that follows from them:
 
-1. The services queue the commands that they have held back (`Worker.before_turn`).
+1. The services queue the commands that they have held back (`Worker.before_turn`), and the GETs
+   for each other leader become one request (`SharedGets`).
 2. The replicas with new commands propose them together, each as one batch (`Proposer`).
 3. Each peer gets one frame. This comes first, because a follower's disk is farther than the own.
 4. The write-ahead log writes the records of all groups, with one append and one sync.
@@ -89,6 +90,7 @@ class Turn:
         self._before = [
             _Step(observer.memory.before_turn, [observer.memory.watched]),
             *[_Step(it.before_turn, it.inputs) for it in services.with_hook(Worker.before_turn)],
+            _Step(self._router.shared_gets.flush, [self._router.shared_gets.blocks]),
         ]
         self._after = [
             _Step(self.proposer.flush, self.proposer.queues),

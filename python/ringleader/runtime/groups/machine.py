@@ -157,6 +157,9 @@ class ReplicaMachine(ABC):
         """Return a function that gives a key's value and ignores expiry, if the machine has one."""
         return None
 
+    def count_gets(self, hits: int, misses: int) -> None:  # noqa: B027, as it is optional
+        """Count reads through `getter` that have found their key, and those that have not."""
+
     @property
     def count(self) -> int:
         """Return the number of keys or other items, for the node's status."""

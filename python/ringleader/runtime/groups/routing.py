@@ -72,9 +72,9 @@ class Origin:
             (`requests.py`). It is None if later commands need not wait.
         number: names the connection in forwarded commands. It is 0 until the first of them.
         is_closed: whether the client has gone, so that nobody waits for replies.
-        is_paused: whether one of its READONLY reads is queued on a replica that is recent enough.
-            No further command may begin until that read is answered, or the read could see a later
-            write.
+        is_paused: whether it has a shared GET in flight, or a READONLY read that is queued on a
+            replica that is recent enough. No further command may begin until that read is answered,
+            or the read could see a later write.
         pending: for each shard, the sequence number of the connection's last command in the queue
             of the local replica.
         remote: for each shard, how many of the connection's commands are forwarded and unanswered,
@@ -179,10 +179,12 @@ class CommandRouter(Protocol):
         args: list[bytes],
         number: int,
         waiter: ReplyWaiter,
+        is_alone: bool = False,
     ) -> Reply:
         """Execute a command on shard `number`. Return its reply, or `PENDING` if `waiter` gets it.
 
-        The caller has checked the command's arity, and that all its keys are in that shard.
+        The caller has checked the command's arity, and that all its keys are in that shard. With
+        `is_alone`, the connection has no other command in flight, and none is waiting to begin.
         """
         ...
 

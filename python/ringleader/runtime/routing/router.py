@@ -12,7 +12,8 @@ leader is lost before it answers, the outcome depends on the command:
 
 `forwarding.py` sends a command to another node, where `serving.py` executes it. The requests of one
 turn share a frame. A pipeline of writes travels as one request (`pipelines.py`). Those of its
-writes that get no reply continue as single commands.
+writes that get no reply continue as single commands. The GETs of several connections can share a
+request too (`shared_gets.py`).
 
 On each shard, the commands of one connection take effect in order, however often they are refused.
 A command is held back while an older one of its connection is parked, or is on another node and may
@@ -55,7 +56,7 @@ from ringleader.runtime.groups.routing import (
 from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-from ringleader.runtime.routing import freshness, nearest, pipelines
+from ringleader.runtime.routing import freshness, nearest, pipelines, shared_gets
 from ringleader.runtime.routing.forwarding import Forwarder
 from ringleader.runtime.routing.leader_cache import LeaderCache, PeerCalls
 from ringleader.runtime.routing.leader_calls import LeaderCalls
@@ -71,6 +72,7 @@ from ringleader.runtime.routing.pipelines import PipelineWaiter
 from ringleader.runtime.routing.relay import StreamRelay
 from ringleader.runtime.routing.requests import PatientWaiter, Requests
 from ringleader.runtime.routing.serving import GENERATION_SHIFT, RemoteWaiter, RequestServer
+from ringleader.runtime.routing.shared_gets import SharedGets
 from ringleader.runtime.routing.splits import SplitRouting
 
 FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'")
@@ -103,7 +105,7 @@ class Router:
         in_flight, end_epoch: those of `forwarder`, which sends commands to other nodes.
         shard_count, slot_shards, shard_of_database: see `CommandRouter`.
         uncertain: the number of commands that were answered with UNCERTAIN.
-        forwarded: the number of commands that were sent to other nodes.
+        forwarded: the number of commands that were sent to other nodes, without shared GETs.
         pipelined_count: the number of unanswered commands that were forwarded in pipelines.
         follower_watchers: the functions of services that wait for followers to catch up. Each is
             called at every tick. While there is one, no follower's entries are delayed.
@@ -147,6 +149,7 @@ class Router:
         self._refresher = freshness.Refresher(leaders)
         rules: Any = getattr(commands, "REQUEST_RULES", None)
         self.requests = Requests(self, rules)
+        self.shared_gets = SharedGets(self)
         #: The commands and the shards whose writes get a request id.
         self._once: Container[RoutedCommand] = rules.once if rules else ()
         self._once_shards: set[int] = set()
@@ -283,9 +286,17 @@ class Router:
     # --- commands of local clients --------------------------------------------------------------
 
     def execute(
-        self, origin: Origin, command: RoutedCommand, args: Args, number: int, waiter: ReplyWaiter
+        self,
+        origin: Origin,
+        command: RoutedCommand,
+        args: Args,
+        number: int,
+        waiter: ReplyWaiter,
+        is_alone: bool = False,
     ) -> Any:
         """Execute a client's command on the leader of shard `number`, here or on another node.
+
+        `CommandRouter.execute` describes `is_alone`.
 
         Returns:
             The reply, or `PENDING`. After `PENDING`, `waiter.resolve(reply)` is called later, once.
@@ -330,6 +341,8 @@ class Router:
                 if reply is PENDING and self.clock.now_s() - stale.fresh_s <= origin.lag_max_s:
                     origin.is_paused = True
                 return reply
+        if is_alone and self.shared_gets.add(origin, command, args, number, waiter):
+            return PENDING
         if self._parking.count >= PENDING_COMMANDS_MAX:
             return BUSY
         pending = PendingCommand(self, origin, command, args, number, waiter, self.clock.now_s())
@@ -649,7 +662,9 @@ class Router:
     def _serve_other(self, request: PeerRequest, respond: Responder) -> None:
         """Answer a request that is no command for a shard's leader."""
         name = request.args[0] if request.args else b""
-        if name == nearest.REQUEST:
+        if name == shared_gets.REQUEST:
+            self.shared_gets.serve(request, respond)
+        elif name == nearest.REQUEST:
             self.nearest.serve(request, request.epoch >> GENERATION_SHIFT, respond)
         elif name == freshness.REQUEST:
             self._refresher.serve(request, respond)

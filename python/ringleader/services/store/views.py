@@ -91,7 +91,7 @@ def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[st
             "consensus": config.consensus,
             "shards": len(shards),
             "shards_led": len(led),
-            "commands_forwarded": router.forwarded,
+            "commands_forwarded": router.forwarded + router.shared_gets.count,
             "commands_waiting_for_a_leader": router.parked,
             "commands_uncertain": router.uncertain,
             **{

@@ -164,6 +164,7 @@ class FakeRouter:
         args: list[bytes],
         number: int,
         waiter: ReplyWaiter,
+        is_alone: bool = False,
     ) -> Reply:
         if self.refusing and number in self.refusing:
             return self.refusing[number]

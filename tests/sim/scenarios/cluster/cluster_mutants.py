@@ -42,6 +42,7 @@ from ringleader.runtime.membership.planner import (
 )
 from ringleader.runtime.membership.planner.requests import Cancel, OpenDatabase, SetPolicy, Split
 from ringleader.runtime.monitor import verdict
+from ringleader.runtime.routing import shared_gets
 from ringleader.runtime.routing.pending_pipeline import PendingPipeline
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.routing.splits import SplitRouting
@@ -329,6 +330,8 @@ MUTANTS = {
     "lost-pipeline-retried": Mutant(
         "13 15", PendingPipeline.settle, "range(count), response)",
         "range(count), PeerResponse(0, 'refused'))", "all,pipelines"),
+    "lost-shared-gets-find-nothing": Mutant(
+        "13", shared_gets._values, "[False] * count", "[None] * count"),
     "healthy-with-a-failed-replica": Mutant(
         "8", verdict.node_problems, "if is_own or not found:", "if False:", "none", Failing),
     "stop-relies-on-a-replica-that-is-behind": Mutant(

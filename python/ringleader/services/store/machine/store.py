@@ -522,6 +522,12 @@ class Store(ReplicaMachine):
         """Return the function that gives a key's value, and ignores expiry."""
         return self.keys.data.get
 
+    def count_gets(self, hits: int, misses: int) -> None:
+        """Count reads through `getter` that have found their key, and those that have not."""
+        counts = self.keys.counts
+        counts.hits += hits
+        counts.misses += misses
+
     def make_holds(self, has_time: Callable[[], bool], on_unlock: Callable[[], None]) -> SlotHolds:
         """Return the object that makes a leader's commands wait for this store's locked slots."""
         self.on_unlock = on_unlock

@@ -897,6 +897,9 @@ class RedisSession:
         spare = self._spare
         reply: Reply
         is_slow = False
+        is_alone = len(commands) == 1 and not (
+            pending or self._redirects.shards or self._backlog or self._parser.more
+        )
         begun = 0
         for args in commands:
             begun += 1
@@ -904,7 +907,11 @@ class RedisSession:
             if entry is not None:
                 command, count, local = entry
                 if len(args) == count:
-                    reply = execute(origin, command, args, self.shards[slot_of(args[1])], spare)
+                    number = self.shards[slot_of(args[1])]
+                    if is_alone:
+                        reply = self._execute(origin, command, args, number, spare, True)
+                    else:
+                        reply = execute(origin, command, args, number, spare)
                     if reply is PENDING:
                         pending.append(spare)
                         spare = ReplySlot(self)
@@ -1195,7 +1202,8 @@ class RedisSession:
         self.is_full = (
             has_more
             or self.blocked_output
-            or self._reads_left <= 0
+            # Few clients send more during a pause, and pausing the socket takes two system calls.
+            or (self._reads_left <= 0 and not self.origin.is_paused)
             or pending_count >= limit
             or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
             or self.is_throttled

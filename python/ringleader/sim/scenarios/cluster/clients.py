@@ -51,6 +51,7 @@ class ClientCall:
     reply: Any = UNCERTAIN
     followers: list[list[ClientCall]] | None = None
     node: str = ""
+    is_alone: bool = False
 
     def __str__(self) -> str:
         what = f"APPEND {self.key!r} {self.word!r}" if self.word else f"GET {self.key!r}"
@@ -153,7 +154,7 @@ class AppendClients:
             before = calls[-1] if calls else None
             at_us = site.clock.now_us + delay_us
             calls.append(ClientCall(site.checker, client, database, key, word, before, at_us))
-            calls[-1].node = node.id
+            calls[-1].node, calls[-1].is_alone = node.id, len(writes) == 1
             self.calls.append(calls[-1])
             together.append(calls[-1])
             may_join = self.together_rate and writes[at : at + 2] == [True, True]
@@ -214,9 +215,12 @@ class AppendClients:
                 self.site.checker.coverage[f"pipelines {where}"] += 1
                 return
         for call in calls:
-            reply = router.execute(origin, commands.find(call.args[0]), call.args, number, call)
+            command, origin.is_paused = commands.find(call.args[0]), False
+            reply = router.execute(origin, command, call.args, number, call, call.is_alone)
             if reply is not PENDING:
                 call.resolve(reply)
+            elif origin.is_paused:
+                self.site.checker.coverage["shared GETs"] += 1
 
     def check(self, values: dict[tuple[int, bytes], bytes]) -> None:
         """Check the history of all commands against the keys' final values, and for
