@@ -20,7 +20,7 @@ from bench.cluster.loads import AtLeast, AtMost, Times
 from bench.cluster.machine import CpuMeter, resident_bytes
 from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.floor import Floor
-from bench.cluster.stores.ours import PlainClient, Ringleader
+from bench.cluster.stores.ours import Encrypted, PlainClient, Ringleader
 from bench.cluster.stores.service import Service
 from bench.cluster.stores.valkey import Valkey
 from bench.cluster.stores.zookeeper import ZooKeeper
@@ -37,6 +37,9 @@ RESTART_ROUNDS = scaled(2 if ONLY_PAGE else 3, 1)
 
 OURS, SIX_SHARDS = Ringleader(), Ringleader("ringleader, six shards", shards=6)
 PLAIN = PlainClient(OURS, "ringleader, plain client")
+DIRECT = Ringleader("ringleader, at the leader", shards=1)
+FORWARDED = PlainClient(DIRECT, "ringleader")
+ENCRYPTED, UNENCRYPTED = Encrypted(), Ringleader("ringleader, without TLS")
 VALKEY, ETCD, ZOOKEEPER = Valkey(), Etcd(), ZooKeeper()
 OTHERS = (SIX_SHARDS, VALKEY, ETCD) if HEADLINES else (PLAIN, SIX_SHARDS, VALKEY, ETCD, ZOOKEEPER)
 
@@ -144,14 +147,30 @@ def test_leader_killed(record: Record, lineup: Lineup) -> None:
         record(key, result.as_json(), result.seconds())
 
 
-def test_forwarded(record: Record, lineup: Lineup) -> None:
-    direct = Ringleader("ringleader, at the leader", shards=1)
-    result = loads.measure(
-        "SET through another node, one shard, 32 connections x pipeline 16",
-        Work("put", 32, 16),
-        lineup.enter(PlainClient(direct, "ringleader"), direct),
-        [AtLeast(0.8, direct.name)],
-    )
+@pytest.mark.parametrize(
+    ("title", "work", "goal"),
+    [
+        pytest.param(
+            "SET through another node, one shard, 32 connections x pipeline 16",
+            Work("put", 32, 16),
+            0.85,
+            id="set-pipelined",
+        ),
+        pytest.param(
+            "GET through another node, one shard, 32 connections", Work("get", 32), 0.6, id="get-32"
+        ),
+    ],
+)
+def test_forwarded(record: Record, lineup: Lineup, title: str, work: Work, goal: float) -> None:
+    entered = lineup.enter(FORWARDED, DIRECT)
+    result = loads.measure(title, work, entered, [AtLeast(goal, DIRECT.name)])
+    record("load", result.as_json(), result.seconds())
+
+
+@pytest.mark.parametrize("connections", [1, 32])
+def test_encrypted(record: Record, lineup: Lineup, connections: int) -> None:
+    title = f"SET with TLS between the nodes, {connections} connection{'s' * (connections > 1)}"
+    result = loads.measure(title, Work("put", connections), lineup.enter(ENCRYPTED, UNENCRYPTED))
     record("load", result.as_json(), result.seconds())
 
 

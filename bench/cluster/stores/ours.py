@@ -7,6 +7,7 @@ from collections import defaultdict
 from pathlib import Path
 
 from cluster.processes import Cluster, Node, wait_until
+from support.certificates import Authority
 
 import ringleader
 from bench.cluster.generator import KEYS, Sample, Work, fill, pause_after, run_load
@@ -127,6 +128,18 @@ class Ringleader(Service):
         began_s = time.monotonic()
         self._start_nodes()
         return time.monotonic() - began_s, max(map(resident_bytes, self.pids()))
+
+
+class Encrypted(Ringleader):
+    """Three nodes with mutual TLS between them. The load generator has no TLS."""
+
+    def start(self, directory: Path) -> None:
+        authority = Authority(directory / "certificates")
+        names = ",".join(f"DNS:eu-{number}" for number in (1, 2, 3))
+        cert = authority.issue("nodes", f"subjectAltName={names}")
+        files = {"cert": cert, "key": cert.with_suffix(".key"), "ca": authority.pem}
+        self._settings["tls"] = {key: str(path) for key, path in files.items()} | {"peers": True}
+        super().start(directory)
 
 
 class PlainClient(Client):
