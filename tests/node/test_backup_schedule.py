@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -108,9 +109,20 @@ def test_a_backup_that_would_not_fit_into_the_cgroup_is_refused() -> None:
 
 
 @pytest.mark.skipif(not hasattr(os, "mkfifo"), reason="The test needs a named pipe.")
-def test_a_backup_that_hangs_is_ended(tmp_path: Path) -> None:
+def test_a_backup_whose_process_hangs_is_ended(tmp_path: Path) -> None:
     os.mkfifo(pipe := tmp_path / "cluster.toml")
-    runtime: Any = SimpleNamespace(host=Host())
-    (service := ScheduledBackups()).attach(runtime)
+    (service := ScheduledBackups()).attach(Mock(host=Host()))
+    work = service._run(["backup", str(tmp_path / "file"), f"--config={pipe}"])
     with pytest.raises(StorageError, match=r"had not ended after 0\.1 s"):
-        asyncio.run(service._run(["backup", str(tmp_path / "file"), f"--config={pipe}"], 0.1))
+        asyncio.run(service._watched(work, 0.1))
+
+
+def test_a_folder_that_hangs_is_reported_while_it_does() -> None:
+    (service := ScheduledBackups()).attach(Mock())
+
+    async def hang() -> None:
+        while not service.status()["service_warnings"]:
+            await asyncio.sleep(0.001)
+
+    asyncio.run(asyncio.wait_for(service._watched(hang(), 0.01), 60))
+    assert "had not ended after 0.01 s" in service.status()["backups"]["failed"]

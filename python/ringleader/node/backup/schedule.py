@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from ringleader.runtime.runtime import Runtime
 
 _POLL_S: Final = 1.0
-_KILL_S: Final = 10.0
 
 
 def is_due(schedule: BackupSchedule, node: str, newest_s: float | None, now_s: float) -> bool:
@@ -62,6 +61,7 @@ class ScheduledBackups(Service):
         self._newest: KeptBackup | None = None
         #: Why the last attempt has failed, or None.
         self._failed: str | None = None
+        self._process: subprocess.Popen[str] | None = None
 
     async def start(self) -> None:
         """Begin to follow the schedule, if it names this node."""
@@ -78,20 +78,46 @@ class ScheduledBackups(Service):
 
     async def _follow(self, schedule: BackupSchedule, folder: BackupFolder) -> None:
         runtime, host = self.runtime, self.runtime.host
+        timeout_s = max(schedule.interval_s, BACKUP_TIMEOUT_S_MIN)
         with contextlib.suppress(OSError):  # the first attempt meets that error too
-            await self._find_newest(folder)
+            await self._watched(self._find_newest(folder), timeout_s)
         while True:
             await asyncio.sleep(_POLL_S)
             newest_s = self._newest.began_s if self._newest else None
             if not (is_due(schedule, runtime.name, newest_s, host.wall_s()) and self._is_ready()):
                 continue
             try:
-                await self._take(schedule, folder)
+                await self._watched(self._take(schedule, folder), timeout_s)
                 self._failed = None
             except Exception as error:  # whatever goes wrong, the schedule goes on
                 self._failed = describe_error(error)[:BACKUP_ERROR_CHARS_MAX]
                 runtime.logger.error("backup failed", why=self._failed)
                 await asyncio.sleep(min(schedule.interval_s, BACKUP_RETRY_S))
+
+    async def _watched(self, work: Awaitable[None], timeout_s: float) -> None:
+        """Await work on the backups. After `timeout_s`, report it as failed, and kill its process.
+
+        The wait goes on then, because each further attempt would leave a thread on a hung disk.
+        """
+        why = f"it had not ended after {timeout_s:g} s: check the disk of backup.dir"
+        is_overdue = False
+
+        def give_up() -> None:
+            nonlocal is_overdue
+            is_overdue, self._failed = True, why
+            self.runtime.logger.error("backup hangs", why=why)
+            if self._process is not None:
+                self._process.kill()
+
+        timer = asyncio.get_running_loop().call_later(timeout_s, give_up)
+        try:
+            await work
+        except StorageError as error:
+            if is_overdue:
+                raise StorageError(why) from error
+            raise
+        finally:
+            timer.cancel()
 
     async def _find_newest(self, folder: BackupFolder) -> None:
         host = self.runtime.host
@@ -114,8 +140,7 @@ class ScheduledBackups(Service):
         options = [f"--dir={runtime.directory}" if config.epoch else f"--config={config.path}"]
         options += ["--no-locks"] * (not schedule.with_locks)
         options += ["--no-freeze"] * (not schedule.freeze)
-        timeout_s = max(schedule.interval_s, BACKUP_TIMEOUT_S_MIN)
-        await self._run(["backup", str(path), *options], timeout_s)
+        await self._run(["backup", str(path), *options])
         await self._find_newest(folder)
         seconds = round(host.monotonic_s() - began_s, 1)
         runtime.logger.info("backup verified", file=str(path), seconds=seconds)
@@ -136,10 +161,10 @@ class ScheduledBackups(Service):
                 "have left: give the node more memory"
             )
 
-    async def _run(self, arguments: list[str], timeout_s: float) -> None:
-        """Run a command of ringleader, and raise `StorageError` if it fails or takes too long."""
+    async def _run(self, arguments: list[str]) -> None:
+        """Run a command of ringleader, and raise `StorageError` with its error if it fails."""
         # The event loop would start the process with fork(), which takes long in a large node.
-        process = subprocess.Popen(
+        process = self._process = subprocess.Popen(
             [sys.executable, "-P", "-m", "ringleader", *arguments],
             stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
             env=child.environment(), encoding="utf-8", errors="replace",
@@ -147,15 +172,9 @@ class ScheduledBackups(Service):
         with contextlib.suppress(OSError):  # if memory runs out, Linux is to spare the node
             Path(f"/proc/{process.pid}/oom_score_adj").write_bytes(b"1000")
         try:
-            _, errors = await self.runtime.host.in_thread(process.communicate, None, timeout_s)
-        except subprocess.TimeoutExpired:
-            process.kill()
-            with contextlib.suppress(subprocess.TimeoutExpired):  # a hung disk can outlast SIGKILL
-                await self.runtime.host.in_thread(process.communicate, None, _KILL_S)
-            raise StorageError(
-                f"it had not ended after {timeout_s:g} s: check the disk of backup.dir"
-            ) from None
+            _, errors = await self.runtime.host.in_thread(process.communicate)
         finally:
+            self._process = None
             process.terminate()  # if it still runs, it removes its unfinished file and ends
         if process.returncode < 0:
             raise StorageError(f"its process was killed by signal {-process.returncode}")
