@@ -167,7 +167,7 @@ class HelloExchange:
         peer = self._dialer.peers.get(hello.name)
         reason, text = self._check_hello(link, hello, peer)
         if not reason and self.disks is not None and self.disks.lost_restored_disk(hello.about):
-            self.restored = hello.about.restored
+            self.restored = hello.about.restored  # or that peer would refuse the dial back
         if reason in ("", "unknown") and self._finds_prior_cluster(link, hello):
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
@@ -257,6 +257,10 @@ class HelloExchange:
         If the peer must be refused, return a one-word reason and a sentence for the operator.
         Otherwise return two empty strings.
         """
+        if self.disks is not None and not self.disks.lost_restored_disk(about):
+            self.restored = (
+                self.disks.restored
+            )  # an id that is not recorded holds for no other peer
         if self.restored is None:
             self.restored = about.restored
         if about.restored not in (None, self.restored):
