@@ -84,6 +84,9 @@ class Answer:
         self.got.append(reply)
         assert len(self.got) == 1, "answered twice"
 
+    def unpause(self) -> None:
+        pass
+
 
 class Node:
     """A router with its shards, as `node.Node` puts them together."""

@@ -192,9 +192,11 @@ READONLY_FALLBACK_S: Final = 0.5  # after it has failed a read, the leader is as
 #: The most GETs that share a request, and the longest round trip to a leader that gets such ones.
 SHARED_GETS_MAX: Final = 128
 SHARED_GETS_ROUND_TRIP_MS_MAX: Final = 10
+#: The values in one response have at most this many bytes together.
+SHARED_GETS_BYTES_MAX: Final = 2**18
 #: Shared GETs that have no response after this time are forwarded one by one.
 SHARED_GETS_TIMEOUT_MS: Final = 250
-#: After a leader has answered none of them, its shard's GETs are not shared for this long.
+#: After a leader has left out most of them, its shard's GETs are not shared for this long.
 SHARED_GETS_FALLBACK_S: Final = 0.5
 #: Commands of a node's clients that wait for a leader. Further commands are refused.
 PENDING_COMMANDS_MAX: Final = 2**17

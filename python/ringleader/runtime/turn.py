@@ -5,7 +5,7 @@ An iteration of the loop first takes in all commands, messages and finished disk
 *turn* does the work that follows from them:
 
 1. The services queue the commands that they have held back (`Worker.before_turn`), and the GETs
-   for each other leader become one request (`SharedGets`).
+   for each shard that another node leads become one request (`SharedGets`).
 2. The replicas with new commands propose them together, each as one batch (`Proposer`).
 3. Each peer gets one frame. This comes first, because a follower's disk is farther than the own.
 4. The write-ahead log writes the records of all groups, with one append and one sync.

@@ -9,7 +9,7 @@ import pytest
 from support.node_group import NodeGroup, Respond
 from support.scale import seeds
 
-from ringleader.limits import SHARD_QUICK_READ_BYTES, SHARED_GETS_MAX
+from ringleader.limits import SHARD_QUICK_READ_BYTES, SHARED_GETS_BYTES_MAX, SHARED_GETS_MAX
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.routing.relay import NO_SHARD
@@ -128,6 +128,28 @@ def test_a_write_waits_for_the_shared_get_before_it(group):
         group.settle()
         session.drain()
     assert session.take() == b"$%d\r\n%b\r\n+OK\r\n" % (len(long), long)
+
+
+def test_commands_behind_a_get_wait_for_one_timeout_only(group):
+    woken = []
+    session = RedisSession(ServerState(group["b"].router, group["b"], TABLE), woken.append)
+    for _ in range(3):
+        session.receive(b"GET k\r\n")
+    group.cut("b")
+    group.settle()
+    woken.pop().drain()
+    assert group["b"].router.parked == 3
+    group.tick(1100)
+    woken.pop().drain()
+    assert session.take().count(b"-CLUSTERDOWN") == 3
+
+
+def test_a_response_has_a_bounded_size(group):
+    group["a"].ask("SET", "k", value := b"x" * SHARD_QUICK_READ_BYTES)
+    group.settle()
+    got = gets(group, *["k"] * (count := SHARED_GETS_BYTES_MAX // len(value) + 1))
+    group.settle()
+    assert (got, group["b"].router.forwarded) == ([[value]] * count, count)
 
 
 def test_a_pipeline_is_not_held_up_by_its_first_get(group):

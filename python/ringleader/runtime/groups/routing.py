@@ -39,6 +39,14 @@ class ReplyWaiter(Protocol):
         ...
 
 
+class LoneWaiter(ReplyWaiter, Protocol):
+    """Receives the reply to a connection's only command, for which the router may pause it."""
+
+    def unpause(self) -> None:
+        """Let the connection begin further commands, although this one is not answered yet."""
+        ...
+
+
 #: A command that the router holds: its definition, arguments, shard and waiter, and the number of
 #: shards when that shard was chosen. A pipeline has None, and lists of arguments and of waiters.
 HeldCommand: TypeAlias = tuple[Any, Any, int, Any, int]
@@ -184,7 +192,8 @@ class CommandRouter(Protocol):
         """Execute a command on shard `number`. Return its reply, or `PENDING` if `waiter` gets it.
 
         The caller has checked the command's arity, and that all its keys are in that shard. With
-        `is_alone`, the connection has no other command in flight, and none is waiting to begin.
+        `is_alone`, the connection has no other command in flight, none is waiting to begin, and
+        `waiter` is a `LoneWaiter`.
         """
         ...
 

@@ -4,7 +4,8 @@ A GET takes part only if its connection has no other command in flight, and the 
 none until it is answered. So such a GET needs no order, and it may be repeated at any time.
 
 The leader answers under its lease, at once or not at all. Each GET that it leaves out is forwarded
-again by itself, and may then wait for a lock, a quorum or another leader like any command.
+again by itself, and its connection goes on. It may then wait for a lock, a quorum or another
+leader, like any command.
 
 A command that arrives behind such a GET waits for a round trip. So GETs are shared only with a near
 leader. Nodes know this request from feature level 6 on (docs/formats/wire.md).
@@ -20,13 +21,14 @@ import msgspec
 
 from ringleader.limits import (
     SHARD_QUICK_READ_BYTES,
+    SHARED_GETS_BYTES_MAX,
     SHARED_GETS_FALLBACK_S,
     SHARED_GETS_MAX,
     SHARED_GETS_ROUND_TRIP_MS_MAX,
     SHARED_GETS_TIMEOUT_MS,
 )
 from ringleader.runtime.groups.replica import Args
-from ringleader.runtime.groups.routing import Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import LoneWaiter, Origin
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.routing.pending import PendingCommand
@@ -64,7 +66,7 @@ class _Block:
         self.epoch = router.generation_of(number) << GENERATION_SHIFT
         self.args = [REQUEST, b"%d" % number]
         self.origins: list[Origin] = []
-        self.waiters: list[ReplyWaiter] = []
+        self.waiters: list[LoneWaiter] = []
 
 
 @final
@@ -83,7 +85,7 @@ class SharedGets:
         self.count = 0
         self._router, self._leaders = router, router.leaders
         self._get = router.commands.find(b"GET")
-        #: For each shard whose leader has answered none of a block, when sharing begins again.
+        #: For each shard whose leader has left out most of a block, when sharing begins again.
         self._fallback_until_s: dict[int, float] = {}
 
     # --- asking --------------------------------------------------------------------------------
@@ -91,7 +93,7 @@ class SharedGets:
     def add(self, origin: Origin, command: Any, args: Args, number: int, waiter: Any) -> bool:
         """Take a connection's only command if it is a GET that can be shared, and return whether.
 
-        The connection is then paused, and `waiter` gets the reply later.
+        The connection is then paused, and `waiter`, a `LoneWaiter`, gets the reply later.
         """
         if command is not self._get or origin.readonly:
             return False
@@ -111,7 +113,7 @@ class SharedGets:
     def _begin(self, number: int) -> _Block | None:
         """Begin the block for a shard, unless its GETs must be forwarded one by one."""
         router, peers = self._router, self._leaders.peers
-        leader, now_s = self._leaders.known_leader(number), router.clock.now_s()
+        leader, now_s = self._leaders.reachable_leader(number), router.clock.now_s()
         if (
             self.wake is None
             or router.relay.level.active < LEVEL
@@ -119,7 +121,6 @@ class SharedGets:
             or now_s < self._fallback_until_s.get(number, now_s)
             or leader is None
             or leader == self._leaders.name
-            or not peers.connected(leader)
             or (rtt_ms := peers.rtt_ms(leader)) is None
             or rtt_ms > SHARED_GETS_ROUND_TRIP_MS_MAX
         ):
@@ -143,7 +144,7 @@ class SharedGets:
         values = _values(response, len(waiters))
         left_count = values.count(False) + values.count(True)
         self.count += len(waiters) - left_count
-        if left_count == len(waiters):
+        if 2 * left_count > len(waiters):  # as when most values are long, and take two round trips
             until_s = self._router.clock.now_s() + SHARED_GETS_FALLBACK_S
             self._fallback_until_s[block.number] = until_s
         for at, value in enumerate(values):
@@ -157,6 +158,7 @@ class SharedGets:
         args, waiter = [b"GET", block.args[2 + at]], block.waiters[at]
         for part in router.divide((self._get, args, block.number, waiter, block.shard_count)):
             router.submit(PendingCommand(router, origin, *part[:4], block.since_s))
+        waiter.unpause()
 
     # --- answering -----------------------------------------------------------------------------
 
@@ -174,10 +176,9 @@ class SharedGets:
         ):
             respond(PeerResponse(request.id, "refused"))
             return
+        most = min(SHARD_QUICK_READ_BYTES, SHARED_GETS_BYTES_MAX // (len(args) - 2))
         values = [
-            value
-            if value is None or (value.__class__ is bytes and len(value) <= SHARD_QUICK_READ_BYTES)
-            else False
+            value if value is None or (value.__class__ is bytes and len(value) <= most) else False
             for value in map(reader.get, args[2:])
         ]
         count, misses = len(values) - values.count(False), values.count(None)

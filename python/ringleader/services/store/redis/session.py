@@ -714,6 +714,11 @@ class RedisSession:
         left = self._reads_left + answered if self._pending else self._reads_max
         self._reads_left = min(left, self._reads_max)
 
+    def unpause(self) -> None:
+        """Let further commands begin, although the router has paused the connection for a read."""
+        self.origin.is_paused = False
+        self._reads_left = self._reads_max - 1
+
     def _put(self, reply: Reply) -> None:
         """Queue a reply after those of all commands in flight."""
         if self._pending:

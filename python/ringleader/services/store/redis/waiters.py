@@ -16,6 +16,9 @@ class SlotOwner(Protocol):
     is_awake: bool
     wake: Callable[[Any], None]
 
+    def unpause(self) -> None:
+        """Let further commands begin, although the router has paused the connection."""
+
 
 @final
 class _Sentinel:
@@ -55,6 +58,11 @@ class ReplySlot:
         if not session.is_awake:
             session.is_awake = True
             session.wake(session)
+
+    def unpause(self) -> None:
+        """Let the session begin further commands before this one is answered, and wake it."""
+        self.session.unpause()
+        self.resolve(self.reply)
 
 
 @final

@@ -74,6 +74,10 @@ class ClientCall:
             self.checker.violate(15, f"{self} is answered again: {reply!r}")
         self.reply, self.returned_us = reply, self.checker.clock.now_us
 
+    def unpause(self) -> None:
+        """Count a shared GET that is forwarded again by itself. No command waits behind it."""
+        self.checker.coverage["shared GETs repeated"] += 1
+
 
 def _serves(node: Computer, runtime: object) -> bool:
     """Return whether a node still serves with this runtime, and so has kept its connections."""
