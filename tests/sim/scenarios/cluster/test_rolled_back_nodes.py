@@ -26,6 +26,12 @@ def test_rollbacks_among_other_faults(seed: int) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.parametrize("seed", [20057, 20153])
+def test_a_new_coordinator_that_still_misses_a_node_spoils_no_rebalance(seed: int) -> None:
+    sound(settings(seed, faults="all,rollback", duration_us=8 * SECOND))
+
+
+@pytest.mark.soak
 def test_a_loss_that_no_fault_explains_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     class Unrecorded(set[str]):
         def add(self, member: str) -> None:

@@ -120,11 +120,22 @@ class ClusterScenario(OperatedCluster):
         nemesis.heal()
         for node in site.nodes.values():
             node.start(node.boot)
-        self.wait(self.unfinished)
+        self.wait(self._unconnected)
         # Cancelled jobs and repairs may have left the replicas unevenly spread.
         operator.ask(requests.Rebalance())
         self.finish()
         ending.check_placement(site)
+
+    def _unconnected(self) -> Iterator[str]:
+        """Yield all unfinished work, and each node that another one regards as down.
+
+        Any node may become the coordinator, and would then plan without the nodes that it misses.
+        """
+        yield from self.unfinished()
+        names = self.checker.map.nodes
+        for name in names:
+            heard = self.site.nodes[name].process.agent.liveness.up()
+            yield from (f"{name} misses {other}" for other in names if other not in heard)
 
     def unsettled(self) -> Iterator[str]:
         """Yield all unfinished work, unanswered commands and replicas that have not converged."""
