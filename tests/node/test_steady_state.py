@@ -87,6 +87,7 @@ def test_a_command_takes_few_turns_and_interpreted_calls(tmp_path):
     assert 0 < set_calls <= 160
     assert get_turns == 0
     assert 0 < get_calls <= 4
-    # A lone GET through a follower takes 3 turns and about 53 calls, most of them for its frames.
+    # A lone GET through a follower takes 3 turns and about 50 calls, most of them for its frames.
+    # If the shard has quiesced by then, setting the timers of the sleeping nodes adds about 15.
     assert 2 <= forwarded[0] <= 3
-    assert 0 < forwarded[1] <= 60
+    assert 0 < forwarded[1] <= 80
