@@ -100,6 +100,11 @@ SHARD_WAN_INFLIGHT_BYTES_MAX: Final = 2**23
 SHARD_BATCHES_MAX: Final = 256
 #: While a batch is pending, the next batch gathers commands for at most this time.
 SHARD_GATHER_S: Final = 0.003
+#: The next batches of a node wait for returning callers only if they would have at most this many
+#: commands. In larger ones, the cost of a sync and a round trip hardly counts.
+COMMIT_DELAY_COMMANDS_MAX: Final = 256
+#: After useless waits, at most this many rounds of batches pass before the next attempt.
+COMMIT_DELAY_SKIPS_MAX: Final = 255
 #: Commands that wait for a batch. Further commands are refused.
 SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 #: Commands that wait for locked slots of one shard. Further ones that would wait are refused.

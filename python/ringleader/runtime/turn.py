@@ -71,7 +71,7 @@ class Turn:
         self._is_due = self.is_stopped = False
         self.count = 0
         self.timer = NodeTimer(loop, clock, self._on_timer)
-        self.proposer = Proposer(loop, self.wake, self._report)
+        self.proposer = Proposer(loop, clock.now_s, self.wake, self._report)
 
     def connect(
         self,

@@ -16,8 +16,10 @@ from ringleader.runtime.groups.replica import Replica
 class Shard:
     """Counts the calls that a `Proposer` makes. Its batches stay in flight."""
 
+    callers_return = True
+
     def __init__(self) -> None:
-        self.queued = self.inflight = self.flushes = 0
+        self.queued = self.inflight = self.flushes = self.sequence = self.wake_sequence = 0
 
     def flush(self, proposes: bool) -> bool:
         self.flushes += 1
@@ -35,7 +37,7 @@ def write(proposer: Proposer, shard: Any) -> None:
 def test_shards_wait_for_the_round_in_flight_and_then_propose_together() -> None:
     async def test() -> None:
         errors: list[Exception] = []
-        proposer = Proposer(asyncio.get_running_loop(), lambda: None, errors.append)
+        proposer = Proposer(asyncio.get_running_loop(), lambda: 0.0, lambda: None, errors.append)
         first, second, third = Shard(), Shard(), Shard()
         for shard in (first, second, third):
             write(proposer, shard)
@@ -52,7 +54,7 @@ def test_shards_wait_for_the_round_in_flight_and_then_propose_together() -> None
 def test_a_shard_without_a_quorum_delays_the_others_only_briefly() -> None:
     async def test() -> None:
         woken = asyncio.Event()
-        proposer = Proposer(asyncio.get_running_loop(), woken.set, print)
+        proposer = Proposer(asyncio.get_running_loop(), lambda: 0.0, woken.set, print)
         stuck, other = Shard(), Shard()
         write(proposer, stuck)
         write(proposer, other)

@@ -8,6 +8,7 @@ from typing import final
 
 from ringleader.limits import SHARD_GATHER_S
 from ringleader.runtime.base.deadline import TIMER_STEP_S, Deadline
+from ringleader.runtime.groups.commit_delay import CommitDelay
 from ringleader.runtime.groups.replica import Replica
 
 
@@ -16,10 +17,11 @@ class Proposer:
     """Lets all replicas of a node propose in the same turn, so that they share frames and syncs.
 
     The batches that one turn proposes are a *round*. While a round is in flight, all replicas
-    collect commands for the next one, for about `SHARD_GATHER_S` at most.
-    Reads do not wait for that.
+    collect commands for the next one, for about `SHARD_GATHER_S` at most. After the round, they may
+    briefly wait for its callers (`CommitDelay`). Reads wait for neither.
 
     Args:
+        now_s: a monotonic clock. That of the event loop counts only whole milliseconds.
         wake: schedules a turn, which must call `flush`. A turn must also follow each commit.
         report: is called with the exception of a replica. The other replicas go on.
 
@@ -30,9 +32,11 @@ class Proposer:
     def __init__(
         self,
         loop: asyncio.AbstractEventLoop,
+        now_s: Callable[[], float],
         wake: Callable[[], None],
         report: Callable[[Exception], None],
     ) -> None:
+        self._now_s = now_s
         self._wake = wake
         self._report = report
         #: The replicas with new work, and those whose commands wait for the next round.
@@ -40,6 +44,10 @@ class Proposer:
         self._waiting: dict[Replica, None] = {}
         #: The replicas of the last round. It is empty once the next round may begin.
         self._round: list[Replica] = []
+        #: When that round began, and the number of its commands whose callers may return.
+        self._began_s = 0.0
+        self._count = 0
+        self._delay = CommitDelay()
         self.queues = self._dirty, self._waiting, self._round
         self._deadline = Deadline(loop, self._end_round)
 
@@ -57,28 +65,53 @@ class Proposer:
             else:
                 self._round.clear()
                 self._deadline.clear()
-        proposes = not self._round
+                if self._count and (self._count > 1 or self._waiting):
+                    now_s = self._now_s()
+                    self._delay.begin(self._count, self._queued(), now_s, now_s - self._began_s)
+        missing = self._delay.expected and self._delay.missing(self._queued(), self._now_s())
+        proposes = not (self._round or missing)
         if proposes and self._waiting:
             self._dirty[:] = self._waiting | dict.fromkeys(self._dirty)
             self._waiting.clear()
-        if not self._dirty:
-            return
+        if self._dirty:
+            self._flush_dirty(proposes)
+        if missing and self._waiting:
+            # When all have arrived, at least one replica has got its share, and asks for a turn.
+            share = -(-missing // len(self._waiting))
+            for replica in self._waiting:
+                replica.wake_sequence = replica.sequence + share
+            self._deadline.set(self._delay.until_s - self._now_s() + TIMER_STEP_S)
+
+    def _flush_dirty(self, proposes: bool) -> None:
+        """Flush the replicas that have new work. With `proposes`, this begins a round."""
         dirty = self._dirty.copy()
         self._dirty.clear()
+        if proposes:
+            self._began_s, self._count = self._now_s(), 0
         for replica in dirty:
             try:
-                has_commands = replica.queued
+                count = replica.queued
                 if replica.flush(proposes):
                     self._waiting[replica] = None
-                if proposes and has_commands:
+                if proposes and count:
                     self._round.append(replica)
+                    if replica.inflight and replica.callers_return:
+                        self._count += count
             except Exception as error:
                 self._report(error)
         if proposes and (self._round or self._waiting):
             self._deadline.set(SHARD_GATHER_S + TIMER_STEP_S)
 
+    def _queued(self) -> int:
+        """Return the number of commands that wait for the next round."""
+        count = 0
+        for replica in {*self._waiting, *self._dirty}:
+            count += replica.queued
+        return count
+
     def _end_round(self) -> None:
-        """Let the next round begin, although the last one is still in flight."""
+        """Let the next round begin, although the last one is in flight or its callers are late."""
         self._round.clear()
+        self._delay.until_s = 0.0
         if self._waiting:
             self._wake()

@@ -197,6 +197,7 @@ class Replica:
         stall: the range of ticks during which this process last stood still for long, unless the
             core has allowed for that itself. They do not count as silence of the disk.
         sequence: the number of the last queued command. The first command has number 1.
+        wake_sequence: `on_dirty` is also called when the command with this number is queued.
         settled: all commands up to this number have an outcome.
         inflight: the number of proposed log entries (batches of commands) without an outcome.
         reads: the number of linearizable reads answered outside the log since `report_reads`.
@@ -205,6 +206,9 @@ class Replica:
         stale: answers READONLY reads.
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
     """
+
+    #: Whether a command in the log is usually followed by the next one of the same caller.
+    callers_return = True
 
     def __init__(
         self,
@@ -239,7 +243,7 @@ class Replica:
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
-        self.sequence = 0
+        self.sequence = self.wake_sequence = 0
         self.settled = 0
         self.inflight = 0
         self._proposed_s = 0.0
@@ -440,6 +444,8 @@ class Replica:
         self._waiters.append(waiter)
         self._origins.append(origin)
         self.sequence += 1
+        if self.sequence == self.wake_sequence:
+            self.on_dirty(self)
         if type(args) is list:  # a reserved group may queue any object
             if args[-1] is ATTACHED:
                 self._last_attached = self.sequence
@@ -463,7 +469,7 @@ class Replica:
             return 0
         if self._waiting:
             self._order_reads()
-        if not self._commands:
+        if not self._commands or 0 < self.wake_sequence - self.sequence <= count:
             self.on_dirty(self)
         self._commands += commands
         self._waiters += waiters

@@ -105,6 +105,7 @@ class ObjectReplica(Replica):
     """
 
     machine: ObjectMachine
+    callers_return = False  # a command in the log has the changes of many calls
 
     def __init__(
         self,

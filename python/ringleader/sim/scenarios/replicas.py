@@ -46,7 +46,7 @@ class ReplicaProcess(ServiceProcess):
         self._random = random
         self._is_due = False
         loop: Any = self
-        self.proposer = Proposer(loop, self.wake, _raise)
+        self.proposer = Proposer(loop, self.time, self.wake, _raise)
 
     def time(self) -> float:
         """Return the node's monotonic time, in seconds."""
