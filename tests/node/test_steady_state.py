@@ -85,8 +85,7 @@ def test_a_command_takes_few_turns_and_interpreted_calls(tmp_path):
     # the other follower takes part in each SET too.
     assert 3 <= set_turns <= 8
     assert 0 < set_calls <= 160
-    assert get_turns == 0
-    assert 0 < get_calls <= 4
+    assert (get_turns, get_calls) == (0, 0)
     # A lone GET through a follower takes 3 turns and about 50 calls, most of them for its frames.
     # If the shard has quiesced by then, setting the timers of the sleeping nodes adds about 15.
     assert 2 <= forwarded[0] <= 3

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Keeps a node's time, which it derives from two clocks of the system and from its peers.
 
 elapsed time    Never goes back. It also runs while the process is stopped and, if the system

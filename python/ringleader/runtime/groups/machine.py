@@ -154,11 +154,11 @@ class ReplicaMachine(ABC):
 
     @property
     def getter(self) -> Callable[[bytes], Any] | None:
-        """Return a function that gives a key's value and ignores expiry, if the machine has one."""
-        return None
+        """Return a function that gives a key's value and ignores expiry, if the machine has one.
 
-    def count_gets(self, hits: int, misses: int) -> None:  # noqa: B027, as it is optional
-        """Count reads through `getter` that have found their key, and those that have not."""
+        Such a machine also has `key_counts`, in whose `hits` and `misses` those reads are counted.
+        """
+        return None
 
     @property
     def count(self) -> int:

@@ -72,9 +72,10 @@ from ringleader.runtime.groups.interfaces import (
     ReplicaClock,
     ReplicaStatus,
 )
+from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
 from ringleader.runtime.groups.reads import ReadBudget
-from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.runtime.host import LogSizes
 from ringleader.runtime.monitor import logs
@@ -203,6 +204,7 @@ class Replica:
         reads: the number of linearizable reads answered outside the log since `report_reads`.
         chain: links the batches, if the machine asks for that.
         holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
+        reader: answers GETs under the lease.
         stale: answers READONLY reads.
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
     """
@@ -275,6 +277,7 @@ class Replica:
         make = getattr(machine, "make_holds", None)  # the map's machine has no such method
         self.holds: Holds = (make and make(has_time, self._on_unlock)) or cast(Holds, NoHolds())
         self.stale = StaleReads(self, self._budget)
+        self.reader = LeasedReader(self, self._budget)
         #: The sequence number of the last command that `holds` has admitted.
         self._last_admitted = 0
         #: Whether a lock was released for which READONLY reads may wait.
@@ -544,22 +547,6 @@ class Replica:
         if reply is not None:
             self._budget.charge(self.clock.now_s() - now_s)
         return reply
-
-    def leased_reader(self) -> LeasedReader | None:
-        """Return direct access to the keys, if reading any of them is linearizable now.
-
-        Call `clock.catch_up()` first, after the reads have arrived.
-        """
-        machine = self.machine
-        if not self.driver.reads_now() or self.has_wrong_generation or self._budget.is_spent:
-            return None
-        if machine.locked:
-            return None
-        due_ms = machine.next_due_ms
-        if due_ms is not None and due_ms <= max(self.time_ms(), machine.now):
-            return None
-        get = machine.getter
-        return None if get is None else LeasedReader(get, self)
 
     def flush(self, proposes: bool = True) -> bool:
         """Propose the queued commands, and request a read index for the waiting reads.

@@ -14,6 +14,7 @@ from typing import Any, Final, Protocol, TypeAlias, final
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.machine import RoutedCommand
 
 
@@ -116,28 +117,6 @@ class Origin:
         self.remote: dict[int, tuple[int, str, int]] = {}
         self.parked_count = 0
         self.positions: dict[int, ReadPosition] = {}
-
-
-class ReadCounter(Protocol):
-    """The part of a `Replica` that counts its linearizable reads for the metrics."""
-
-    reads: int
-
-
-@dataclass(slots=True)
-class LeasedReader:
-    """Gives a batch of reads direct access to the keys of a leader whose lease was just checked.
-
-    It serves only reads that arrived before the check, from connections with no command in flight.
-    It must be dropped before anything else uses the node's replicas.
-
-    Attributes:
-        get: returns the value of a key, or None.
-        replica: the user adds each read to its count.
-    """
-
-    get: Callable[[bytes], Any]
-    replica: ReadCounter
 
 
 class LeaderCaller(Protocol):
@@ -243,10 +222,13 @@ class CommandRouter(Protocol):
         """
         ...
 
-    def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
-        """Return a reader of a shard's keys, or None if reads must go through `execute`.
+    @property
+    def leased_reader(self) -> Callable[[int, bool], LeasedReader | None]:
+        """Return the function that gives a reader of a shard's keys, or None if reads must go
+        through `execute`.
 
-        The clock is read only if `is_first` says that this is the first call for a batch of reads.
+        Its arguments are the shard's number, and whether the clock must be read. It need not be if
+        an earlier call for the same batch of reads has returned a reader.
         """
         ...
 

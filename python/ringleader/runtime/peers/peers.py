@@ -332,9 +332,8 @@ class Peers:
             if delay_s and writer.bytes < PEER_WAITING_BYTES_MAX:
                 if delay_s > peer.flush_delay_s:
                     self._flush_after(peer, delay_s)
-            elif not peer.is_dirty:
-                peer.is_dirty = True
-                self.dirty.append(peer)
+            else:
+                mark(peer, self.dirty)
 
     def send_data(self, peer_name: str, data: bytes) -> bool:
         """Queue a byte string for a peer, outside any consensus group. Return False if it was

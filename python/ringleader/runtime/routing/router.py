@@ -44,12 +44,12 @@ from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.attachments import Attachments
 from ringleader.runtime.groups.interfaces import ReplicaClock
+from ringleader.runtime.groups.leased_reads import leased_reader
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.routing import (
     PENDING,
     HeldCommand,
-    LeasedReader,
     Origin,
     ReplyWaiter,
 )
@@ -130,6 +130,7 @@ class Router:
         self.leaders = leaders = LeaderCache(name, nodes_of_shard, peers)
         self.nodes_of_shard, self.local_replicas = leaders.nodes_of_shard, leaders.local_replicas
         self.known_leader = leaders.known_leader
+        self.leased_reader = partial(leased_reader, self.local_replicas)
         self._splits = SplitRouting(shard_of_slot, len(nodes_of_shard), self.local_replicas)
         # `_splits` changes these three lists in place, so a command reads them directly.
         self.shard_of_slot = self._splits.shard_of_slot
@@ -374,13 +375,6 @@ class Router:
             self._send(pending)
         elif not (pending.is_local and self._send_to_nearest(pending)):
             self.park(pending)
-
-    def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
-        """See `CommandRouter.leased_reader`."""
-        if is_first:
-            self.clock.catch_up()
-        replica = self.local_replicas[number]
-        return replica.leased_reader() if replica is not None and replica.leads else None
 
     def begin_writes(
         self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]

@@ -113,13 +113,13 @@ class SharedGets:
     def _begin(self, number: int) -> _Block | None:
         """Begin the block for a shard, unless its GETs must be forwarded one by one."""
         router, peers = self._router, self._leaders.peers
-        leader, now_s = self._leaders.reachable_leader(number), router.clock.now_s()
+        now_s = router.clock.now_s()
         if (
             self.wake is None
             or router.relay.level.active < LEVEL
             or number in self.blocks
             or now_s < self._fallback_until_s.get(number, now_s)
-            or leader is None
+            or (leader := self._leaders.reachable_leader(number)) is None
             or leader == self._leaders.name
             or (rtt_ms := peers.rtt_ms(leader)) is None
             or rtt_ms > SHARED_GETS_ROUND_TRIP_MS_MAX
@@ -167,12 +167,10 @@ class SharedGets:
         args = request.args
         is_valid = 2 < len(args) <= 2 + SHARED_GETS_MAX
         replica = self._leaders.replica_named(args[1]) if is_valid else None
-        self._router.clock.catch_up()
         if (
             replica is None
             or request.epoch >> GENERATION_SHIFT != replica.generation
-            or not replica.leads
-            or (reader := replica.leased_reader()) is None
+            or not (reader := replica.reader).check()
         ):
             respond(PeerResponse(request.id, "refused"))
             return
@@ -181,9 +179,8 @@ class SharedGets:
             value if value is None or (value.__class__ is bytes and len(value) <= most) else False
             for value in map(reader.get, args[2:])
         ]
-        count, misses = len(values) - values.count(False), values.count(None)
-        replica.reads += count
-        replica.machine.count_gets(count - misses, misses)
+        misses = values.count(None)
+        reader.count(len(values) - values.count(False) - misses, misses)
         respond(PeerResponse(request.id, "done", _encode(values)))
 
 

@@ -172,7 +172,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
 
     def _await_command(self) -> None:
         """Have the deferred commits sent when any client sends something, or after a short time."""
-        self._deferred_at_bytes = self.server.state.bytes_in
+        self._deferred_at_bytes = self.server.state.stats.bytes_in
         self._commits_due.set(COORDINATOR_DEFER_S)
 
     def _send_commits(self) -> None:
@@ -245,7 +245,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         # A transaction that has just arrived begins as a job, and a turn follows each run of jobs.
         if (
             state.transactions.sender.deferred
-            and state.bytes_in != self._deferred_at_bytes
+            and state.stats.bytes_in != self._deferred_at_bytes
             and not state.router.scheduler.is_due
         ):
             self._send_commits()

@@ -237,10 +237,10 @@ def test_a_new_leader_finds_a_prepare_that_it_had_not_applied(consensus: str) ->
 def test_the_leased_reader_is_withheld_while_anything_is_locked() -> None:
     shard = Shard()
     shard.lock(1, "x")
-    assert shard.leader.leased_reader() is None
+    assert not shard.leader.reader.check()
     assert shard.send("a", "GET y") == [None]
     shard.commit(1)
-    assert shard.leader.leased_reader() is not None
+    assert shard.leader.reader.check()
     assert shard.run("a", "SET y 1") == [OK]
     assert not shard.leader.holds.is_active, "later batches are no longer examined"
 

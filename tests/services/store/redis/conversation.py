@@ -61,13 +61,13 @@ class Talk:
     def commit(self) -> list[Any]:
         """Let the router execute what it has, until nothing more comes; the replies."""
         data = b""
-        while self.router.is_dirty or self.woken or self.session.can_resume:
+        while self.router.is_dirty or self.woken or self.session.can_resume():
             self.router.commit()
             woken = self.woken[:]
             self.woken.clear()
             for session in woken:
                 session.drain()
-            if self.session.can_resume:
+            if self.session.can_resume():
                 self.session.resume()
             data += self.session.take()
         return replies_in(data)

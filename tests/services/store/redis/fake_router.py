@@ -13,7 +13,7 @@ from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.machine import NO_BATCH
-from ringleader.runtime.groups.routing import PENDING, LeasedReader, Origin, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 from ringleader.runtime.membership.planner.requests import AdminReply
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.commands import DataCommand, find
@@ -145,6 +145,7 @@ class FakeRouter:
         self.databases = FakeDatabases(self)
         self.deferred = deferred
         self.defers_reads = defers_reads
+        self.reads = 0
         #: Commands that were queued, and how many of them at most at a time.
         self.begun_count = 0
         self.widest_count = 0
@@ -155,7 +156,6 @@ class FakeRouter:
         self.on_dirty: Any = None
         self.refusing: dict[int, ReplyError] = {}
         self._index = 0
-        self.reads = 0
 
     def execute(
         self,
@@ -191,10 +191,13 @@ class FakeRouter:
             if self.on_dirty is not None:
                 self.on_dirty()
 
-    def leased_reader(self, number: int, is_first: bool) -> LeasedReader | None:
+    def leased_reader(self, number: int, is_first: bool) -> Any:
         if self.defers_reads or number in self.refusing or self.stores[number].expires:
             return None
-        return LeasedReader(self.stores[number].getter, self)
+        return SimpleNamespace(get=self.stores[number].getter, count=self._count_reads)
+
+    def _count_reads(self, hits: int, misses: int) -> None:
+        self.reads += hits + misses
 
     def begin_writes(
         self,

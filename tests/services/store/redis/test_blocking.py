@@ -202,7 +202,7 @@ def test_an_unsent_element_is_pushed_back_even_if_memory_is_full(
     client.session.receive(encoded(*pop.split()))
     if is_answered:
         cluster.group.tick(2)
-    assert client.session.can_resume == is_answered
+    assert client.session.can_resume() == is_answered
     client.session.close()
     cluster.pass_s(0.1)
     assert cluster.ask(read) == left

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator
 from random import Random
 from types import SimpleNamespace
@@ -25,6 +26,7 @@ from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.redis.turn import TurnBudget
 
 FIELDS = {b"%d" % at: b"%01000d" % at for at in range(6000)}
 PAIRS = [item for pair in FIELDS.items() for item in pair]
@@ -196,7 +198,7 @@ def test_the_streams_of_a_pipeline_share_round_trips_but_wait_for_their_reader()
     assert len(group["a"].router.relay.exported) == 100 - STREAM_PULLS_AHEAD
     for _ in range(10):
         group.settle()
-        while client.session.can_resume:
+        while client.session.can_resume():
             client.session.drain()
             client.writes.append(client.session.take())
     assert [len(each) for each in replies_in(b"".join(client.writes))] == [1100] * 100
@@ -225,12 +227,11 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
     assert replies_in(b"".join(pieces)) == [[bytes(500)] * 300]
 
 
-def test_a_client_that_has_quit_may_read_for_long(
-    paused: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(type(paused.session.state.turn), "is_over", lambda turn: True)
+def test_a_client_that_has_quit_may_read_for_long(paused: Client) -> None:
     server = RedisServer(ClientSettings(), paused.group["b"].router, FakeRouter())
     server.loop = loop = FakeLoop()
+    # Each reading of this clock is a second later, so every slice is over at once.
+    server.state.turn = TurnBudget(loop.call_soon, itertools.count().__next__)
     transport = FakeTransport(connection := RedisConnection(server))
     transport.HIGH = 2**30  # it reads faster than the leader sends
     connection.connection_made(transport)

@@ -1,4 +1,4 @@
-"""The GETs that arrive in one turn share one check of the lease, and stay linearizable."""
+"""GETs read a leader's keys directly, and stay linearizable. Those of a turn share one check."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ class Clients:
         self.node = self.group["a"]
         self.write("SET", "k", "old")
         self.loop = FakeLoop()
+        router = self.node.router
+        self.checks = router.leased_reader = mock.Mock(wraps=router.leased_reader)
         self.server = RedisServer(ClientSettings(), self.node.router, FakeRouter())
         self.server.loop = self.loop  # type: ignore[assignment]
         self.first, self.second, other = self._connect(), self._connect(), self._connect()
@@ -35,12 +37,19 @@ class Clients:
         transport.connection.connection_made(transport)
         return transport
 
+    def make_alone(self) -> None:
+        """Leave one client, whose input is executed at once."""
+        self.second = self.first
+        self.send(encoded("PING"))
+        self.loop.turn()
+        self.first.unread = b""
+
     def write(self, *args: str) -> None:
         self.node.ask(*args)
         self.group.settle()
 
     def send(self, data: bytes) -> None:
-        for each in self.first, self.second:
+        for each in dict.fromkeys([self.first, self.second]):
             each.connection.data_received(data)
 
     def replies(self) -> bytes:
@@ -60,17 +69,29 @@ def clients() -> Clients:
 def test_a_batch_checks_the_lease_once_and_counts_each_read(clients: Clients) -> None:
     replica = clients.node.shards[0]
     replica.reads = 0
-    with (
-        mock.patch.object(replica, "leased_reader", wraps=replica.leased_reader) as leased,
-        mock.patch.object(replica, "read", wraps=replica.read) as read,
-    ):
+    with mock.patch.object(replica, "read", wraps=replica.read) as read:
         clients.send(GET + GET)
         assert clients.replies() == b"$3\r\nold\r\n" * 2
-    assert (leased.call_count, read.call_count, replica.reads) == (1, 0, 4)
+    assert (clients.checks.call_count, read.call_count, replica.reads) == (1, 0, 4)
     assert clients.server.state.stats.section()["cmdstat_get"].startswith("calls=4,")
 
 
-def test_a_leader_that_was_stopped_does_not_answer_from_its_keys(clients: Clients) -> None:
+def test_a_lone_get_is_answered_at_once_and_counted(clients: Clients) -> None:
+    clients.make_alone()
+    replica = clients.node.shards[0]
+    replica.reads = 0
+    clients.send(GET + encoded("GET", "missing"))
+    assert clients.first.unread == b"$3\r\nold\r\n$-1\r\n"
+    counts = replica.machine.key_counts
+    assert (clients.checks.call_count, replica.reads, counts.hits, counts.misses) == (1, 2, 1, 1)
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_leader_that_was_stopped_does_not_answer_from_its_keys(
+    clients: Clients, is_alone: bool
+) -> None:
+    if is_alone:
+        clients.make_alone()
     group = clients.group
     clients.node.up = False
     for _ in range(60):

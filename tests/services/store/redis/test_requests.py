@@ -145,7 +145,7 @@ class TestPieces:
         commands = []
         for piece in pieces:
             commands += fed(parser, piece)
-            held.append(parser.buffered_bytes)
+            held.append(parser.count_buffered())
         assert commands == [[b"SET", b"k", value], [b"GET", b"key"]]
         assert max(held) <= len(data)
         assert held[-1] == 0
@@ -278,7 +278,7 @@ class TestRefusals:
         parser = RequestParser()
         assert len(fed(parser, b"*2\r\n$4\r\nECHO\r\n$999999999\r\n")) == 1
         assert fed(parser, GET * 1000) == []
-        assert (parser.buffered_bytes, parser.partial) == (0, True)
+        assert (parser.count_buffered(), parser.partial) == (0, True)
 
     @pytest.mark.parametrize("kind", [b"*", b"~", b"%", b"|", b">", b"$"])
     def test_no_room_is_made_for_what_has_not_come(self, kind: bytes) -> None:
@@ -327,7 +327,7 @@ class TestFuzz:
                     size = rng.choice((1, 5, 100, 10_000))
                     assert all(fed(parser, bytes(stream[position : position + size])))
                     position += size
-                    assert parser.buffered_bytes <= min(position, 9000 + CLIENT_INLINE_BYTES_MAX)
+                    assert parser.count_buffered() <= min(position, 9000 + CLIENT_INLINE_BYTES_MAX)
             assert peak() < 12 * len(stream) + 20_000
 
     def test_it_reads_what_hiredis_reads(self) -> None:

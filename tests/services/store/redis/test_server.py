@@ -226,7 +226,7 @@ class TestBytes:
             server = RedisServer(ClientSettings(), router, router, logger=log)
             await server.start()
             async with wire(server) as client, wire(server) as other:
-                await client.send(encoded("GET", "a"))
+                await client.send(encoded("STRLEN", "a"))
                 assert await client.rest() == b""
                 await other.send(encoded("PING"))
                 assert await other.line() == b"+PONG\r\n"

@@ -162,7 +162,7 @@ class TestOrder:
             data = talk.session.take()
             assert len(data) < 1_200_000
             count += len(replies_in(data))
-            if not talk.session.can_resume:
+            if not talk.session.can_resume():
                 break
             turns += 1
             talk.session.resume()
@@ -469,7 +469,7 @@ class TestTransactions:
         for text, reply in (("UNWATCH", b"OK"), ("MULTI", b"OK"), ("EXEC", []), ("MULTI", b"OK")):
             assert talk.line(text) == reply
         assert talk.line("DISCARD") == b"OK"
-        assert not talk.session.can_resume
+        assert not talk.session.can_resume()
 
     @pytest.mark.parametrize("refuser", ["a shard", "a limit", "a redirect"])
     @pytest.mark.parametrize("end", ["MULTI;EXEC", "MULTI;DISCARD", "UNWATCH", "RESET"])

@@ -219,6 +219,8 @@ class Store(ReplicaMachine):
     data: Any = property(attrgetter("keys.data"))
     expires: Any = property(attrgetter("keys.expires"))
     next_due_ms: Any = property(attrgetter("keys.data.next_due"))
+    getter: Any = property(attrgetter("keys.data.get"))
+    key_counts: Any = property(attrgetter("keys.counts"))
 
     @property
     def count(self) -> int:
@@ -516,17 +518,6 @@ class Store(ReplicaMachine):
             return value if value.__class__ is bytes else _WRONG_TYPE_REPLY
         keys.clock = keys.now if hide_due_ms is None else max(keys.now, hide_due_ms)
         return self._read(args)
-
-    @property
-    def getter(self) -> Callable[[bytes], object]:
-        """Return the function that gives a key's value, and ignores expiry."""
-        return self.keys.data.get
-
-    def count_gets(self, hits: int, misses: int) -> None:
-        """Count reads through `getter` that have found their key, and those that have not."""
-        counts = self.keys.counts
-        counts.hits += hits
-        counts.misses += misses
 
     def make_holds(self, has_time: Callable[[], bool], on_unlock: Callable[[], None]) -> SlotHolds:
         """Return the object that makes a leader's commands wait for this store's locked slots."""

@@ -3,6 +3,8 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from ringleader.services.store.redis.session cimport RedisSession
+from ringleader.services.store.redis.stats cimport CommandStats
+from ringleader.services.store.redis.turn cimport TurnBudget
 
 
 cdef bint _begins_with_get(bytes data) except -1
@@ -11,7 +13,7 @@ cdef bint _begins_with_get(bytes data) except -1
 @cython.final
 cdef class WriteBatch:
     cdef object _call_soon
-    cdef object _turn
+    cdef TurnBudget _turn
     cdef list _connections
     cdef int64_t _last_id
 
@@ -26,7 +28,8 @@ cdef class RedisConnection:
     cdef public object _transport
     cdef object _server
     cdef object _state
-    cdef object _turn
+    cdef CommandStats _stats
+    cdef TurnBudget _turn
     cdef WriteBatch _writes
     cdef object _deferred
     cdef bint _is_paused
@@ -38,7 +41,7 @@ cdef class RedisConnection:
     cdef int64_t _stalled_bytes
     cdef double _stalled_s
 
-    @cython.locals(untimed_bytes=int64_t, is_timed=bint, is_get=bint, may_wait=bint)
+    @cython.locals(turn=TurnBudget, untimed_bytes=int64_t, is_timed=bint, is_get=bint, may_defer=bint, may_wait=bint)
     cpdef data_received(self, data)
     cdef _receive_deferred(self, dict leases)
     cpdef write_replies(self)

@@ -89,6 +89,7 @@ class RedisConnection:
         "_stalled_bytes",
         "_stalled_s",
         "_state",
+        "_stats",
         "_transport",
         "_turn",
         "_waits",
@@ -100,7 +101,7 @@ class RedisConnection:
         self._server = server
         self._transport: asyncio.Transport | None = None
         self._is_paused = False
-        self._state = server.state
+        self._state, self._stats = server.state, server.state.stats
         self._writes: WriteBatch = server.writes
         self._turn = server.state.turn
         #: The input that the `WriteBatch` will execute. It must precede any later input or its end.
@@ -158,22 +159,23 @@ class RedisConnection:
         if session is None:
             return
         self._receive_deferred(None)
-        self._state.bytes_in += len(data)
+        self._stats.bytes_in += len(data)
         turn = self._turn
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
         is_timed = untimed_bytes < 0 or not session.is_authenticated
-        is_get = not is_timed and _begins_with_get(bytes(data))
+        is_get = _begins_with_get(bytes(data))
         try:
-            if is_get and not self._last_get_waited and self._writes.add(self, session.id):
+            may_defer = is_get and not (is_timed or self._last_get_waited)
+            if may_defer and self._writes.add(self, session.id):
                 self._deferred = data
                 return
             if is_timed and not turn.begin(not session.is_authenticated):
                 session.hold(data)
             else:
-                session.receive(data)
+                session.receive(data, {} if is_get else None)
             if is_get:
-                self._last_get_waited = not session.has_output
-            may_wait = not (is_timed or session.is_full or session.closing) and session.has_output
+                self._last_get_waited = not session.has_output()
+            may_wait = not (is_timed or session.is_full or session.closing) and session.has_output()
             if not (may_wait and self._writes.add(self, session.id)):
                 self._update_transport(session)
         except Exception as error:
@@ -185,7 +187,7 @@ class RedisConnection:
         if data is not None and self.session is not None:
             try:
                 self.session.receive(data, leases)
-                self._last_get_waited = not self.session.has_output
+                self._last_get_waited = not self.session.has_output()
             except Exception as error:
                 self._fail(error)
 
@@ -272,9 +274,9 @@ class RedisConnection:
             return
         if data := session.take():
             transport.write(data)
-            self._state.bytes_out += len(data)
+            self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
-        if session.can_resume and not self._waits:
+        if session.can_resume() and not self._waits:
             self._waits = True
             self._server.wait_for_turn(self, session)
         if session.closing:

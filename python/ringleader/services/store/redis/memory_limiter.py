@@ -85,7 +85,7 @@ class ClientMemoryLimiter:
         """Return whether the clients' memory should be measured again, because there was much
         traffic since the last time, or the traffic counters were reset."""
         state = self._server.state
-        bytes_since = state.bytes_in + state.bytes_out - self._seen_bytes
+        bytes_since = state.stats.bytes_in + state.stats.bytes_out - self._seen_bytes
         return not 0 <= bytes_since < self._limit_bytes // 16
 
     def check_all(self) -> None:
@@ -94,7 +94,7 @@ class ClientMemoryLimiter:
         self._stop_timer()
         if self._rest is None:
             server = self._server
-            self._seen_bytes = server.state.bytes_in + server.state.bytes_out
+            self._seen_bytes = server.state.stats.bytes_in + server.state.stats.bytes_out
             self._rest = deque(server.connections.values())
             self._held.clear()
             self._check_some()

@@ -17,6 +17,7 @@ cdef class RequestParser:
     cdef Py_ssize_t _consumed
     cdef bint _skips
 
+    cpdef Py_ssize_t count_buffered(self) except -1
     cpdef list feed(self, data)
     @cython.locals(size=Py_ssize_t, position=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t)
     cdef list _strict(self)

@@ -134,8 +134,7 @@ class RequestParser:
         """Return whether the parser is waiting for the rest of a command."""
         return not self.more and (self._missing > 0 or len(self._buffer) > 0)
 
-    @property
-    def buffered_bytes(self) -> int:
+    def count_buffered(self) -> int:
         """Return the received bytes of commands that have not been returned yet."""
         return self._consumed + len(self._buffer)
 

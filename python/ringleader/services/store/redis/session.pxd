@@ -60,7 +60,8 @@ cdef class RedisSession:
     cdef public int64_t taken_count
     cdef object _redirects
     cdef dict _table
-    cdef object _execute
+    cdef object _execute, _leased_reader, _clock_s
+    cdef CommandStats _stats
     cdef dict _queries
     cdef int64_t _queried_count
     cdef ReplySlot _spare
@@ -86,6 +87,8 @@ cdef class RedisSession:
     cdef _drop_input(self)
     cdef _require_password(self)
     cpdef bytes take(self)
+    cpdef bint has_output(self) except -1
+    cpdef bint can_resume(self) except -1
     cdef _release_pushed(self)
     @cython.locals(slot=ReplySlot, count=int64_t, answered=int64_t)
     cdef _answer(self)
@@ -96,7 +99,7 @@ cdef class RedisSession:
     @cython.locals(kind=object)
     cdef bint _encode(self, reply, int protocol) except -1
     cdef _only_shard(self)
-    @cython.locals(stats=CommandStats, began_s=double, count=Py_ssize_t, misses=Py_ssize_t, args=list)
+    @cython.locals(stats=CommandStats, began_s=double, count=Py_ssize_t, args=list)
     cdef list _answer_gets(self, list commands, dict leases)
     @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple)
     cdef bint _begin_pipeline(self, list commands) except -1

@@ -28,8 +28,8 @@ The loop of `_run` is the node's hottest code, so this module is compiled. Its f
 commands with one key, the minimum number of arguments, and a name all in upper or lower case. The
 connection must be *plain*: of a user with all rights, outside a transaction, with replies on.
 Everything else takes `_begin`. A pipeline of such writes begins with one call to the router for
-each shard (`_begin_pipeline`). The GETs of many clients share one call for each shard
-(`_answer_gets`).
+each shard (`_begin_pipeline`). GETs read a leader's keys directly, and those of many clients share
+one check of its lease (`_answer_gets`).
 """
 
 from __future__ import annotations
@@ -55,9 +55,9 @@ from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.routing import (
     PENDING,
-    LeasedReader,
     Origin,
     ReplyWaiter,
     execute_deferred,
@@ -104,6 +104,7 @@ _SHORT_BYTES: Final = 1025
 #: The memory of a pushed message, besides its bytes.
 _PUSH_BYTES: Final = 48
 _HEADS: Final = [b"$%d\r\n" % size for size in range(_SHORT_BYTES)]
+_NULLS: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -186,11 +187,13 @@ class RedisSession:
         "_backlog",
         "_backlog_bytes",
         "_chunks",
+        "_clock_s",
         "_ending",
         "_execute",
         "_held",
         "_is_blocked",
         "_large",
+        "_leased_reader",
         "_long_rest",
         "_out",
         "_out_bytes",
@@ -202,6 +205,7 @@ class RedisSession:
         "_reads_max",
         "_redirects",
         "_spare",
+        "_stats",
         "_table",
         "_unanswered_bytes",
         "address",
@@ -300,7 +304,8 @@ class RedisSession:
             state.redirects.second if self.is_on_second_port else state.redirects.first
         )
         self._table: dict[bytes, Entry] = state.table
-        self._execute = state.router.execute
+        self._execute, self._leased_reader = state.router.execute, state.router.leased_reader
+        self._stats, self._clock_s = state.stats, state.clock_s
         #: The queries of `await_map` by database, and `taken_count` when they were begun.
         self._queries: dict[int, MapQuery] = {}
         self._queried_count = 0
@@ -328,14 +333,14 @@ class RedisSession:
     def receive(self, data: bytes, leases: Leases | None = None) -> None:
         """Parse received bytes, and begin their commands until the client's time slice is over.
 
-        Calls may share `leases`, which starts empty, if all their bytes arrived before the first
-        call, and nothing else runs between the calls.
+        With `leases`, which starts empty, GETs at the start skip the router. Calls may share it if
+        all their bytes arrived before the first call, and nothing else runs between the calls.
         """
         if self.closing:
             return
         parser = self._parser
-        held = parser.buffered_bytes
-        self.last_s = self.state.clock_s()
+        held = parser.count_buffered()
+        self.last_s = self._clock_s()
         if parser.more or self._backlog or self.blocked_output or self._reads_left <= 0:
             parser.hold(data)
         else:
@@ -344,11 +349,12 @@ class RedisSession:
                 commands = self._answer_gets(commands, leases)
                 if commands or parser.more:
                     leases.clear()  # other commands may change the replicas
-            self._begin_all(commands)
+            if commands:
+                self._begin_all(commands)
             if parser.error is not None or (parser.more and not self.state.turn.is_over()):
                 self._begin_buffered()
         if self._pending or self._backlog:
-            self._count_taken(held + len(data) - parser.buffered_bytes)
+            self._count_taken(held + len(data) - parser.count_buffered())
         self._update_is_full()
 
     def hold(self, data: bytes) -> None:
@@ -443,9 +449,9 @@ class RedisSession:
                 self._count_unanswered(taken)
         parser = self._parser
         if not backlog and (parser.error is not None or (parser.more and not is_over)):
-            held = parser.buffered_bytes
+            held = parser.count_buffered()
             self._begin_buffered()
-            self._count_taken(held - parser.buffered_bytes)
+            self._count_taken(held - parser.count_buffered())
 
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
@@ -476,7 +482,6 @@ class RedisSession:
         if blocker is not None:
             blocker.abandon()
 
-    @property
     def can_resume(self) -> bool:
         """Return whether replies or commands are waiting only for more time on the event loop."""
         if self.blocked_output:
@@ -500,7 +505,7 @@ class RedisSession:
     @property
     def buffered_bytes(self) -> int:
         """Return the number of received bytes that are still in the parser."""
-        return self._parser.buffered_bytes
+        return self._parser.count_buffered()
 
     @property
     def unanswered_bytes(self) -> int:
@@ -512,7 +517,7 @@ class RedisSession:
         """Return the memory of this client's commands that is freed once they are answered, even if
         the client neither sends nor reads anything more."""
         size = self._unanswered_bytes + self._backlog_bytes
-        return size + self._parser.buffered_bytes if self._parser.more else size
+        return size + self._parser.count_buffered() if self._parser.more else size
 
     @property
     def waiting_bytes(self) -> int:
@@ -521,7 +526,7 @@ class RedisSession:
         if self.subscriber is not None:
             size += self.subscriber.held_bytes
         if not self._parser.more:
-            size += self._parser.buffered_bytes
+            size += self._parser.count_buffered()
         if self.transaction is not None:
             size += self.transaction.held_bytes
         if self.watched:
@@ -672,7 +677,6 @@ class RedisSession:
             self._out += self._held
             self._held.clear()
 
-    @property
     def has_output(self) -> bool:
         """Return whether encoded replies are waiting for `take`."""
         return bool(self._out)
@@ -739,7 +743,9 @@ class RedisSession:
             out.append(_HEADS[size])
             out.append(reply)
             out.append(b"\r\n")
-        elif reply is None or type(reply) is int:
+        elif reply is None:
+            self._out.append(_NULLS[self.protocol])
+        elif type(reply) is int:
             encode(reply, self.protocol, self._out)
         else:
             return False
@@ -803,36 +809,30 @@ class RedisSession:
         lease this node holds. Return the remaining commands."""
         if self._pending or not self.is_plain or self._parser.large:
             return commands
-        stats = self.state.stats
+        stats = self._stats
         began_s = stats.clock_s()
-        router = self.state.router
         only = self._only_shard()
-        count = misses = 0
+        count = 0
         for args in commands:
             if len(args) != 2 or (args[0] != b"GET" and args[0] != b"get"):
                 break
             number = self.shards[slot_of(args[1])] if only is None else only
             if number not in leases:
-                leases[number] = router.leased_reader(number, not leases)
+                leases[number] = self._leased_reader(number, not any(leases.values()))
             reader = leases[number]
             if reader is None or number in self._redirects.shards:
                 break
             value = reader.get(args[1])
             if value is not None and type(value) is not bytes:
                 break
-            reader.replica.reads += 1
+            reader.count(value is not None, value is None)
             count += 1
-            misses += value is None
             if not self._encode_short(value):
                 self._encode(value, self.protocol)
                 leases[number] = None  # the replica limits the time for more long values
                 break
         if count:
             self.taken_count += count
-            key_counts = self.state.key_counts
-            key_counts.hits += count - misses
-            if misses:
-                key_counts.misses += misses
             stats.count_by_name(b"GET", count, stats.clock_s() - began_s)
         return commands[count:]
 
@@ -890,7 +890,7 @@ class RedisSession:
 
         Returns the commands that could not begin.
         """
-        stats = self.state.stats
+        stats = self._stats
         began_s = last_s = stats.clock_s()
         is_plain = self.is_plain and not self._large
         if len(commands) > 1 and is_plain and self._begin_pipeline(commands):

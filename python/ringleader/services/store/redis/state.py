@@ -181,5 +181,3 @@ class ServerState(Generic[S]):
         self.failed_connections = 0
         self.pubsub.evicted_count = self.pubsub.interrupted_count = 0
         self.unanswered_connections = 0
-        self.bytes_in = 0
-        self.bytes_out = 0

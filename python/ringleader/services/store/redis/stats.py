@@ -53,6 +53,8 @@ class CommandStats:
         self.clock_s: Callable[[], float] = time.monotonic
         self.slow: deque[list[Reply]] = deque(maxlen=SLOWLOG_ENTRIES)
         self._slow_count = 0
+        #: The bytes that clients have sent and received.
+        self.bytes_in = self.bytes_out = 0
         self._totals = {name.upper(): _Total() for name in names}
         self._totals |= {name.lower(): total for name, total in self._totals.items()}
 
@@ -97,7 +99,8 @@ class CommandStats:
         self._slow_count += 1
 
     def reset(self) -> None:
-        """Set the calls and the time of every command back to zero."""
+        """Set the calls and the time of every command, and the bytes, back to zero."""
+        self.bytes_in = self.bytes_out = 0
         for total in self._totals.values():
             total.calls, total.seconds = 0, 0.0
 

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Shares each turn of the event loop among clients.
 
 No client can make a turn long or starve others. All clients together get a part of each turn, and
@@ -17,7 +18,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any, final
+from typing import Any
 
 from ringleader.limits import (
     CLIENT_PREAUTH_SLICE_SECONDS,
@@ -30,7 +31,6 @@ from ringleader.limits import (
 )
 
 
-@final
 class TurnBudget:
     """Limits the time and bytes that clients may use in one turn (iteration) of the event loop.
 
