@@ -124,7 +124,7 @@ MUTANTS = (
     _mutant(
         "two looks at the clock",
         {13},
-        1,
+        4,
         "between the question whether a key is due and the read, the clock may go on",
         (
             SHARD,
@@ -136,12 +136,25 @@ MUTANTS = (
     _mutant(
         "lease without catch_up",
         {9, 13},
-        1,
+        2,
         "a lease is trusted before the ticks that have passed are reported",
         (
             SHARD,
             "now_s = self.clock.catch_up()\n        behind = ",
             "now_s = self.clock.now_s()\n        behind = ",
+        ),
+        setting=_LATE,
+    ),
+    _mutant(
+        "GET without catch_up",
+        {9, 13},
+        1,
+        "the compiled reader of GETs has a clock that reports no ticks",
+        (
+            SHARD,
+            "self.reader = LeasedReader(self, self._budget)",
+            "self.clock = type('Stopped', (), {'catch_up': int}); "
+            "self.reader = LeasedReader(self, self._budget); self.clock = clock",
         ),
         setting=_LATE,
     ),
@@ -156,7 +169,7 @@ MUTANTS = (
     _mutant(
         "reads overtaken",
         {16},
-        1,
+        2,
         "a read that waits for a barrier sees writes that its caller gave after it",
         (
             SHARD,
@@ -228,7 +241,7 @@ MUTANTS = (
     _mutant(
         "given back at once",
         {16},
-        3,
+        5,
         "commands are given back before it is known what becomes of earlier ones",
         (
             SHARD,
@@ -443,7 +456,7 @@ MUTANTS = (
     _mutant(
         "a read waits on",
         {16},
-        13,
+        3,
         "only the driver ends a read barrier",
         (SHARD, "self._waiting and self._waiting_s[0] < old_s", "False"),
         setting=_CUT_OFF,

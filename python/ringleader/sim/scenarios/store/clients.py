@@ -127,7 +127,13 @@ class Pipeline:
             reply = PENDING if sequence else BUSY
         else:
             record.lag_us = None
-            reply = replica.read(found, args, record, connection.get(replica, 0))
+            after = connection.get(replica, 0)
+            # Half of the clients skip `read`, as the sessions of users with all rights do.
+            is_plain = args[0] == b"GET" and client.number % 2 and not replica.has_unanswered(after)
+            if is_plain and replica.reader.check():
+                reply = replica.reader.get(args[1])
+            else:
+                reply = replica.read(found, args, record, after)
             if reply is PENDING:
                 connection[replica] = replica.projected_sequence
         if reply is not PENDING:
