@@ -11,7 +11,8 @@ from unittest.mock import Mock
 import pytest
 from support.node_group import NodeGroup
 
-from ringleader.limits import COMMIT_DELAY_COMMANDS_MAX
+from ringleader.limits import COMMIT_DELAY_COMMANDS_MAX, SHARD_GATHER_S
+from ringleader.runtime.groups.commit_delay import CommitDelay
 from ringleader.runtime.groups.proposer import Proposer
 from ringleader.sim.clock import Clock
 
@@ -21,8 +22,8 @@ COMMIT_US = 1000
 class Shard:
     """Queues and wakes as a `Replica` does. A command is the function that gets its reply."""
 
-    def __init__(self, node, callers_return):
-        self.node, self.callers_return = node, callers_return
+    def __init__(self, node, may_wait):
+        self.node, self.may_wait = node, may_wait
         self.commands = deque()
         self.inflight = self.sequence = self.wake_sequence = 0
 
@@ -53,10 +54,10 @@ class Shard:
 class Node:
     """An event loop with a proposer, and clients that note how long they wait."""
 
-    def __init__(self, shards=1, callers_return=True):
+    def __init__(self, shards=1, may_wait=True):
         self.clock, self.random, self.waits_us = Clock(), Random(1), []
         self.proposer = Proposer(self, self.time, self.wake, pytest.fail)
-        self.shards = [Shard(self, callers_return) for _ in range(shards)]
+        self.shards = [Shard(self, may_wait) for _ in range(shards)]
 
     def time(self):
         return self.clock.now_us / 1e6
@@ -98,7 +99,7 @@ class Node:
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("callers", [2, 32])
 def test_prompt_callers_wait_for_one_commit_instead_of_two(shards, callers):
-    without = Node(shards, callers_return=False).with_callers(callers, (50, 200))
+    without = Node(shards, may_wait=False).with_callers(callers, (50, 200))
     assert without.mean_wait_us() > 1.8 * COMMIT_US
     assert Node(shards).with_callers(callers, (50, 200)).mean_wait_us() < 1.1 * COMMIT_US
 
@@ -111,7 +112,7 @@ def test_a_lone_caller_never_waits():
 
 @pytest.mark.parametrize("rate", [100, 1000, 20_000])
 def test_independent_callers_are_hardly_delayed(rate):
-    without = Node(callers_return=False).with_arrivals(rate)
+    without = Node(may_wait=False).with_arrivals(rate)
     node = Node().with_arrivals(rate)
     assert node.mean_wait_us() < 1.04 * without.mean_wait_us()
     assert max(node.waits_us) < 4.1 * COMMIT_US
@@ -122,6 +123,28 @@ def test_waiting_begins_again_when_the_callers_change():
     node.mean_wait_us()
     node.with_callers(8, (50, 200)).mean_wait_us(0.5)
     assert node.mean_wait_us() < 1.1 * COMMIT_US
+
+
+def test_a_stall_during_a_round_does_not_lengthen_the_wait():
+    delay = CommitDelay()
+    delay.begin(1, 1, 0.0, 0.3)
+    assert delay.missing(1, 0.3) == 1
+    assert delay.missing(1, 0.3 + SHARD_GATHER_S) == 0
+
+
+def test_a_command_that_may_not_wait_ends_the_wait():
+    node = Node(shards=2)
+    usual, urgent = node.shards
+    urgent.may_wait = False
+    for _ in range(5):
+        usual.enqueue(Mock())
+    node.clock.run(COMMIT_US + 10)
+    usual.enqueue(Mock())
+    node.clock.run(COMMIT_US + 20)
+    assert not usual.inflight
+    urgent.enqueue(Mock())
+    node.clock.run(COMMIT_US + 30)
+    assert usual.inflight == urgent.inflight == 1
 
 
 def test_large_rounds_do_not_wait():

@@ -16,7 +16,7 @@ from ringleader.runtime.groups.replica import Replica
 class Shard:
     """Counts the calls that a `Proposer` makes. Its batches stay in flight."""
 
-    callers_return = True
+    may_wait = True
 
     def __init__(self) -> None:
         self.queued = self.inflight = self.flushes = self.sequence = self.wake_sequence = 0

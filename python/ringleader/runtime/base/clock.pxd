@@ -5,6 +5,7 @@ from libc.stdint cimport int64_t
 
 @cython.final
 cdef class NodeClock:
+    cdef dict __dict__  # the simulator replaces `wall_ms`
     cdef public object now_s
     cdef public list drivers
     cdef readonly int64_t jumps, ticks

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import final
 
-from ringleader.limits import COMMIT_DELAY_COMMANDS_MAX, COMMIT_DELAY_SKIPS_MAX
+from ringleader.limits import COMMIT_DELAY_COMMANDS_MAX, COMMIT_DELAY_SKIPS_MAX, SHARD_GATHER_S
 
 
 @final
@@ -35,18 +35,21 @@ class CommitDelay:
         #: The rounds without a wait that follow a useless one, and how many of them are left.
         self._penalty = self._skips = 0
 
-    def begin(self, answered: int, queued: int, now_s: float, round_s: float) -> None:
-        """Begin to wait, if that is likely to pay, after a round that took `round_s`."""
+    def begin(self, answered: int, queued: int | None, began_s: float, now_s: float) -> None:
+        """Begin to wait, if that is likely to pay, after the round that began at `began_s`.
+
+        Here and in `missing`, `queued` is None if a queued command may not wait.
+        """
         if self._skips:
             self._skips -= 1
-        elif 1 < answered + queued <= COMMIT_DELAY_COMMANDS_MAX:
-            self.expected, self.until_s = answered + queued, now_s + round_s
-            self._has_held = False
+        elif queued is not None and answered + queued <= COMMIT_DELAY_COMMANDS_MAX:
+            self.expected, self._has_held = answered + queued, False
+            self.until_s = now_s + min(now_s - began_s, SHARD_GATHER_S)  # it may include a stall
 
-    def missing(self, queued: int, now_s: float) -> int:
+    def missing(self, queued: int | None, now_s: float) -> int:
         """Return for how many more commands the next round waits. With 0, the wait has ended."""
         is_late = now_s >= self.until_s
-        if queued < self.expected and not is_late:
+        if queued is not None and queued < self.expected and not is_late:
             self._has_held = queued > 0
             return self.expected - queued
         self.expected = 0

@@ -4,10 +4,10 @@ cimport cython
 
 @cython.final
 cdef class LeasedReader:
-    cdef readonly object get
     cdef object _replica, _machine, _budget, _driver, _core, _clock
 
     cpdef bint check(self, bint reads_clock=*) except -1
+    cpdef get(self, key)
     cpdef count(self, Py_ssize_t hits, Py_ssize_t misses)
 
 

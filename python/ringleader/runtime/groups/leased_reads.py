@@ -22,16 +22,12 @@ class LeasedReader:
 
     Args:
         replica: the `Replica`, whose module imports this one.
-
-    Attributes:
-        get: returns the value of a key, or None.
     """
 
     def __init__(self, replica: Any, budget: ReadBudget) -> None:
         self._replica, self._machine, self._budget = replica, replica.machine, budget
         self._driver: Driver = replica.driver
         self._core, self._clock = replica.core, replica.clock
-        self.get: Any = None
 
     def check(self, reads_clock: bool = True) -> bool:
         """Return whether reading any key is linearizable now.
@@ -52,8 +48,12 @@ class LeasedReader:
         due_ms = machine.next_due_ms
         if due_ms is not None and due_ms <= max(self._replica.time_ms(), machine.now):
             return False
-        self.get = machine.getter  # a snapshot replaces the keys
-        return self.get is not None
+        return machine.getter is not None
+
+    def get(self, key: bytes) -> Any:
+        """Return the value of a key, or None."""
+        # The getter is not kept, because it would keep the keys that a snapshot has replaced.
+        return self._machine.getter(key)
 
     def count(self, hits: int, misses: int) -> None:
         """Count the reads that have found their key, and those that have not."""

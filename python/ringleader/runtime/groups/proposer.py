@@ -66,8 +66,7 @@ class Proposer:
                 self._round.clear()
                 self._deadline.clear()
                 if self._count and (self._count > 1 or self._waiting):
-                    now_s = self._now_s()
-                    self._delay.begin(self._count, self._queued(), now_s, now_s - self._began_s)
+                    self._delay.begin(self._count, self._queued(), self._began_s, self._now_s())
         missing = self._delay.expected and self._delay.missing(self._queued(), self._now_s())
         proposes = not (self._round or missing)
         if proposes and self._waiting:
@@ -95,17 +94,19 @@ class Proposer:
                     self._waiting[replica] = None
                 if proposes and count:
                     self._round.append(replica)
-                    if replica.inflight and replica.callers_return:
+                    if replica.inflight:
                         self._count += count
             except Exception as error:
                 self._report(error)
         if proposes and (self._round or self._waiting):
             self._deadline.set(SHARD_GATHER_S + TIMER_STEP_S)
 
-    def _queued(self) -> int:
-        """Return the number of commands that wait for the next round."""
+    def _queued(self) -> int | None:
+        """Return the number of commands for the next round, or None if they may not wait."""
         count = 0
         for replica in {*self._waiting, *self._dirty}:
+            if not replica.may_wait:
+                return None
             count += replica.queued
         return count
 

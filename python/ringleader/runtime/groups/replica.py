@@ -43,7 +43,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeAlias, cast
 
-from ringleader.consensus.constants import LEADER
+from ringleader.consensus.constants import LEADER, NEVER
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.message import Message
@@ -209,9 +209,6 @@ class Replica:
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
     """
 
-    #: Whether a command in the log is usually followed by the next one of the same caller.
-    callers_return = True
-
     def __init__(
         self,
         number: int,
@@ -245,7 +242,8 @@ class Replica:
         self.on_dirty = on_dirty
         self.on_refused = on_refused
         self.on_unknown = on_unknown
-        self.sequence = self.wake_sequence = 0
+        self.sequence = 0
+        self.wake_sequence = NEVER
         self.settled = 0
         self.inflight = 0
         self._proposed_s = 0.0
@@ -410,6 +408,11 @@ class Replica:
         return len(self._commands)
 
     @property
+    def may_wait(self) -> bool:
+        """Return whether the next batch may wait for more callers. Released commands may not."""
+        return not self.holds.is_due
+
+    @property
     def projected_sequence(self) -> int:
         """Return the sequence number that the last command would have if the waiting reads were
         queued for the log too.
@@ -447,8 +450,8 @@ class Replica:
         self._waiters.append(waiter)
         self._origins.append(origin)
         self.sequence += 1
-        if self.sequence == self.wake_sequence:
-            self.on_dirty(self)
+        if self.sequence >= self.wake_sequence:
+            self._report_arrival()
         if type(args) is list:  # a reserved group may queue any object
             if args[-1] is ATTACHED:
                 self._last_attached = self.sequence
@@ -472,13 +475,20 @@ class Replica:
             return 0
         if self._waiting:
             self._order_reads()
-        if not self._commands or 0 < self.wake_sequence - self.sequence <= count:
+        if not self._commands:
             self.on_dirty(self)
         self._commands += commands
         self._waiters += waiters
         self._origins += [origin] * count
         self.sequence += count
+        if self.sequence >= self.wake_sequence:
+            self._report_arrival()
         return self.sequence
+
+    def _report_arrival(self) -> None:
+        """Ask for a turn, because the command that `wake_sequence` names has been queued."""
+        self.wake_sequence = NEVER
+        self.on_dirty(self)
 
     def _order_reads(self) -> None:
         """Send the reads that await a read index through the log, ahead of later writes."""

@@ -169,8 +169,8 @@ class SharedGets:
         replica = self._leaders.replica_named(args[1]) if is_valid else None
         if (
             replica is None
+            or not (reader := replica.reader).check()  # first, as its ticks may complete a split
             or request.epoch >> GENERATION_SHIFT != replica.generation
-            or not (reader := replica.reader).check()
         ):
             respond(PeerResponse(request.id, "refused"))
             return

@@ -105,7 +105,6 @@ class ObjectReplica(Replica):
     """
 
     machine: ObjectMachine
-    callers_return = False  # a command in the log has the changes of many calls
 
     def __init__(
         self,
@@ -143,6 +142,11 @@ class ObjectReplica(Replica):
     def queued(self) -> int:
         """Return the number of commands that are not proposed yet."""
         return len(self._commands) + len(self._requests)
+
+    @property
+    def may_wait(self) -> bool:
+        """Return False, because the commands in the log say nothing of the number of callers."""
+        return False
 
     def enqueue(self, args: Args, waiter: ReplyWaiter, origin: Origin | None = None) -> int:
         """Queue a command for the log, or for a job if it runs a user's code."""

@@ -805,8 +805,8 @@ class RedisSession:
         return shards[0] if shards[0] == shards[-1] else None
 
     def _answer_gets(self, commands: list[list[bytes]], leases: Leases) -> list[list[bytes]]:
-        """Answer the GETs at the start of `commands` straight from the keys of the shards whose
-        lease this node holds. Return the remaining commands."""
+        """Answer the GETs of short values at the start of `commands`, from the keys of the shards
+        whose lease this node holds. Return the remaining commands."""
         if self._pending or not self.is_plain or self._parser.large:
             return commands
         stats = self._stats
@@ -823,14 +823,11 @@ class RedisSession:
             if reader is None or number in self._redirects.shards:
                 break
             value = reader.get(args[1])
-            if value is not None and type(value) is not bytes:
-                break
+            if value is not None and (type(value) is not bytes or len(value) >= _SHORT_BYTES):
+                break  # the replica limits the time for long values
             reader.count(value is not None, value is None)
             count += 1
-            if not self._encode_short(value):
-                self._encode(value, self.protocol)
-                leases[number] = None  # the replica limits the time for more long values
-                break
+            self._encode_short(value)
         if count:
             self.taken_count += count
             stats.count_by_name(b"GET", count, stats.clock_s() - began_s)
