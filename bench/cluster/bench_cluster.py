@@ -20,7 +20,7 @@ from bench.cluster.loads import AtLeast, AtMost, Times
 from bench.cluster.machine import CpuMeter, resident_bytes
 from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.floor import Floor
-from bench.cluster.stores.ours import Encrypted, PlainClient, Ringleader
+from bench.cluster.stores.ours import Encrypted, PlainClient, Ringleader, UnderRedisBenchmark
 from bench.cluster.stores.service import Service
 from bench.cluster.stores.valkey import Valkey
 from bench.cluster.stores.zookeeper import ZooKeeper
@@ -40,6 +40,8 @@ PLAIN = PlainClient(OURS, "ringleader, plain client")
 DIRECT = Ringleader("ringleader, at the leader", shards=1)
 FORWARDED = PlainClient(DIRECT, "ringleader")
 ENCRYPTED, UNENCRYPTED = Encrypted(), Ringleader("ringleader, without TLS")
+TLS_CLIENTS = UnderRedisBenchmark("ringleader", has_tls=True)
+TCP_CLIENTS = UnderRedisBenchmark("ringleader, without TLS", has_tls=False)
 VALKEY, ETCD, ZOOKEEPER = Valkey(), Etcd(), ZooKeeper()
 OTHERS = (SIX_SHARDS, VALKEY, ETCD) if HEADLINES else (PLAIN, SIX_SHARDS, VALKEY, ETCD, ZOOKEEPER)
 
@@ -171,6 +173,17 @@ def test_forwarded(record: Record, lineup: Lineup, title: str, work: Work, goal:
 def test_encrypted(record: Record, lineup: Lineup, connections: int) -> None:
     title = f"SET with TLS between the nodes, {connections} connection{'s' * (connections > 1)}"
     result = loads.measure(title, Work("put", connections), lineup.enter(ENCRYPTED, UNENCRYPTED))
+    record("load", result.as_json(), result.seconds())
+
+
+@pytest.mark.parametrize(
+    ("name", "work"), [("SET", Work("put", 32)), ("GET", Work("get", 32))], ids=["set-32", "get-32"]
+)
+def test_encrypted_clients(record: Record, lineup: Lineup, name: str, work: Work) -> None:
+    if reason := TLS_CLIENTS.missing():
+        pytest.skip(reason)
+    title = f"{name} with TLS to the clients and between the nodes, 32 connections"
+    result = loads.measure(title, work, lineup.enter(TLS_CLIENTS, TCP_CLIENTS))
     record("load", result.as_json(), result.seconds())
 
 
