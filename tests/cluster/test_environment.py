@@ -351,6 +351,7 @@ def test_commands_outside_the_nodes_network_use_the_host_for_clients(
     }
     pods.start("a")
     pods.settle("a")
+    until(lambda: list(pods.map("a").reserved_groups))  # the lock service enters the map last
     look_up = socket.getaddrinfo
 
     def outside(host: str, *more: Any, **named: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ringleader.cli.cluster.options import default_directory
-from ringleader.errors import RefusedError, UnreachableError
+from ringleader.errors import ClusterFileError, RefusedError, UnreachableError
 from ringleader.node import local
 from ringleader.runtime.config import environment
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
@@ -65,6 +65,25 @@ def cluster_of(
     files = () if read_only else Path(config.data_dir).glob(f"*/{addresses.FILE_NAME}")
     addresses.check_in_place(*sorted(file.parent for file in files))
     return current_config(load_config(config.path) if secrets else config)
+
+
+def lock_nodes(config: ClusterConfig) -> list[NodeConfig]:
+    """Return the nodes that hold a cluster's lock service.
+
+    Raises:
+        ClusterFileError: the settings ask for no lock service.
+        UnreachableError: they do, but the cluster map does not have it yet.
+    """
+    if config.cell is not None:
+        return [node for node in config.nodes if node.name in config.cell.replicas]
+    if config.locks is None:
+        raise ClusterFileError(
+            f"{config.path}: this cluster has no lock service: add a [locks] table"
+        )
+    raise UnreachableError(
+        "the lock service is not in the cluster map yet: try again in a few seconds, or see what "
+        "`ringleader status` says"
+    )
 
 
 def is_waiting_for_cluster(directory: Path) -> bool:

@@ -14,7 +14,7 @@ import click
 from ringleader import locks
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
-from ringleader.errors import ClusterFileError, SettingError
+from ringleader.errors import SettingError
 from ringleader.locks.options import parse_hosts
 from ringleader.locks.wire import round_s
 
@@ -114,18 +114,14 @@ def _from_cluster_file(
     unless these are given."""
     with needed("node", "reading a cluster file"):
         from ringleader.cli.cluster import client_hosts
-        from ringleader.cli.cluster.finding import cluster_of
+        from ringleader.cli.cluster.finding import cluster_of, lock_nodes
 
     config = cluster_of(directory, file)
-    if config.cell is None:
-        raise ClusterFileError(
-            f"{config.path}: this cluster has no lock service: add a [locks] table"
-        )
+    nodes = lock_nodes(config)
     if password is None and (config.password_file or config.password_env):
         password = cluster_of(directory, file, secrets=True).password
     if ca is None and config.tls.clients:
         ca = config.tls.ca
-    nodes = [node for node in config.nodes if node.name in config.cell.replicas]
     hosts = ",".join(
         f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         for host, port in client_hosts.addresses(nodes, "locks_port")

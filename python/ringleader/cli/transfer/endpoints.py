@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final, Literal, TypeAlias
 from urllib.parse import unquote
 
-from ringleader.errors import ClusterFileError, SettingError
+from ringleader.errors import SettingError
 from ringleader.locks.protocol import calls
 
 Protocol: TypeAlias = Literal["redis", "zookeeper"]
@@ -84,19 +84,14 @@ def from_url(url: str) -> Endpoint:
 def from_cluster(protocol: Protocol, directory: str | None, file: str | None) -> Endpoint:
     """Return the store or the lock service of the cluster that a directory or a file describes."""
     from ringleader.cli.cluster import client_hosts
-    from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.cli.cluster.finding import cluster_of, lock_nodes
 
     config = cluster_of(directory, file, secrets=True)
     ca = config.tls.ca if config.tls.clients else None
     if protocol == "redis":
         hosts = client_hosts.addresses(config.nodes)
-    elif config.cell is None:
-        raise ClusterFileError(
-            f"{config.path}: this cluster has no lock service: add a [locks] table"
-        )
     else:
-        nodes = [node for node in config.nodes if node.name in config.cell.replicas]
-        hosts = client_hosts.addresses(nodes, "locks_port")
+        hosts = client_hosts.addresses(lock_nodes(config), "locks_port")
         if config.super_password:  # no ACL restricts this user
             return Endpoint(protocol, tuple(hosts), "super", config.super_password, ca)
     return Endpoint(protocol, tuple(hosts), "", config.password, ca)
