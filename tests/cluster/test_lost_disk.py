@@ -135,7 +135,8 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
             identity.level(cluster.nodes[b].directory).raise_to(level.MAPPED)
             cluster.has_map = True
             cluster.launch(b)
-        cluster.launch(a, options=["--refetch"])
+        cluster.launch(a, options=["--refetch"] * has_map)
+        wait_until((cluster.nodes[a].directory / "refetch.json").exists, "it fetches all data")
         cluster.wait_ready()
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]
 

@@ -25,7 +25,7 @@ from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.host import Host
-from ringleader.runtime.membership.map import map_file, restored
+from ringleader.runtime.membership.map import bootstrap, map_file, restored
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, title
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
@@ -436,13 +436,23 @@ class Admission:
         """
         if self.disks.state != disks.LOST or not self.can_refetch or self.restart.is_set():
             return
-        if self.level.active >= level.MAPPED and not self.has_adopted_map:
+        awaits_map = self.level.active >= level.MAPPED and not self.has_adopted_map
+        if awaits_map and not self._blocks_first_map:
             return  # the cluster file may name other replicas
         has_data = self._peers.has_data
         lacking = rejoin.groups_without_quorum(self.name, self._shared_groups(), has_data)
         if not lacking and any(map(has_data, self._peers.names)):
             self.must_refetch = True
             self.restart.set()
+
+    @property
+    def _blocks_first_map(self) -> bool:
+        """True if no node has a cluster map, and the first one needs this node's vote."""
+        voters = bootstrap.initial_members(self.config.identity())
+        abouts = self._peers.abouts().values()
+        # An older release may have a map without saying so.
+        has_none = all(it and it.knows >= level.RECOVERY and not it.map for it in abouts)
+        return has_none and len(voters) == 2 and self.name in voters
 
     def _begin_refetch(self) -> None:
         """Record that this node must fetch all its groups from their other replicas.
