@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -10,6 +11,8 @@ import pytest
 import redis
 from cluster.processes import Cluster, wait_until
 from cluster.test_residency import database
+
+from ringleader.runtime.config.timing import ELECTION_MS, HEARTBEAT_MS
 
 ENDLESS = (
     "while true do end",
@@ -22,7 +25,8 @@ ENDLESS = (
 
 @pytest.mark.soak
 def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> None:
-    with Cluster(tmp_path, settings={"shards": 1}) as cluster:
+    # A busy machine may withhold the CPU for the default timeout, so turns are judged by CPU time.
+    with Cluster(tmp_path, settings={"shards": 1, "timing": {"election_ms": 500}}) as cluster:
         cluster.start()
         cluster.healthy("eu-1")
         names = ["eu-1", "eu-2", "eu-3"]
@@ -52,8 +56,11 @@ def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> No
             with pytest.raises(redis.ResponseError, match="stopped and has changed nothing"):
                 clients[at % 3].eval(f"redis.call('set', 'n', 0) {rest}", 0)
         assert (clients[0].mget("n", "lock"), terms()) == ([b"6", None], before)
-        for name in names:
-            cluster.kill(name)
+        cluster.stop("eu-2")  # it then logs its last slow turn
+        logs = "".join(node.log.read_text("utf-8") for node in cluster.nodes.values())
+        turns_ms = [int(each) for each in re.findall(r'"cpu_ms": (\d+)', logs)]
+        assert max(turns_ms, default=0) < ELECTION_MS - HEARTBEAT_MS
+        cluster.kill("eu-1", "eu-3")
         cluster.start()
         cluster.healthy("eu-1")
         assert incr(client=redis.Redis(port=cluster.nodes["eu-2"].port, db=1)) == 7
