@@ -73,6 +73,12 @@ class RefetchWaiter:
             for group in config.groups_of(name)
             if has_other_copies(group) and (map or self._services.is_bootstrapped(group.number))
         ]
+        #: The groups that may have only two voters, as a move may have removed the third.
+        self._pairs = {group.number for group in self.groups if len(group.replicas) == 2} | {
+            number
+            for number, group in (map.groups.items() if map else ())
+            if len(group.replicas) == 3 and group.move and group.move.target is None
+        }
         #: The map group assigns new replica ids, so it needs a quorum too.
         self._map_group = [layout_of(map.groups[MAP_GROUP])] if map else []
         self.has_log = any((directory / "log").glob("[!.]*.log"))
@@ -144,7 +150,7 @@ class RefetchWaiter:
         full = {name for name, about in self.peers.abouts().items() if about and about.no_room}
         healthy = {name for name in self.peers.names if self._is_dependable(name)} - full
         for group in self.groups:
-            if len(group.replicas) == 2 or not is_shard(group.number):
+            if group.number in self._pairs or not is_shard(group.number):
                 if self.has_log:
                     lacking |= rejoin.groups_without_quorum(
                         self.own.name, [group], healthy.__contains__

@@ -50,6 +50,7 @@ def test_a_database_begins_again_if_a_member_restarts() -> None:
         pytest.param(29, id="a lost node cannot go before its database has another"),
         pytest.param(9207, id="the rebuilds of two lost replicas undid each other"),
         pytest.param(59, id="a lost replica was rebuilt on a leaving node with a hung disk"),
+        pytest.param(137000753, id="a disk was lost just after its group had shrunk to two"),
     ],
 )
 def test_a_seed_that_once_failed(seed: int) -> None:
