@@ -16,6 +16,7 @@ from support.ports import free_ports
 
 from ringleader.errors import IdentityError, RingleaderError
 from ringleader.replicated import Unavailable, new_secret
+from ringleader.runtime.datadir.level import NEWEST
 
 BOTH = pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
 #: This is several election timeouts, in which members that may vote would find a leader.
@@ -156,7 +157,7 @@ def test_the_last_release_is_neither_a_member_nor_a_peer(tmp_path: Path) -> None
                 timeout=TIMEOUT_S,
             )
             assert done.returncode == 2
-            assert "level 5" in done.stderr or "objects/default" in done.stderr
+            assert f"level {NEWEST}" in done.stderr or "objects/default" in done.stderr
             assert files(tmp_path / "b") == before
 
         peers = cluster.start("a")._node.runtime.peers
