@@ -176,7 +176,9 @@ class ConnectionMachine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """When all is committed and read, nothing is left unanswered."""
         self.connection.set_throttled(False)
-        for _ in range(200):
+        session = self.connection.session
+        # A turn may begin only one command, and a command has at least four bytes.
+        for _ in range(200 + (session.buffered_bytes // 4 if session else 0)):
             self.router.commit()
             self.loop.turn()
             self.transport.flush()
