@@ -324,6 +324,6 @@ def test_nodes_run_the_version_that_is_compared(support: Load, tmp_path: Path) -
     runner, versus = support("runner"), support("versus")
     (tmp_path / "ringleader").mkdir()
     (tmp_path / "ringleader" / "__init__.py").write_text("raise SystemExit(77)", encoding="utf-8")
-    (case,) = runner.choose(runner.catalog(["cluster"], {}), ["set-pipelined"])
+    (case,) = runner.choose(runner.catalog(["cluster"], {}), ["load[set-pipelined]"])
     with pytest.raises(versus.TurnError, match="exit status 77"):
         versus.take_turn(case, runner.peers_variable([]), versus.Build("broken", tmp_path))
