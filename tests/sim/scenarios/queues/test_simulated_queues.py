@@ -51,8 +51,9 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     assert total.coverage["operations checked"] > 30 * total.runs
 
 
-@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=60))
+@pytest.mark.parametrize("seed", seeds([1, 2, 137000744], soak=60))
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
+    """With the last recorded seed, a stall joins two packets of a client into a pipeline."""
     chosen = settings(seed, "all,failovers,pieces,rollback,databases")
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 

@@ -57,7 +57,8 @@ class QueueCall(Call):
 
     Attributes:
         after: the call that was sent before this one on the same connection, for the same queue.
-        is_alone: no other call of its connection was unanswered when it was sent.
+        is_alone: no other call of its connection was unanswered when it was sent, or was sent at
+            the same moment.
         may_lose: the store may lose an element that this call has popped.
     """
 

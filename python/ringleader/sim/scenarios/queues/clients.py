@@ -47,6 +47,8 @@ class QueueConnection(Connection[QueueCall]):
         calls, after = self.clients.calls, self.calls[-1] if self.calls else None
         for kind in kinds:
             name, now_us = b"e%d" % len(calls), self.checker.clock.now_us
+            if after and after.invoked_us == now_us:  # a stalled node reads both in one turn
+                after.is_alone = False
             after = QueueCall(name, self.node.id, now_us, kind, self.queue, after)
             after.is_alone = len(kinds) == 1 and not self._waiting
             calls.append(after)
