@@ -75,8 +75,9 @@ def test_the_invariants_hold_and_everything_happens(chosen: range, events: tuple
     assert total.coverage["commits"] > 20 * total.runs
 
 
-@pytest.mark.parametrize("seed", seeds(range(1, 2), soak=60))
+@pytest.mark.parametrize("seed", seeds([1, 137000764, 137000785], soak=60))
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
+    """With the two long seeds, clients reach a node that has lost its disk and met no peer."""
     chosen = settings(seed, "all,failovers,pieces,rollback")
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 

@@ -405,15 +405,19 @@ def check_arity(command: DataCommand, args: list[bytes]) -> None:
         raise wrong_arity(args)
 
 
+class LevelError(CommandError):
+    """Refuses a command that needs a higher feature level than is active on this node."""
+
+
 def check_level(command: DataCommand, active_level: int) -> None:
     """Refuse a command that the cluster's active feature level does not allow yet. Another node may
     not know such a command.
 
     Raises:
-        CommandError: the command needs a higher level.
+        LevelError: the command needs a higher level.
     """
     if active_level < (needed := command.level):
-        raise CommandError(
+        raise LevelError(
             f"ERR {command.name.decode()} needs level {needed}: see `ringleader cluster upgrade`"
         )
 

@@ -55,6 +55,7 @@ from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.routing import (
     PENDING,
@@ -62,7 +63,13 @@ from ringleader.runtime.groups.routing import (
     ReplyWaiter,
     execute_deferred,
 )
-from ringleader.services.store.machine.commands import DataCommand, check_sizes, has_arity, keys_of
+from ringleader.services.store.machine.commands import (
+    DataCommand,
+    LevelError,
+    check_sizes,
+    has_arity,
+    keys_of,
+)
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.machine.rights import Rights, rights_of
 from ringleader.services.store.redis.access import no_permission, refusal_of
@@ -109,6 +116,8 @@ _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
 _NO_ENTRY: Final[Entry] = (None, -1, None)
+#: A node with a new directory is at the first level until it has met a peer.
+_NO_LEVEL: Final = ReplyError("TRYAGAIN this node does not know the cluster's feature level yet")
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
 
 
@@ -1058,6 +1067,9 @@ class RedisSession:
                 transaction.failed = True
             elif transaction is None and len(args) > 1 and args[0].upper() == b"WATCH":
                 self.has_refused_watch = True
+            needs_level = isinstance(error, LevelError) or error.args[0] == CROSSSLOT
+            if needs_level and self.state.cluster.level.is_starting_at(NEWEST):
+                return _NO_LEVEL
             return error.reply
 
     def check_rights(

@@ -92,6 +92,8 @@ class Connection(asyncio.Protocol, Generic[C]):
         self._is_closed = False
         #: For each command without a reply: its call, if it is the last command of that call.
         self._waiting: deque[C | None] = deque()
+        #: The first error of the oldest call's earlier commands, which an -EXECABORT stands for.
+        self._refusal: ReplyError | None = None
         self._transport: Any = None
         #: The command that precedes the first call, until it is answered.
         self._select = [[b"SELECT", b"%d" % database]] if database else []
@@ -137,7 +139,11 @@ class Connection(asyncio.Protocol, Generic[C]):
             elif self._select or not self._waiting:
                 self.checker.violate(15, f"no command asked for the reply {reply!r}")
             elif call := self._waiting.popleft():
-                self.answer(call, reply)
+                is_aborted = type(reply) is ReplyError and reply.text.startswith("EXECABORT")
+                refusal, self._refusal = self._refusal, None
+                self.answer(call, refusal if is_aborted and refusal else reply)
+            elif type(reply) is ReplyError:
+                self._refusal = self._refusal or reply
 
     def connection_lost(self, error: Exception | None) -> None:
         """Note that the node has closed the connection, unless this client did."""

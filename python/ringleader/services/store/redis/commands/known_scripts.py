@@ -14,7 +14,7 @@ from typing import Final
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.lua.sandbox import script_sha
-from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand
+from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand, LevelError
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.session import RedisSession
 
@@ -90,14 +90,14 @@ def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
         CommandError: the script is unknown, or its arguments are wrong.
     """
     if args[0].upper().endswith(b"_RO"):
-        raise CommandError(UNSUPPORTED)
+        raise LevelError(UNSUPPORTED)
     by_text = args[0].upper() == b"EVAL"
     sha1 = script_sha(args[1]) if by_text else args[1].lower()
     known = SCRIPTS.get(sha1)
     if known is None:
         if by_text and _is_counter(args[1]):
             raise CommandError(_NO_COUNTER + "is not supported")
-        raise CommandError(UNSUPPORTED if by_text else NOSCRIPT)
+        raise LevelError(UNSUPPORTED) if by_text else CommandError(NOSCRIPT)
     keys = eval_keys(args)
     command, count = known
     if len(keys) != 1 or len(args) - 4 < count:

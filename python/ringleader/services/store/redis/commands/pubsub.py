@@ -23,6 +23,7 @@ from ringleader.runtime.base.streams import listing
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
 from ringleader.services.store.machine.arguments import check_channel, shown
+from ringleader.services.store.machine.commands import LevelError
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
@@ -32,9 +33,7 @@ from ringleader.services.store.redis.waiters import NO_REPLY
 def _check_level(args: list[bytes], active: int) -> None:
     if active < level.PUBSUB:
         name = args[0].decode().upper()
-        raise CommandError(
-            f"ERR {name} needs level {level.PUBSUB}: see `ringleader cluster upgrade`"
-        )
+        raise LevelError(f"ERR {name} needs level {level.PUBSUB}: see `ringleader cluster upgrade`")
 
 
 def check_publish(args: list[bytes], active_level: int) -> None:

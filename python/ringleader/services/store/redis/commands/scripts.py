@@ -17,7 +17,12 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import scripts
-from ringleader.services.store.machine.commands import INTERNAL, DataCommand, check_sizes
+from ringleader.services.store.machine.commands import (
+    INTERNAL,
+    DataCommand,
+    LevelError,
+    check_sizes,
+)
 from ringleader.services.store.redis.commands import atomic, known_scripts, spanning_scripts
 from ringleader.services.store.redis.commands.known_scripts import NOSCRIPT, eval_keys
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
@@ -120,7 +125,7 @@ def _running(session: RedisSession, run: list[bytes], slots: set[int]) -> Steps[
 def script_load(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run SCRIPT LOAD: keep a script on this node, and return its SHA1."""
     if not has_lua(session) and script_sha(args[2]) not in known_scripts.SCRIPTS:
-        raise CommandError(known_scripts.UNSUPPORTED)
+        raise LevelError(known_scripts.UNSUPPORTED)
     return session.state.scripts.load(args[2])
 
 
