@@ -193,7 +193,9 @@ class UnderRedisBenchmark(Ringleader):
         command += f" -c {work.connections} -P {work.depth}"
         command += " -t set" if work.operation == "put" else " -t get"
         tls = ["--tls", "--cacert", config.tls.ca] if self._has_tls else []
-        done = subprocess.run([*command.split(), *tls], capture_output=True, text=True, timeout=120)
+        done = subprocess.run(
+            [*command.split(), *tls], capture_output=True, encoding="utf-8", timeout=120
+        )
         if done.returncode:
             raise RuntimeError(f"redis-benchmark has failed: {done.stderr.strip()}")
         (row,) = csv.DictReader(done.stdout.splitlines())
