@@ -16,6 +16,7 @@ from support.node_group import NAMES, TICK_S, NodeGroup
 
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.slots import SLOTS, slot_of
+from ringleader.runtime.datadir.level import Level
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis import cursors
@@ -31,7 +32,7 @@ assert slot_of(b"b") < MIDDLE <= slot_of(b"a")
 
 class Client:
     def __init__(self, group: Splitting, name: str) -> None:
-        level = SimpleNamespace(active=max(4, group.level))
+        level = Level(max(4, group.level))
         cluster: Any = SimpleNamespace(name=name, level=level)
         self.group = group
         self.session = RedisSession(
