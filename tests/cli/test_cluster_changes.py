@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import math
 from types import SimpleNamespace
 
 import pytest
@@ -14,7 +15,7 @@ from ringleader.cli.cluster.settings import parse_database_request, parse_reques
 from ringleader.errors import UnreachableError
 from ringleader.node import local
 from ringleader.runtime.config.cluster import Tls
-from ringleader.runtime.datadir import level
+from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.membership.agent import PERIOD_S
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
@@ -129,6 +130,45 @@ def test_the_key_of_a_local_cluster_is_found(refused, tmp_path):
     directory.mkdir(parents=True)
     (directory / admin.FILE_NAME).write_text("{}", encoding="utf-8")
     assert "us-1/admin.key: damaged" in refused("cluster", "status", "--dir", ".")
+
+
+@pytest.fixture(params=["of the node", "of the local cluster"])
+def starting(request, tmp_path, monkeypatch):
+    """A new node without a cluster map. `--dir` names `given`, and sleeping only advances `now`."""
+    config = local.prepare(tmp_path, local.Options())
+    folder = config.directory("us-1")
+    config.identity().claim(folder, "us-1")
+    given = folder if request.param == "of the node" else tmp_path
+    node = SimpleNamespace(folder=folder, given=str(given), now=0.0, key_at=math.inf)
+
+    def sleep(seconds):
+        node.now += seconds
+        if node.now >= node.key_at:
+            admin.write_key(folder, b"key", [("127.0.0.1", 1)], Tls())
+
+    clock = SimpleNamespace(sleep=sleep, monotonic=lambda: node.now)
+    monkeypatch.setattr(admin_client, "time", clock)
+    monkeypatch.setattr(admin, "_ask", lambda *_: encode(ClusterStatus(epoch=7)))
+    return node
+
+
+@pytest.mark.parametrize("active", [level.FIRST, level.NEWEST])
+def test_a_command_waits_for_the_key_of_a_new_cluster(starting, active):
+    identity.level(starting.folder).raise_to(active)
+    starting.key_at = 3.0
+    assert admin_client.AdminClient(starting.given, as_json=True).status().epoch == 7
+    assert starting.now == 3.0
+
+
+def test_the_wait_for_the_key_ends(run, starting):
+    result = run("cluster", "status", "--dir", starting.given)
+    assert (result.exit_code, "once all its nodes have met" in result.output) == (1, True)
+
+
+def test_no_command_waits_for_the_key_of_an_older_cluster(refused, starting):
+    identity.record_old_cluster(starting.folder)
+    assert "upgrade --finish" in refused("cluster", "status", "--dir", starting.given)
+    assert starting.now == 0
 
 
 def test_a_node_joins_a_local_cluster_in_its_directory(cluster, world, tmp_path):

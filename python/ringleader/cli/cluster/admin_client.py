@@ -72,19 +72,31 @@ def _key_directory(directory: Path) -> Path:
     return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
 
 
-def _await_key(directory: Path) -> None:
-    """Wait for a node's admin key file, if the node is about to write it.
+def _is_key_coming(directory: Path) -> bool:
+    """Return whether a node of this directory is going to write an admin key file.
 
-    A node writes that file with its first cluster map, soon after `upgrade --finish`.
+    A node writes that file with its first cluster map. It gets the map soon after all nodes of a
+    new cluster have met, or soon after `upgrade --finish`.
     """
+    config = local_cluster(directory)
+    folders = [config.directory(node.name) for node in config.nodes] if config else [directory]
+    levels = (identity.level(each) for each in folders if (each / identity.FILE_NAME).exists())
+    return any(each.active >= level.MAPPED or each.is_starting_at(level.MAPPED) for each in levels)
+
+
+def _await_key(directory: Path) -> None:
+    """Wait for the admin key file if it is coming, because shards may serve before it exists."""
     until = time.monotonic() + COORDINATOR_S
-    while not (directory / admin.FILE_NAME).exists() and (directory / identity.FILE_NAME).exists():
-        if identity.level(directory).active < level.MAPPED:
+    while not (_key_directory(directory) / admin.FILE_NAME).exists():
+        if not _is_key_coming(directory):
             admin.check_reachable(directory)
             return
         if time.monotonic() > until:
             admin.check_reachable(directory)
-            raise NotDoneError(f"{directory} has no {admin.FILE_NAME} yet: see `ringleader status`")
+            raise NotDoneError(
+                f"{directory} has no {admin.FILE_NAME} yet. A new cluster has the file once all "
+                "its nodes have met: see `ringleader status`"
+            )
         time.sleep(POLL_S)
 
 
