@@ -200,7 +200,8 @@ class StreamHandle(bytes):
 
 OK: Final = "OK"
 _CRLF: Final = b"\r\n"
-_NULLS: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
+#: The encoding of a missing value in each version of RESP.
+NULLS: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _SIMPLE: Final = {text: f"+{text}\r\n".encode() for text in ("OK", "QUEUED", "PONG")}
 #: Precomputed headers of short bulk strings, and the most common integers.
 _BULK_HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
@@ -224,7 +225,7 @@ def encode(value: Reply, protocol: int, out: list[bytes]) -> None:
         size = len(value)
         out += (_BULK_HEADS[size] if size < _SHORT else b"$%d\r\n" % size, value, _CRLF)
     elif value is None:
-        out.append(_NULLS[protocol])
+        out.append(NULLS[protocol])
     elif kind is str:
         simple = _SIMPLE.get(value)
         out.append(simple if simple is not None else b"+%b\r\n" % _one_line(value).encode())

@@ -50,7 +50,7 @@ from ringleader.limits import (
     CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
-from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError, encode
+from ringleader.runtime.base.replies import NULLS, OK, CommandError, Reply, ReplyError, encode
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.base.users import DEFAULT
@@ -111,7 +111,6 @@ _SHORT_BYTES: Final = 1025
 #: The memory of a pushed message, besides its bytes.
 _PUSH_BYTES: Final = 48
 _HEADS: Final = [b"$%d\r\n" % size for size in range(_SHORT_BYTES)]
-_NULLS: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -753,7 +752,7 @@ class RedisSession:
             out.append(reply)
             out.append(b"\r\n")
         elif reply is None:
-            self._out.append(_NULLS[self.protocol])
+            self._out.append(NULLS[self.protocol])
         elif type(reply) is int:
             encode(reply, self.protocol, self._out)
         else:
