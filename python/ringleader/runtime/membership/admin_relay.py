@@ -29,8 +29,12 @@ from ringleader.runtime.membership.planner.requests import (
     AdminEnvelope,
     AdminReply,
     AdminRequest,
+    Describe,
     Drain,
+    Join,
+    OpenDatabase,
     Recover,
+    SetPolicy,
 )
 
 Respond = Callable[[bytes], None]
@@ -177,7 +181,9 @@ class AdminRelay:
             while len(self._answers) > CALLS_MAX:
                 del self._answers[next(iter(self._answers))]
             envelope = _decoded(call.request, respond)
-            if envelope and envelope.request:
+            if envelope and _is_early(map, envelope, self._liveness):
+                del self._answers[key]  # the caller repeats the call
+            elif envelope and envelope.request:
                 forget = partial(self._answers.pop, key, b"")
                 _decide(coordinator, self._liveness, envelope, respond, forget)
             elif envelope:
@@ -222,6 +228,15 @@ def _decoded(data: bytes, respond: Respond) -> AdminEnvelope | None:
         return None
 
 
+def _is_early(map: ClusterMap, envelope: AdminEnvelope, liveness: NodeLiveness) -> bool:
+    """Return whether an operator's request must wait for the first reports of healthy nodes.
+
+    Otherwise it would be refused or planned as if those nodes were down.
+    """
+    is_from_node = isinstance(envelope.request, Join | Describe | OpenDatabase)
+    return not is_from_node and liveness.awaits_first_report(map)
+
+
 def _outcome(
     map: ClusterMap, envelope: AdminEnvelope, observed: Observations, liveness: NodeLiveness
 ) -> Steps[tuple[ClusterMap, AdminReply]]:
@@ -232,6 +247,9 @@ def _outcome(
         return map, AdminReply("later", "the admin key has changed meanwhile")
     if isinstance(request, Recover) and (why := recovery.obstacle(observed)):
         return map, AdminReply("later", why)
+    sets_locks = isinstance(request, SetPolicy) and (request.cell_replicas or request.cell_leaders)
+    if sets_locks and observed.session_ms and not map.reserved_groups:
+        return map, AdminReply("later", "the lock service is not in the cluster map yet")
     try:
         decision = yield from decide.decide(map, request, observed)
     except decide.AdminRequestRefused as error:

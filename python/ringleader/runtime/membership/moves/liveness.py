@@ -88,6 +88,15 @@ class NodeLiveness:
             if name not in up
         }
 
+    def awaits_first_report(self, map: ClusterMap) -> bool:
+        """Return whether a connected node counts as down only because it had no time to report."""
+        host, now_s = self.host, self.host.now_s()
+        return any(
+            now_s - self._heard_s.get(name, now_s) < self._silent_s
+            for name in map.nodes
+            if name not in self.reports and (name == host.name or host.is_up(name))
+        )
+
     def misplaced(self, map: ClusterMap) -> list[str]:
         """Return the nodes that are up, but have not restarted since their address was changed."""
         return sorted(
