@@ -160,6 +160,12 @@ def test_a_command_waits_for_the_key_of_a_new_cluster(starting, active):
     assert starting.now == 3.0
 
 
+def test_a_command_with_the_cluster_file_waits_for_the_key_too(run, starting, tmp_path):
+    starting.key_at = 3.0
+    result = run("cluster", "status", "--config", str(tmp_path / local.FILE_NAME), "--json")
+    assert (result.exit_code, json.loads(result.stdout)["epoch"]) == (0, 7)
+
+
 def test_the_wait_for_the_key_ends(run, starting):
     result = run("cluster", "status", "--dir", starting.given)
     assert (result.exit_code, "once all its nodes have met" in result.output) == (1, True)

@@ -19,7 +19,7 @@ from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.node import local
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
-from ringleader.runtime.datadir import addresses, identity, level
+from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.recovery import SESSIONS_MAY_LAST
 from ringleader.runtime.membership.planner.requests import (
@@ -72,23 +72,13 @@ def _key_directory(directory: Path) -> Path:
     return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
 
 
-def _is_key_coming(directory: Path) -> bool:
-    """Return whether a node of this directory is going to write an admin key file.
-
-    A node writes that file with its first cluster map. It gets the map soon after all nodes of a
-    new cluster have met, or soon after `upgrade --finish`.
-    """
-    config = local_cluster(directory)
-    folders = [config.directory(node.name) for node in config.nodes] if config else [directory]
-    levels = (identity.level(each) for each in folders if (each / identity.FILE_NAME).exists())
-    return any(each.active >= level.MAPPED or each.is_starting_at(level.MAPPED) for each in levels)
-
-
 def _await_key(directory: Path) -> None:
     """Wait for the admin key file if it is coming, because shards may serve before it exists."""
     until = time.monotonic() + COORDINATOR_S
     while not (_key_directory(directory) / admin.FILE_NAME).exists():
-        if not _is_key_coming(directory):
+        config = local_cluster(directory)
+        folders = [config.directory(node.name) for node in config.nodes] if config else [directory]
+        if not any(map(admin.is_coming, folders)):
             admin.check_reachable(directory)
             return
         if time.monotonic() > until:

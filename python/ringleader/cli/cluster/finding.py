@@ -152,7 +152,7 @@ def key_directory(directory: str | None, file: str | None) -> str:
     """Return the directory in which to look for the cluster's admin key file.
 
     That is `directory` if it is given. Otherwise it is the data directory of that node of the
-    cluster file which has written its key file last.
+    cluster file which has written its key file last, or else of one that is about to write it.
     """
     if directory is not None:
         return directory
@@ -162,6 +162,8 @@ def key_directory(directory: str | None, file: str | None) -> str:
         newest = max(found, key=lambda path: path.stat().st_mtime).parent
         _check_same_addresses(config, newest)
         return str(newest)
+    if starting := [path.parent for path in paths if admin.is_coming(path.parent)]:
+        return str(starting[0])
     raise RefusedError(
         f"{file}: none of its nodes has an {admin.FILE_NAME} in {config.data_dir}: run this on a "
         "node's machine, or give --dir with a copy of that file"

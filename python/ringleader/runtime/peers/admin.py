@@ -19,7 +19,7 @@ from msgspec import Meta
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import CLUSTER_FILE_BYTES_MAX
 from ringleader.runtime.config.cluster import Tls
-from ringleader.runtime.datadir import identity
+from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.net.tls import peer_dial
 from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
@@ -90,6 +90,18 @@ def check_reachable(directory: Path) -> None:
             "that file once all initial members have met, and never if it has no address: see the "
             "member's log, or give it me= and members="
         )
+
+
+def is_coming(directory: Path) -> bool:
+    """Return whether this is the directory of a node that is going to write `admin.key`.
+
+    A node writes that file with its first cluster map. It gets the map soon after all nodes of a
+    new cluster have met, or soon after `upgrade --finish`.
+    """
+    if is_copy(directory):
+        return False
+    saved = identity.level(directory)
+    return saved.active >= level.MAPPED or saved.is_starting_at(level.MAPPED)
 
 
 def is_copy(directory: Path) -> bool:
