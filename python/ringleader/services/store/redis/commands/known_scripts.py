@@ -103,7 +103,10 @@ def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
     if len(keys) != 1 or len(args) - 4 < count:
         raise CommandError(f"ERR this script takes 1 key and {count} arguments")
     if command.name == b"INCRBY.EXISTING" and level < _LEVEL:
-        raise CommandError(f"{_NO_COUNTER}needs level {_LEVEL}: see `ringleader cluster upgrade`")
+        raise CommandError(
+            f"{_NO_COUNTER}needs level {_LEVEL}: try again if this node has just started, or see "
+            "`ringleader cluster upgrade`"
+        )
     if sha1 in _KEEP_LOCK and (span_ms := integer(args[5])) <= 0:
         if span_ms < 0 and args[6 : 4 + count] == [b"0"]:  # LOCK.EXTEND could delete the lock
             if level < _LEVEL:
