@@ -111,9 +111,16 @@ def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
 
 @pytest.mark.soak
 @pytest.mark.parametrize(
-    ("consensus", "has_map"), [("raft", True), ("paxos", True), ("raft", False)]
+    ("consensus", "has_map", "has_flag"),
+    [
+        ("raft", True, True),
+        ("paxos", True, True),
+        ("raft", False, False),
+        ("paxos", False, False),
+        ("raft", False, True),
+    ],
 )
-def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> None:
+def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool, has_flag: bool) -> None:
     """There is no quorum of the others; but the other one has everything."""
     settings = {"consensus": consensus, "shards": 2, "replicas": 2}
     with Cluster(tmp_path / "c", dcs={"eu": 2}, settings=settings, has_map=has_map) as cluster:
@@ -135,7 +142,7 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool) -> N
             identity.level(cluster.nodes[b].directory).raise_to(level.MAPPED)
             cluster.has_map = True
             cluster.launch(b)
-        cluster.launch(a, options=["--refetch"] * has_map)
+        cluster.launch(a, options=["--refetch"] * has_flag)
         wait_until((cluster.nodes[a].directory / "refetch.json").exists, "it fetches all data")
         cluster.wait_ready()
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]

@@ -9,6 +9,7 @@ from urllib.request import urlopen
 
 import pytest
 import redis
+from cluster.pages import status
 from cluster.processes import Cluster, wait_until
 from cluster.test_residency import database
 
@@ -41,7 +42,7 @@ def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> No
                 json.load(urlopen(f"http://127.0.0.1:{cluster.nodes[name].http_port}/status"))
                 for name in names
             )
-            return [[shard["term"] for shard in status["shards"]] for status in statuses]
+            return [[shard["term"] for shard in each["shards"]] for each in statuses]
 
         def preferred_nodes_lead() -> bool:
             found = database(cluster, "eu-1", 1)
@@ -56,11 +57,14 @@ def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> No
             with pytest.raises(redis.ResponseError, match="stopped and has changed nothing"):
                 clients[at % 3].eval(f"redis.call('set', 'n', 0) {rest}", 0)
         assert (clients[0].mget("n", "lock"), terms()) == ([b"6", None], before)
-        cluster.stop("eu-2")  # it then logs its last slow turn
+        leader = database(cluster, "eu-1", 1)["leader"]
+        has_slow_turn = status(cluster, leader)["slow_turns"] > 0
+        cluster.stop(leader)  # it then logs its last slow turn
+        assert '"cpu_ms": ' in cluster.nodes[leader].log.read_text("utf-8") or not has_slow_turn
         logs = "".join(node.log.read_text("utf-8") for node in cluster.nodes.values())
         turns_ms = [int(each) for each in re.findall(r'"cpu_ms": (\d+)', logs)]
         assert max(turns_ms, default=0) < ELECTION_MS - HEARTBEAT_MS
-        cluster.kill("eu-1", "eu-3")
+        cluster.kill(*(name for name in names if name != leader))
         cluster.start()
         cluster.healthy("eu-1")
         assert incr(client=redis.Redis(port=cluster.nodes["eu-2"].port, db=1)) == 7
