@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 from runtime.membership.agents import World
 
+from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.agent import PERIOD_S, REPORT_PERIOD_S, REPORTS_MISSED
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.moves import messages
@@ -60,9 +61,28 @@ def test_a_node_that_never_reports_delays_a_request_only_briefly(world):
     assert SILENT_S <= (world.ticks - began) * PERIOD_S < SILENT_S + 1
 
 
+def test_the_coordinator_gives_the_status_although_a_node_never_reports(world):
+    delay_first_report(world, 1000)
+    assert world.ask().coordinator == world.leader(MAP_GROUP).name
+
+
+def test_no_recovery_is_forced_over_nodes_that_have_yet_to_report(world):
+    world.level = level.RECOVERY
+    world.run(2)
+    world.loses = lambda to, group, message: to == "a" and world.ticks < until
+    until = world.ticks + 1 / PERIOD_S
+    for host in list(world.up.values()):
+        host.start()
+    reply = world.ask(requests.Recover(("b", "c"), accepts_loss=True))
+    assert (reply.outcome, "is up" in reply.reason) == ("refused", True), reply
+
+
 def test_a_setting_of_the_lock_service_waits_until_the_map_has_that_service(world):
     request = requests.SetPolicy(cell_replicas=3)
     assert world.ask(request).outcome == "refused"
     world.up["a"].agent._setup = messages.NodeSetup(session_ms=60_000)
     world.run(2)
     assert world.ask(request).outcome == "later"
+    del world.up["c"]  # the lock service cannot start without all nodes
+    world.run(SILENT_S + 2)
+    assert world.ask(request).outcome == "refused"

@@ -150,6 +150,7 @@ class AdminRelay:
         observed = dataclasses.replace(liveness.observed(map), has_coordinator=False)
         if (
             liveness.coordinator()
+            or liveness.awaits_first_report(map)
             or self._decider(envelope.request) != liveness.host.name
             or any(it.epoch != map.epoch for it in liveness.up().values())
             or not recovery.lacks_majority(map.groups[MAP_GROUP], observed)
@@ -229,10 +230,12 @@ def _decoded(data: bytes, respond: Respond) -> AdminEnvelope | None:
 
 
 def _is_early(map: ClusterMap, envelope: AdminEnvelope, liveness: NodeLiveness) -> bool:
-    """Return whether an operator's request must wait for the first reports of healthy nodes.
+    """Return whether an admin request must wait for the first reports of healthy nodes.
 
     Otherwise it would be refused or planned as if those nodes were down.
     """
+    if envelope.request is None:  # the caller must get the status before it gives up
+        return liveness.awaits_first_report(map, STATUS_TIMEOUT_S / 2)
     is_from_node = isinstance(envelope.request, Join | Describe | OpenDatabase)
     return not is_from_node and liveness.awaits_first_report(map)
 
@@ -248,7 +251,7 @@ def _outcome(
     if isinstance(request, Recover) and (why := recovery.obstacle(observed)):
         return map, AdminReply("later", why)
     sets_locks = isinstance(request, SetPolicy) and (request.cell_replicas or request.cell_leaders)
-    if sets_locks and observed.session_ms and not map.reserved_groups:
+    if sets_locks and observed.session_ms and not (map.reserved_groups or observed.down):
         return map, AdminReply("later", "the lock service is not in the cluster map yet")
     try:
         decision = yield from decide.decide(map, request, observed)

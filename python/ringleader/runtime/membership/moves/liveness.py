@@ -5,6 +5,8 @@ The reports may be stale, so they decide only what is attempted, never whether i
 
 from __future__ import annotations
 
+import math
+
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.interfaces import AgentEnvironment
 from ringleader.runtime.membership.moves.messages import NodeReport
@@ -88,11 +90,14 @@ class NodeLiveness:
             if name not in up
         }
 
-    def awaits_first_report(self, map: ClusterMap) -> bool:
-        """Return whether a connected node counts as down only because it had no time to report."""
+    def awaits_first_report(self, map: ClusterMap, at_most_s: float = math.inf) -> bool:
+        """Return whether a connected node counts as down only because it had no time to report.
+
+        A node gets `silent_s` for its first report, or `at_most_s` if that is shorter.
+        """
         host, now_s = self.host, self.host.now_s()
         return any(
-            now_s - self._heard_s.get(name, now_s) < self._silent_s
+            now_s - self._heard_s.get(name, now_s) < min(self._silent_s, at_most_s)
             for name in map.nodes
             if name not in self.reports and (name == host.name or host.is_up(name))
         )
