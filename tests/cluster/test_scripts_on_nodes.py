@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 import redis
@@ -38,10 +36,7 @@ def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> No
             assert lock.extend(5)
 
         def terms() -> list[list[int]]:
-            statuses = (
-                json.load(urlopen(f"http://127.0.0.1:{cluster.nodes[name].http_port}/status"))
-                for name in names
-            )
+            statuses = (status(cluster, name) for name in names)
             return [[shard["term"] for shard in each["shards"]] for each in statuses]
 
         def preferred_nodes_lead() -> bool:

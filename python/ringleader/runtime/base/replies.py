@@ -204,9 +204,9 @@ _CRLF: Final = b"\r\n"
 NULLS: Final = {2: b"$-1\r\n", 3: b"_\r\n"}
 _SIMPLE: Final = {text: f"+{text}\r\n".encode() for text in ("OK", "QUEUED", "PONG")}
 #: Precomputed headers of short bulk strings, and the most common integers.
-_BULK_HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
+BULK_HEADS: Final = [b"$%d\r\n" % size for size in range(1025)]
 _INTS: Final = {number: b":%d\r\n" % number for number in range(-2, 1025)}
-_SHORT: Final = len(_BULK_HEADS)
+_SHORT: Final = len(BULK_HEADS)
 
 
 def encode(value: Reply, protocol: int, out: list[bytes]) -> None:
@@ -223,7 +223,7 @@ def encode(value: Reply, protocol: int, out: list[bytes]) -> None:
     kind = value.__class__
     if kind is bytes:
         size = len(value)
-        out += (_BULK_HEADS[size] if size < _SHORT else b"$%d\r\n" % size, value, _CRLF)
+        out += (BULK_HEADS[size] if size < _SHORT else b"$%d\r\n" % size, value, _CRLF)
     elif value is None:
         out.append(NULLS[protocol])
     elif kind is str:
@@ -243,7 +243,7 @@ def _encode_rare(value: Reply, protocol: int, out: list[bytes]) -> None:
         out.append(b"*%d\r\n" % len(value))
         for item in value:
             if item.__class__ is bytes and len(item) < _SHORT:
-                out += (_BULK_HEADS[len(item)], item, _CRLF)
+                out += (BULK_HEADS[len(item)], item, _CRLF)
             else:
                 encode(item, protocol, out)
     elif kind is ReplyError:

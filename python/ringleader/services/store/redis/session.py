@@ -50,7 +50,15 @@ from ringleader.limits import (
     CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
-from ringleader.runtime.base.replies import NULLS, OK, CommandError, Reply, ReplyError, encode
+from ringleader.runtime.base.replies import (
+    BULK_HEADS,
+    NULLS,
+    OK,
+    CommandError,
+    Reply,
+    ReplyError,
+    encode,
+)
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.base.users import DEFAULT
@@ -107,10 +115,9 @@ from ringleader.services.store.redis.waiters import (
 Leases: TypeAlias = dict[int, LeasedReader | None]
 
 #: A string below this size is a short reply, which does not count against the output limit.
-_SHORT_BYTES: Final = 1025
+_SHORT_BYTES: Final = len(BULK_HEADS)
 #: The memory of a pushed message, besides its bytes.
 _PUSH_BYTES: Final = 48
-_HEADS: Final = [b"$%d\r\n" % size for size in range(_SHORT_BYTES)]
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -748,7 +755,7 @@ class RedisSession:
             if size >= _SHORT_BYTES:
                 return False
             out = self._out
-            out.append(_HEADS[size])
+            out.append(BULK_HEADS[size])
             out.append(reply)
             out.append(b"\r\n")
         elif reply is None:
