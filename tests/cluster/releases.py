@@ -18,6 +18,8 @@ THIRD = "cedc895"
 FOURTH = "dddec4b"
 #: The third release.  It knows level 5.
 FIFTH = "0535a34e"
+#: The fourth release.  It knows level 6.
+SIXTH = "fc3adc7d"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

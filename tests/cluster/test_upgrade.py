@@ -20,7 +20,7 @@ from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.releases import FIFTH, FIRST, FOURTH, THIRD, release
+from cluster.releases import FIFTH, FIRST, FOURTH, SIXTH, THIRD, release
 
 from ringleader.cli.app import app
 from ringleader.runtime.datadir.level import MAPPED, NEWEST
@@ -104,6 +104,8 @@ def grow(cluster: Cluster) -> None:
         ("paxos", FOURTH, 4),
         ("raft", FIFTH, 5),
         ("paxos", FIFTH, 5),
+        ("raft", SIXTH, 6),
+        ("paxos", SIXTH, 6),
     ],
 )
 def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:
