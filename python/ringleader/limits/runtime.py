@@ -149,6 +149,10 @@ POLL_PERIOD_S: Final = 0.1
 IDLE_POLL_PERIOD_S: Final = 0.5
 IDLE_AFTER_S: Final = 1.0
 CLAIM_PERIOD_S: Final = 0.25
+#: A node is cut off if it has heard no majority for an election timeout and for this time, or has
+#: reached no leader for this many election timeouts.
+CUT_OFF_S_MIN: Final = 1.0
+CUT_OFF_TIMEOUTS: Final = 6
 #: A group quiesces after this many election timeouts without a write. At each heartbeat, a node
 #: checks at most QUIESCE_CHECKS_MAX groups for that.
 QUIESCE_TIMEOUTS: Final = 4

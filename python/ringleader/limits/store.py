@@ -123,6 +123,10 @@ CLIENT_BACKLOG_MAX: Final = 1024
 CLIENT_KEEPALIVE_SECONDS: Final = 300
 #: Shortest time between two warnings that a client was closed for the same reason.
 CLIENT_WARNING_SECONDS: Final = 60
+#: Shortest time for which a peer must not answer before Sentinel's subscribers are told.
+SENTINEL_DOWN_S_MIN: Final = 1.0
+#: The hosts of which a node remembers that they use Sentinel.
+SENTINEL_HOSTS_MAX: Final = 2**14
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
 #: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes

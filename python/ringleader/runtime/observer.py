@@ -216,10 +216,8 @@ class NodeObserver:
 
     def status(self) -> LocalNodeStatus:
         """Return the node's status fields on memory, CPU, disk, stalls and certificate."""
-        leaders = filter(None, map(self.router.known_leader, self.router.slot_shards))
         resident_bytes, machine_bytes, cpu_s = self._host.usage()
         status = LocalNodeStatus(
-            cut_off=not any(it == self.peers.name or self.peers.connected(it) for it in leaders),
             refuses_writes=self.router.is_full or bool(self.memory.disk_errors),
             memory_full=self.router.is_full,
             no_room=sorted(self.memory.disk_errors),

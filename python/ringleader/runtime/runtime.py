@@ -56,6 +56,7 @@ from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
+from ringleader.runtime.routing.reachability import Reachability
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import Service, is_shard
 from ringleader.runtime.service_set import ServiceSet
@@ -198,6 +199,11 @@ class Runtime:
             host.random_bytes,
         )
         self.router.requests.wake = self.router.shared_gets.wake = self.wake
+        self.reachability = Reachability(
+            self.router, self.peers.answers, lambda: self.config.election_ms / 1000
+        )
+        #: The state of the replicas at the last inspection.
+        self._inspected = ReplicaStates()
         self.observer = NodeObserver(config, logger, self.router, self.peers)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
@@ -328,6 +334,21 @@ class Runtime:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
         return self.admission.waiting
 
+    def why_unready(self, database: int = 0) -> list[str]:
+        """Return why the clients of a database should use another node, or [] if this one serves.
+
+        For database 0 this is the verdict of /ready, without the cost of the whole status.
+        """
+        state = NodeState(
+            ready=self.ready,
+            failed=self.failed or "",
+            waiting=self.waiting or "",
+            cut_off=self.reachability.is_cut_off(database),
+            disk_hangs=self.disk_warning or "",
+            replicas=self._inspected,
+        )
+        return verdict.probe(state, (), verdict.Severity.UNREADY)
+
     @property
     def has_new_directory(self) -> bool:
         """Whether this node began with an empty directory, and its peers have yet to accept it."""
@@ -409,6 +430,7 @@ class Runtime:
         if jumped_ms:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
+        self.reachability.poll()
         self.snapshot_sender.poll()
         changed, sizes = self.registry.changed(), self.registry.sizes
         for replica in changed.values():
@@ -434,7 +456,8 @@ class Runtime:
     def _inspect(self) -> None:
         """Log the faults of replicas, and rewrite damaged snapshots from the state in memory."""
         # Lag is measured between two inspections, so they go on while the agent reports nothing.
-        state = NodeState(replicas=self._replica_states())
+        self._inspected = self._replica_states()
+        state = NodeState(replicas=self._inspected)
         self.observer.log_faults(verdict.own_faults(state, self._lagging()))
         self.scrubber.files = self.registry.snapshot_files()
         for number, file in self.scrubber.files.items():
@@ -669,6 +692,7 @@ class Runtime:
             ready=self.ready,
             failed=self.failed,
             waiting=self.waiting,
+            cut_off=self.reachability.is_cut_off(),
             consensus=self.config.consensus,
             data_bytes=self.registry.shard_bytes(),
             memory_bytes_max=self.config.limits.memory_bytes_max,

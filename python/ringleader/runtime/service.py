@@ -62,6 +62,7 @@ from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metric
 from ringleader.runtime.net.tls import TlsContexts
 from ringleader.runtime.peers.peers import Peers
+from ringleader.runtime.routing.reachability import Reachability
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.users import Users
 from ringleader.storage.wal import Wal
@@ -85,6 +86,7 @@ class ServiceContext(Protocol):
         contexts: the TLS contexts of this node's ports.
         users: who may log in, and with which rights.
         router: executes a command on the leader of its shard, here or on another node.
+        reachability: knows from which databases this node is cut off.
         shards: this node's running replicas of shards, ordered by number. The list stays current.
         pacer: limits the time that state machines take in one iteration of the event loop.
         ready: whether the node has started, and is not stopping.
@@ -104,6 +106,7 @@ class ServiceContext(Protocol):
     peers: Peers
     users: Users
     router: Router
+    reachability: Reachability
     shards: list[Replica]
     wal: Wal
     pacer: LoopPacer
@@ -117,6 +120,12 @@ class ServiceContext(Protocol):
     @property
     def has_new_directory(self) -> bool:
         """Whether this node began with an empty directory, and its peers have yet to accept it."""
+
+    def why_unready(self, database: int = 0) -> list[str]:
+        """Return why the clients of a database should use another node, or [] if this one serves.
+
+        For database 0 this is the verdict of /ready.
+        """
 
     def wake(self) -> None:
         """Have the event loop soon propose the queued commands and send the queued messages."""

@@ -8,7 +8,12 @@ from collections import Counter
 import pytest
 
 from ringleader.limits import HTTP_HEADERS_MAX, HTTP_REQUEST_BYTES_MAX
-from ringleader.runtime.monitor.http_request import BadRequestError, HttpRequest, RequestReader
+from ringleader.runtime.monitor.http_request import (
+    BadRequestError,
+    HttpRequest,
+    RedisClientError,
+    RequestReader,
+)
 
 GET = b"GET / HTTP/1.1\r\n"
 GOOD = [
@@ -55,6 +60,12 @@ def test_requests_are_read(data: bytes, target: str, headers: dict[str, str]) ->
 )
 def test_malformed_requests_are_refused(head: bytes) -> None:
     assert read(head + b"\r\n\r\n", 7) == 400
+
+
+@pytest.mark.parametrize("step", [1, 100])
+def test_a_redis_client_is_recognized_without_an_empty_line(step: int) -> None:
+    with pytest.raises(RedisClientError):
+        read(b"*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n", step)
 
 
 def test_the_head_is_bounded() -> None:

@@ -212,7 +212,7 @@ class LocalNodeStatus(TypedDict, total=False):
         ready: whether it accepts commands: it has recovered, and is not stopping.
         failed: why the node has stopped for good, or None.
         waiting: why it does not vote in all its shards yet, or None.
-        cut_off: whether it cannot reach the leader of any shard.
+        cut_off: whether it reaches the leader of no shard, for longer than an election takes.
         refuses_writes: whether it refuses writes that add data, because its memory limit is reached
             or one of its shards lacks disk space.
         data_bytes, memory_bytes_max, memory_full, no_room: as in `state.NodeState`.

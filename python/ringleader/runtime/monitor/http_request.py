@@ -13,6 +13,7 @@ _TOKEN: Final = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _LINE: Final = re.compile(rf"({_TOKEN}) ([!-~]+) (HTTP/1\.[0-9])")
 _FIELD: Final = re.compile(rf"({_TOKEN}):([^\0\r]*)")
 _ABSOLUTE: Final = re.compile(r"https?://([^/?#]*)/?(.*)", re.IGNORECASE)
+_RESP: Final = re.compile(rb"\*[0-9]{1,9}\r\n")
 _END: Final = re.compile(rb"\n\r?\n")
 
 
@@ -41,6 +42,10 @@ class BadRequestError(Exception):
         self.status = status
 
 
+class RedisClientError(Exception):
+    """Raised for bytes that begin like a Redis command. Port 26379 is also that of Sentinel."""
+
+
 class RequestReader:
     """Collects the bytes of one request until its head is complete."""
 
@@ -53,10 +58,13 @@ class RequestReader:
 
         Raises:
             BadRequestError: the head is malformed or too large.
+            RedisClientError: the client speaks RESP.
         """
         taken, searched = data[: self._room], max(0, len(self._head) - 2)
         self._room -= len(taken)
         self._head += taken if self._head else taken.lstrip(b"\r\n")  # empty lines may come first
+        if _RESP.match(self._head):
+            raise RedisClientError
         if end := _END.search(self._head, searched):
             return _parse(self._head[: end.start()].decode("latin-1"))
         if not self._room:

@@ -28,7 +28,12 @@ import msgspec
 from ringleader.limits import HTTP_CONNECTIONS_MAX, HTTP_SECONDS_MAX
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor.health import LocalNodeStatus, probe
-from ringleader.runtime.monitor.http_request import BadRequestError, HttpRequest, RequestReader
+from ringleader.runtime.monitor.http_request import (
+    BadRequestError,
+    HttpRequest,
+    RedisClientError,
+    RequestReader,
+)
 from ringleader.runtime.monitor.verdict import Severity
 
 TEXT = "text/plain; charset=utf-8"
@@ -201,6 +206,9 @@ class _Connection(asyncio.Protocol):
         except BadRequestError as error:
             self._send("GET", error.status, TEXT, f"{error}\n".encode())
             return
+        except RedisClientError:
+            self._redirect_redis_client()
+            return
         if request is None:
             return
         assert self._transport is not None
@@ -216,6 +224,17 @@ class _Connection(asyncio.Protocol):
                 self._send(method, *self._server.answer(method, request.target))
         except Exception as error:
             self._send(method, *_failure(error))
+
+    def _redirect_redis_client(self) -> None:
+        """Tell a Redis client in its own protocol which port to use, and close the connection."""
+        assert self._transport is not None
+        self._answered = True
+        port = self._server._looked_up().get("port")
+        self._transport.write(
+            b"-ERR this is the HTTP port of a ringleader node: for commands, and as a sentinel, use "
+            b"its client port%b\r\n" % (b" %d" % port if port else b"")
+        )
+        self._transport.close()
 
     async def _send_later(self, method: str, make: Callable[[], Awaitable[HttpResponse]]) -> None:
         """Wait for the web console's response, and send it if the connection is still open."""

@@ -95,7 +95,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         ready: it has started, and is not stopping.
         failed: why it has stopped for good.
         waiting: why it does not vote in all its groups.
-        cut_off: it reaches the leader of no shard.
+        cut_off: it reaches the leader of no shard, for longer than an election takes.
         unreachable: the peers to which it has no connection, each with the reason.
         disk_hangs: a sentence that says for how long its disk has not answered.
         disk_low, disk_full: free space is low; only the reserve for the log is left.

@@ -29,7 +29,8 @@ from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis import pubsub
-from ringleader.services.store.redis.cluster_info import Backups, Topology
+from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
+from ringleader.services.store.redis.failover import CutOffClients
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.split_log import SplitLog
@@ -42,7 +43,8 @@ _TIMER_SLACK_S = 0.001
 class StoreService(ShardOwner, Worker, ClusterListener):
     """Runs a `Store` in each shard, and serves Redis clients.
 
-    The Redis server also asks this object about the node and its cluster, for INFO and CLUSTER.
+    The Redis server also asks this object about the node and its cluster, for INFO, CLUSTER and
+    SENTINEL.
 
     Args:
         make_store: takes a shard's number and the arguments of `Store`. The simulator watches its
@@ -161,6 +163,13 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             flush_soon=runtime.wake,
             host=runtime.host,
         )
+        self._cut_off_clients = CutOffClients(
+            self.server.state.sentinel,
+            runtime.reachability.is_cut_off,
+            self.server.connections,
+            runtime.loop.call_soon,
+            runtime.logger.warning,
+        )
         self.server.state.scripts.sandbox = self._sandbox
         self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake
         self.server.state.blocking.timers.request_run = self._set_timer
@@ -260,8 +269,11 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.flush()
 
     def poll(self) -> None:
-        """Expire old redirects and overdue waits for the map, free deleted keys' memory, and
-        recover old transactions."""
+        """Expire old redirects and overdue waits for the map, free deleted keys' memory, recover
+        old transactions, and move clients to a node that serves."""
+        runtime = self.runtime
+        self.server.state.sentinel.poll(runtime.peers, runtime.clock.now_s())
+        self._cut_off_clients.poll((0, *runtime.router.shard_of_database))
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()
         self._announce_messages()
@@ -280,6 +292,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         A peer that connects may also report another host for clients, which redirects must name.
         """
         self.server.state.pubsub.link_changed()
+        self.server.state.sentinel.poll(self.runtime.peers, self.runtime.clock.now_s())
         if is_connected:
             self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
             self._announce_messages()
@@ -320,6 +333,24 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             ("oldest_s", "oldest_seconds", "Age of the oldest lock in the shards led here."),
         ):
             yield gauge(f"transactions_{name}", words, counts[key])
+
+    @property
+    def cluster_name(self) -> str:
+        """The name of the cluster, which is also that of its service in Sentinel."""
+        return self.runtime.config.name
+
+    @property
+    def election_s(self) -> float:
+        """The election timeout."""
+        return self.runtime.config.election_ms / 1000
+
+    def why_unready(self, database: int) -> list[str]:
+        """Return why the clients of a database should use another node, or []."""
+        return self.runtime.why_unready(database)
+
+    def nodes(self) -> tuple[NodeView, ...]:
+        """Return the cluster's nodes as this node sees them, for SENTINEL."""
+        return views.nodes(self.runtime.config, self.runtime.peers)
 
     def topology(self) -> Topology:
         """Return the cluster's nodes, shards and leaders as this node sees them, for CLUSTER."""

@@ -23,26 +23,32 @@ def node_id(cluster_id: bytes, name: str) -> str:
     return hashlib.sha1(cluster_id + name.encode(), usedforsecurity=False).hexdigest()
 
 
-def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
-    """Return the cluster's nodes, shards and leaders as this node sees them."""
+def nodes(config: ClusterConfig, peers: Peers) -> tuple[NodeView, ...]:
+    """Return the cluster's nodes as this node sees them."""
     cluster_id = config.identity().cluster_id
     abouts = peers.abouts()
+    return tuple(
+        NodeView(
+            each.name,
+            node_id(cluster_id, each.name),
+            peers.client_host(each),
+            each.port,
+            each.dc,
+            each.zone,
+            each.name == peers.name or peers.connected(each.name),
+            each.peer_port,
+            # A peer that still runs with an older file does not listen there yet.
+            (abouts.get(each.name) or each).second_port,
+            each.name != peers.name and peers.connected(each.name) and peers.silent(each.name),
+        )
+        for each in config.nodes
+    )
+
+
+def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
+    """Return the cluster's nodes, shards and leaders as this node sees them."""
     return Topology(
-        tuple(
-            NodeView(
-                each.name,
-                node_id(cluster_id, each.name),
-                peers.client_host(each),
-                each.port,
-                each.dc,
-                each.zone,
-                each.name == router.name or peers.connected(each.name),
-                each.peer_port,
-                # A peer that still runs with an older file does not listen there yet.
-                (abouts.get(each.name) or each).second_port,
-            )
-            for each in config.nodes
-        ),
+        nodes(config, peers),
         tuple(
             ShardView(
                 shard.number,
@@ -87,7 +93,6 @@ def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[st
             "wal_failed": runtime.failed or "",
         },
         "Replication": {
-            "role": "master" if led else "slave",
             "consensus": config.consensus,
             "shards": len(shards),
             "shards_led": len(led),

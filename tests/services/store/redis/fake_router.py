@@ -124,10 +124,10 @@ class FakeRouter:
         host: str = "127.0.0.1",
         beside: FakeRouter | None = None,
     ) -> None:
-        self.nodes = [self] if beside is None else beside.nodes
+        self.routers = [self] if beside is None else beside.routers
         if beside is not None:
-            self.nodes.append(self)
-        self.name = f"eu-{len(self.nodes)}"
+            self.routers.append(self)
+        self.name = f"eu-{len(self.routers)}"
         self.dc = "eu"
         self.level = Level(NEWEST)
         self.host = host
@@ -156,6 +156,9 @@ class FakeRouter:
         self.on_dirty: Any = None
         self.refusing: dict[int, ReplyError] = {}
         self._index = 0
+        self.cluster_name, self.election_s = "demo", 0.5
+        #: The databases from which this node is cut off.
+        self.cut_off: set[int] = set()
 
     def execute(
         self,
@@ -239,10 +242,16 @@ class FakeRouter:
     def change_users(self, request: Any, done: Callable[[AdminReply], None]) -> None:
         done(AdminReply("refused", "this router has no cluster map"))
 
+    def why_unready(self, database: int) -> list[str]:
+        return ["it reaches no shard's leader"] if database in self.cut_off else []
+
+    def nodes(self) -> tuple[NodeView, ...]:
+        return self.topology().nodes
+
     def topology(self) -> Topology:
         nodes = tuple(
             NodeView(node.name, "abc"[at] * 40, node.host, node.port, node.dc, "a")
-            for at, node in enumerate(self.nodes)
+            for at, node in enumerate(self.routers)
         )
         names = tuple(node.name for node in nodes)
         shards = tuple(

@@ -485,7 +485,8 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
 def test_the_categories_are_those_of_redis(real: redis.Redis) -> None:
     theirs = {kind: set(real.acl_cat(kind)) for kind in NAMES}
     assert set(real.acl_cat()) == set(NAMES)
-    for name in CATEGORIES.keys() & (theirs["fast"] | theirs["slow"]):
+    # Every client of Sentinel may need ROLE, which tells nothing about replicas here.
+    for name in CATEGORIES.keys() & (theirs["fast"] | theirs["slow"]) - {"role"}:
         assert CATEGORIES[name] == {kind for kind in NAMES if name in theirs[kind]}, name
 
 

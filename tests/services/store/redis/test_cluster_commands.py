@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from services.store.redis.conversation import Talk
@@ -47,16 +48,33 @@ def names_in(slots: Any) -> list[list[str]]:
 
 class TestSlots:
     def test_leader_first_then_the_asked_nodes_datacenter(self) -> None:
-        talk = Talk(Elsewhere("u1", "us", FIRST, SECOND))
+        talk = Talk(Elsewhere("u1", "us", FIRST, SECOND, down=("a1", "e2")))
         slots = talk.line("CLUSTER SLOTS")
         assert [row[:2] for row in slots] == [[0, 8191], [8192, 16383]]
         assert names_in(slots) == [["e1", "u1", "u2"], ["u2", "u1"]]
         assert slots[0][2] == [b"10.0.0.1", 7001, b"1" * 40, []]
-        slots = Talk(Elsewhere("e2", "eu", FIRST, SECOND)).line("CLUSTER SLOTS")
+        slots = Talk(Elsewhere("e2", "eu", FIRST, SECOND, down=("a1", "u1"))).line("CLUSTER SLOTS")
         assert names_in(slots) == [["e1", "e2"], ["u2", "e1"]]
 
+    def test_the_first_slots_name_all_other_nodes(self) -> None:
+        node = Elsewhere("e1", "eu", FIRST)
+        slots = Talk(node).line("CLUSTER SLOTS")
+        assert [row[:2] for row in slots] == [[0, 0], [1, 1], [2, 2], [3, 8191]]
+        assert names_in(slots) == [["e1", "u1"], ["e1", "u2"], ["e1", "a1"], ["e1", "e2"]]
+        nodes = tuple(replace(it, second_port=it.port + 100) for it in node.view.nodes)
+        node.view = Topology(nodes, (FIRST,))
+        rows = [[it[1] for it in row[2:]] for row in Talk(node).line("CLUSTER SLOTS")]
+        assert rows == [[7001, 7102, 7103, 7104, 7105], [7101, 7102]]
+
+    def test_a_node_that_is_cut_off_sends_the_client_to_the_next(self) -> None:
+        talk = Talk(Elsewhere("a1", "ap", FIRST, down=("e1", "e2", "u1", "u2")))
+        talk.router.cut_off.add(0)
+        assert talk.line("CLUSTER SLOTS").startswith("CLUSTERDOWN this node is not ready")
+        talk.line("READONLY")
+        assert names_in(talk.line("CLUSTER SLOTS")) == [["a1"]]
+
     def test_nodes_that_are_down_are_left_out(self) -> None:
-        talk = Talk(Elsewhere("a1", "ap", FIRST, SECOND, down=("u1", "u2")))
+        talk = Talk(Elsewhere("a1", "ap", FIRST, SECOND, down=("u1", "u2", "e2")))
         assert names_in(talk.line("CLUSTER SLOTS")) == [["e1", "a1"], ["e1"]]
         nobody_near = Talk(Elsewhere("a1", "ap", FIRST, down=("a1",)))
         assert names_in(nobody_near.line("CLUSTER SLOTS")) == [["e1", "u1", "e2", "u2"]]
@@ -65,12 +83,13 @@ class TestSlots:
 
     def test_a_shard_without_a_leader(self) -> None:
         shard = ShardView(0, ((0, 16383),), None, ("u1", "e1"))
-        assert names_in(Talk(Elsewhere("e1", "eu", shard)).line("CLUSTER SLOTS")) == [["e1"]]
+        slots = Talk(Elsewhere("e1", "eu", shard)).line("CLUSTER SLOTS")
+        assert names_in(slots) == [["e1", "e2", "u1", "u2", "a1"], ["e1"]]
 
     def test_a_shard_of_several_ranges(self) -> None:
         shard = ShardView(0, ((0, 4), (10, 16383)), "e1", ("e1",))
         other = ShardView(1, ((5, 9),), "e2", ("e2",))
-        talk = Talk(Elsewhere("e1", "eu", shard, other))
+        talk = Talk(Elsewhere("e1", "eu", shard, other, down=("u1", "u2", "a1")))
         assert [row[:2] for row in talk.line("CLUSTER SLOTS")] == [[0, 4], [5, 9], [10, 16383]]
         assert talk.line("CLUSTER SHARDS")[0][1] == [0, 4, 10, 16383]
         assert b"connected 0-4 10-16383\n" in talk.line("CLUSTER NODES")

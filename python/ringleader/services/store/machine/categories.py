@@ -43,10 +43,12 @@ _LISTED: Final = {
     "keyspace read": "object|encoding object|freq object|idletime object|refcount",
     "keyspace read dangerous": "keys",
     "keyspace write dangerous": "flushall flushdb",
-    "connection fast": "asking auth echo hello ping quit readonly readwrite reset select",
+    "connection fast": "asking auth echo hello ping quit readonly readwrite reset role select",
     "connection": "wait client|getname client|getredir client|id client|info client|no-touch "
     "client|reply client|setinfo client|setname client|tracking client|trackinginfo command "
-    "command|count command|docs command|getkeys command|info command|list",
+    "command|count command|docs command|getkeys command|info command|list sentinel "
+    "sentinel|ckquorum sentinel|get-master-addr-by-name sentinel|master sentinel|masters "
+    "sentinel|myid sentinel|replicas sentinel|sentinels sentinel|slaves",
     "connection admin dangerous": "client|kill client|list client|no-evict",
     "transaction fast": "discard multi unwatch watch",
     "transaction": "exec",

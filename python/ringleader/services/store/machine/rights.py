@@ -42,6 +42,13 @@ _NEEDS: Final = {
 _SCRIPTS: Final = {"eval": _BOTH, "evalsha": _BOTH, "eval_ro": _READ, "evalsha_ro": _READ}
 #: Every client may run these, or it could never become another user.
 _ALWAYS: Final = frozenset(("auth", "hello", "quit", "reset"))
+#: The channels of Sentinel's events to which its clients subscribe, and node-redis's patterns for
+#: them. Only the node publishes there, and every user may subscribe.
+SENTINEL_EVENTS: Final = frozenset(
+    b"+switch-master +sdown -sdown +odown -odown +slave +sentinel +reset-master +elected-leader "
+    b"+role-change +convert-to-slave +slave-reconf-done +replica-reconf-done failover-end "
+    b"failover-end-for-timeout fix-slave-config switch-master [-+]sdown [-+]odown".split()
+)
 _SPECIAL: Final = frozenset(b"*?[\\")
 
 
@@ -119,6 +126,8 @@ class Rights:
 
     def may_subscribe(self, name: bytes, is_pattern: bool) -> bool:
         """Return whether the user may use a channel. A pattern must be one of the user's own."""
+        if name in SENTINEL_EVENTS:
+            return True
         if is_pattern and not self._channels.is_all:
             return any(name == each.encode() for each in self._user.channels)
         return self._channels.matches(name)

@@ -25,6 +25,12 @@ class NodeView:
     alive: bool = True
     peer_port: int = 0
     second_port: int = 0
+    is_silent: bool = False
+
+    @property
+    def answers(self) -> bool:
+        """Return whether the node is connected, and has not stopped answering."""
+        return self.alive and not self.is_silent
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +98,7 @@ class Databases(Protocol):
 
 
 class ClusterInfo(Protocol):
-    """Tells the INFO and CLUSTER commands about this node and its cluster."""
+    """Tells the commands INFO, CLUSTER and SENTINEL about this node and its cluster."""
 
     name: str
     dc: str
@@ -105,6 +111,20 @@ class ClusterInfo(Protocol):
     @property
     def databases(self) -> Databases:
         """Return the object that has databases created, and finds out which exist."""
+
+    @property
+    def cluster_name(self) -> str:
+        """Return the name of the cluster."""
+
+    @property
+    def election_s(self) -> float:
+        """Return the election timeout."""
+
+    def why_unready(self, database: int) -> list[str]:
+        """Return why the clients of a database should use another node, or []."""
+
+    def nodes(self) -> tuple[NodeView, ...]:
+        """Return the cluster's nodes as this node sees them now."""
 
     def topology(self) -> Topology:
         """Return the cluster's nodes and shards as this node sees them now."""

@@ -22,6 +22,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import Push, encoded
 from ringleader.services.store.machine.globs import matcher
+from ringleader.services.store.machine.rights import SENTINEL_EVENTS
 
 #: The first byte of this module's messages between nodes.
 PREFIX: Final = b"p"
@@ -93,6 +94,11 @@ class Subscriber:
     def count(self) -> int:
         """Return the number of the connection's channels and patterns together."""
         return len(self.channels) + len(self.patterns)
+
+    @property
+    def has_only_events(self) -> bool:
+        """Return whether the connection listens only to Sentinel's events, which are local."""
+        return self.channels.keys() <= SENTINEL_EVENTS and self.patterns.keys() <= SENTINEL_EVENTS
 
 
 @final
@@ -189,8 +195,11 @@ class PubSub:
     def publish(self, channel: bytes, message: bytes) -> int:
         """Send a message to all nodes, and return how many subscriptions on this node it matches.
 
-        The caller has checked the channel (`check_channel`) and the feature level.
+        The caller has checked the channel (`check_channel`) and the feature level. A message
+        that poses as an event of Sentinel is dropped, because it would send clients to any host.
         """
+        if channel in SENTINEL_EVENTS:
+            return 0
         self._count += 1
         links = self.links
         if links is not None and (names := links.names):
@@ -206,6 +215,11 @@ class PubSub:
         if count:
             self._deliver(channel, message, patterns)
         return count
+
+    def publish_event(self, channel: bytes, message: bytes) -> None:
+        """Send an event of Sentinel to the subscribers of this node."""
+        if self.subscribers:
+            self._deliver(channel, message, None)
 
     @property
     def is_behind(self) -> bool:
@@ -271,10 +285,11 @@ class PubSub:
 
     def _interrupting(self, why: str) -> _Work:
         self._is_interrupting = False
-        if self.subscribers:
+        subscribers = [it for it in self.subscribers if not it.has_only_events]
+        if subscribers:
             event = "closed the subscribers, because they may have missed messages"
-            self.log(event, reason=why, count=len(self.subscribers))
-        for subscriber in list(self.subscribers):
+            self.log(event, reason=why, count=len(subscribers))
+        for subscriber in subscribers:
             if subscriber.client is not None:
                 self.interrupted_count += 1
                 subscriber.client.kill()
@@ -328,7 +343,7 @@ class PubSub:
             self.interrupt(f"messages from {peer} were lost")
         if is_message and self.subscribers:
             channel = data[_HEAD.size : end]
-            if self.patterns or channel in self.channels:
+            if (self.patterns or channel in self.channels) and channel not in SENTINEL_EVENTS:
                 self._deliver(channel, data[end:], None)
 
     def link_changed(self) -> None:

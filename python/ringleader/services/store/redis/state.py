@@ -21,6 +21,7 @@ from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
+from ringleader.services.store.redis.failover import Sentinel
 from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.replication_waits import ReplicationWaits
@@ -72,6 +73,7 @@ class ServerState(Generic[S]):
         last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
         stable_shards: the shards that cannot be split before this node has prepared for it.
         pubsub: the subscriptions of all connections.
+        sentinel: names the master for the clients of Redis Sentinel.
         held_bytes: memory held for all clients, as of the last check.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
@@ -120,6 +122,7 @@ class ServerState(Generic[S]):
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
         self.pubsub = PubSub()
+        self.sentinel = Sentinel(cluster, router, self.pubsub)
         self.blocking = BlockedCommands(router, cluster.name, warn)
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router)

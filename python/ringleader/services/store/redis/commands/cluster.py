@@ -71,24 +71,53 @@ def _advertised(topology: Topology) -> Topology:
 def slots(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run CLUSTER SLOTS: return each range of slots with the nodes that serve it, leader first."""
     cluster = session.state.cluster
-    topology = cluster.topology()
-    rows: list[tuple[int, Reply]] = []
-    for shard in topology.shards:
-        members = _members(topology, shard, cluster.dc)  # a master first, even without a leader
-        nodes = [_address(node, node.second_port or node.port) for node in members]
+    topology = _topology_for(session)
+    # A master comes first, even without a leader.
+    members = [_members(topology, shard, cluster.dc) for shard in topology.shards]
+    named = {node.name for nodes in members for node in nodes}
+    unnamed = [node for node in topology.nodes if node.alive and node.name not in named]
+    rows: list[list[Reply]] = []
+    for shard, nodes in zip(topology.shards, members, strict=True):
         for first, last in shard.ranges:
-            begin = first
-            if first == 0 and members and members[0].second_port:
-                rows.append((0, [0, 0, _address(members[0], members[0].port), *nodes[1:]]))
-                begin = 1
-            if begin <= last:
-                rows.append((begin, [begin, last, *nodes]))
-    rows.sort(key=lambda row: row[0])
-    return [row for _, row in rows]
+            singles = _first_slots(nodes, unnamed)[: last + 1] if first == 0 and nodes else []
+            rows += ([slot, slot, *addresses] for slot, addresses in enumerate(singles))
+            if first + len(singles) <= last:
+                rows.append([first + len(singles), last, *map(_address, nodes)])
+    return sorted(rows, key=itemgetter(0))
 
 
-def _address(node: NodeView, port: int) -> Reply:
-    return [node.host.encode(), port, node.id.encode(), {}]
+def _topology_for(session: RedisSession) -> Topology:
+    """Return the topology, unless it would keep a client on a node that is cut off.
+
+    Raises:
+        CommandError: this node is in a minority and cannot serve, so the client should ask the next
+            one. A READONLY connection gets the topology, because it may still be served.
+    """
+    cluster = session.state.cluster
+    topology = cluster.topology()
+    is_minority = 2 * sum(node.answers for node in topology.nodes) <= len(topology.nodes)
+    if is_minority and not session.is_readonly and (why := cluster.why_unready(0)):
+        raise CommandError(f"CLUSTERDOWN this node is not ready, so ask another one: {why[0]}")
+    return topology
+
+
+def _first_slots(members: list[NodeView], unnamed: list[NodeView]) -> list[list[Reply]]:
+    """Return the addresses for each of the first slots that gets a row of its own.
+
+    Slot 0 names the master's main port. The `unnamed` nodes pose as replicas, so that a client
+    knows them when its datacenter fails, but reads almost nothing from them. Rows with the same
+    master address have equal lengths, because redis-py keeps one position among its replicas.
+    """
+    master, *near = members
+    if master.second_port:
+        return [[_address(master, master.port), *map(_address, near + unnamed)]]
+    width = len(near) or len(unnamed)
+    rows = ((unnamed[at : at + width] + near)[:width] for at in range(0, len(unnamed), width or 1))
+    return [[*map(_address, (master, *row))] for row in rows]
+
+
+def _address(node: NodeView, port: int = 0) -> Reply:
+    return [node.host.encode(), port or node.second_port or node.port, node.id.encode(), {}]
 
 
 def shards(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:

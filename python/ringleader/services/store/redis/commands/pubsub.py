@@ -25,6 +25,7 @@ from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
 from ringleader.services.store.machine.arguments import check_channel, shown
 from ringleader.services.store.machine.commands import LevelError
 from ringleader.services.store.machine.globs import matcher
+from ringleader.services.store.machine.rights import SENTINEL_EVENTS
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import NO_REPLY
@@ -37,13 +38,16 @@ def _check_level(args: list[bytes], active: int) -> None:
 
 
 def check_publish(args: list[bytes], active_level: int) -> None:
-    """Refuse a PUBLISH that the feature level does not allow, or whose channel is too long.
+    """Refuse a PUBLISH that the feature level does not allow, or whose channel is too long or
+    reserved.
 
     Raises:
         CommandError: it is refused.
     """
     _check_level(args, active_level)
     check_channel(args[1])
+    if args[1] in SENTINEL_EVENTS:
+        raise CommandError(f"ERR the channel '{shown(args[1])}' is reserved for Sentinel's events")
 
 
 def publish(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:

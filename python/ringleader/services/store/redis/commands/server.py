@@ -166,7 +166,7 @@ _EVERYTHING: Final = {"all", "everything", "default"}
 _EVICTION_POLICY: Final = "noeviction"
 
 
-def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
+def _sections(state: ServerState[RedisSession], database: int) -> dict[str, dict[str, Any]]:
     """Return the sections of INFO, with the node's own fields merged into those of Redis."""
     now_s = state.clock_s()
     uptime_s = int(now_s - state.started_s)
@@ -220,7 +220,10 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
             "evicted_subscribers": state.pubsub.evicted_count,
             "interrupted_subscribers": state.pubsub.interrupted_count,
         },
-        "replication": {"role": "master", "connected_slaves": 0},
+        "replication": {
+            "role": "slave" if cluster.why_unready(database) else "master",  # as in ROLE
+            "connected_slaves": 0,
+        },
         "cluster": {"cluster_enabled": 1},
         "keyspace": {},
     }
@@ -232,7 +235,7 @@ def _sections(state: ServerState[RedisSession]) -> dict[str, dict[str, Any]]:
 
 def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run INFO: return the requested sections of the server's status and counters as text."""
-    sections = _sections(session.state)
+    sections = _sections(session.state, session.database)
     wanted = {text_of(arg).lower() for arg in args[1:]}
     if wanted & {"commandstats", "all", "everything"}:
         sections["commandstats"] = session.state.stats.section()

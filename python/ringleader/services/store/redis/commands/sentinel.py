@@ -1,0 +1,171 @@
+"""The commands SENTINEL and ROLE, by which a client of Redis Sentinel finds and checks its master.
+
+They follow https://redis.io/docs/latest/develop/reference/sentinel-clients. `failover.py` decides
+which node is the master.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply
+from ringleader.runtime.groups.routing import ReplyWaiter
+from ringleader.services.store.redis.cluster_info import NodeView
+from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
+from ringleader.services.store.redis.session import RedisSession
+
+
+def _database(session: RedisSession, name: bytes) -> int:
+    """Return the database that a service name stands for.
+
+    Raises:
+        CommandError: there is no such service.
+    """
+    database = session.state.sentinel.services().get(name)
+    if database is None:
+        own = session.state.cluster.cluster_name
+        raise CommandError(f"ERR No such master with that name: use the cluster's name, '{own}'")
+    return database
+
+
+def _unready(session: RedisSession, database: int, code: str) -> CommandError:
+    """Return the error that says why this node is not the master of a database."""
+    why = "; ".join(session.state.cluster.why_unready(database))
+    return CommandError(f"{code} this node is not ready, so ask another one: {why}")
+
+
+def _fields(session: RedisSession, node: NodeView, flags: str, **more: object) -> Reply:
+    """Return the fields that describe a master or a sentinel. As in Redis, all are strings."""
+    fields = {
+        "name": node.id,
+        "ip": node.host,
+        "port": node.port,
+        "runid": node.id,
+        "flags": flags,
+        "down_after_milliseconds": round(session.state.sentinel.down_after_s * 1000),
+    } | more
+    return {key.replace("_", "-").encode(): str(value).encode() for key, value in fields.items()}
+
+
+def _master(session: RedisSession, name: bytes, node: NodeView, is_up: bool = True) -> Reply:
+    """Return the fields that describe the master of a service."""
+    count = len(session.state.cluster.nodes())
+    return _fields(
+        session,
+        node,
+        "master" if is_up else "master,s_down,o_down",
+        name=name.decode(),
+        role_reported="master",
+        config_epoch=0,
+        num_slaves=0,
+        num_other_sentinels=count - 1,
+        quorum=count // 2 + 1,
+    )
+
+
+def get_master_address(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL GET-MASTER-ADDR-BY-NAME: return the master's host and port, or a null."""
+    sentinel = session.state.sentinel
+    database = sentinel.services().get(args[2])
+    node = None if database is None else sentinel.master(database, session.address)
+    return NULL_ARRAY if node is None else [node.host.encode(), b"%d" % node.port]
+
+
+def master(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL MASTER: describe the master of a service.
+
+    Without a master this is an error, because node-redis asks the next sentinel only after one.
+    """
+    database = _database(session, args[2])
+    node = session.state.sentinel.master(database, session.address)
+    if node is None:
+        raise _unready(session, database, "MASTERDOWN")
+    return _master(session, args[2], node)
+
+
+def masters(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL MASTERS: describe this node as the master of each service, up or down."""
+    sentinel, cluster = session.state.sentinel, session.state.cluster
+    sentinel.note_client(session.address)
+    own = sentinel.own()
+    return [
+        _master(session, name, own, is_up=not cluster.why_unready(database))
+        for name, database in sentinel.services().items()
+    ]
+
+
+def replicas(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL REPLICAS: return no node, so that clients read from their master.
+
+    Any other node would pass a read on to the same leader.
+    """
+    _database(session, args[2])
+    return []
+
+
+def sentinels(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL SENTINELS: describe the other nodes, those of this datacenter first.
+
+    None is marked as disconnected: clients would forget it, although it may be this node that is.
+    """
+    _database(session, args[2])
+    dc = session.state.cluster.dc
+    others = sorted(session.state.sentinel.others(), key=lambda node: node.dc != dc)
+    return [_fields(session, node, "sentinel") for node in others]
+
+
+def check_quorum(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL CKQUORUM: report whether this node is ready, and how many nodes it reaches."""
+    database = _database(session, args[2])
+    if session.state.cluster.why_unready(database):
+        raise _unready(session, database, "NOQUORUM")
+    return f"OK {sum(node.answers for node in session.state.cluster.nodes())} usable Sentinels"
+
+
+def myid(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run SENTINEL MYID: return this node's id."""
+    return session.state.sentinel.own().id.encode()
+
+
+def role(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run ROLE: return "master" if this node is ready for the connection's database, and otherwise
+    describe it as a replica that does not reach its master."""
+    if session.state.cluster.why_unready(session.database):
+        return [b"slave", b"?", 0, b"connect", -1]
+    return [b"master", 0, []]
+
+
+_SENTINEL: Final = Subcommands(
+    "SENTINEL",
+    {
+        "CKQUORUM": (3, check_quorum),
+        "GET-MASTER-ADDR-BY-NAME": (3, get_master_address),
+        "MASTER": (3, master),
+        "MASTERS": (2, masters),
+        "MYID": (2, myid),
+        "REPLICAS": (3, replicas),
+        "SENTINELS": (3, sentinels),
+        "SLAVES": (3, replicas),
+    },
+    (
+        "CKQUORUM <name>",
+        "    Check that this node is ready to be the master.",
+        "GET-MASTER-ADDR-BY-NAME <name>",
+        "    Return the host and port of the master. <name> is the cluster's name.",
+        "MASTER <name>",
+        "    Describe the master.",
+        "MASTERS",
+        "    Describe the master of each name.",
+        "MYID",
+        "    Return the node id.",
+        "REPLICAS <name>",
+        "    Return an empty list: clients read from their master.",
+        "SENTINELS <name>",
+        "    Describe the other nodes.",
+    ),
+)
+
+COMMANDS: Final = (
+    LocalCommand("SENTINEL", -2, _SENTINEL.run, "alone"),
+    LocalCommand("ROLE", 1, role, "fast"),
+)

@@ -1,0 +1,215 @@
+"""A node as a sentinel: whom it names as the master, what it announces, and whom it sends away."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from services.store.redis.conversation import Talk, replies_in
+from services.store.redis.fake_router import FakeRouter
+
+from ringleader.runtime.base.users import User
+from ringleader.runtime.config.password import hashed
+from ringleader.services.store.redis import failover
+from ringleader.services.store.redis.failover import CutOffClients
+
+ASK = "SENTINEL get-master-addr-by-name demo"
+OWN, SECOND, THIRD = ([b"10.0.0.%d" % number, b"6379"] for number in (1, 2, 3))
+
+
+@pytest.fixture
+def talk() -> Talk:
+    """A client of the first of three nodes, on which database 3 is open."""
+    router = FakeRouter(host="10.0.0.1", deferred=True)
+    for host in ("10.0.0.2", "10.0.0.3"):
+        FakeRouter(host=host, beside=router)
+    for each in router.routers:
+        each.port = 6379
+    router.databases.open(3, lambda why: None)
+    router.commit()
+    return Talk(router)
+
+
+def other(talk: Talk, *lines: str, host: str = "10.9.9.9") -> Talk:
+    """Return another client of the same node, which has sent these commands."""
+    made = Talk(talk.router, state=talk.state)
+    made.session.address = f"{host}:{made.session.id}"
+    for line in lines:
+        made.send(*line.split())
+    made.read()
+    return made
+
+
+def fields(flat: list[bytes]) -> dict[bytes, bytes]:
+    return dict(zip(flat[::2], flat[1::2], strict=True))
+
+
+def test_the_master_is_the_node_that_was_asked(talk: Talk) -> None:
+    assert talk.line(ASK) == OWN
+    master = fields(talk.line("SENTINEL MASTER demo"))
+    assert [master[b"ip"], master[b"port"]] == OWN
+    assert (master[b"flags"], master[b"num-other-sentinels"]) == (b"master", b"2")
+    assert [fields(it)[b"name"] for it in talk.line("SENTINEL MASTERS")] == [b"demo", b"demo-db3"]
+    others = map(fields, talk.line("SENTINEL SENTINELS demo"))
+    assert [[it[b"ip"], it[b"port"]] for it in others] == [SECOND, THIRD]
+    assert talk.line("SENTINEL SLAVES demo") == talk.line("SENTINEL REPLICAS demo") == []
+    assert talk.line("SENTINEL CKQUORUM demo") == b"OK 3 usable Sentinels"
+    assert talk.line("SENTINEL MYID") == master[b"runid"]
+    assert talk.line("ROLE") == [b"master", 0, []]
+    assert b"role:master" in talk.line("INFO replication")
+    talk.line("HELLO 3")
+    assert talk.line("SENTINEL MASTER demo") == master
+
+
+def test_wrong_names_and_changes_are_refused(talk: Talk) -> None:
+    talk.send("SENTINEL", "get-master-addr-by-name", "mymaster")
+    assert talk.session.take() == b"*-1\r\n"
+    for word in ("MASTER", "REPLICAS", "SENTINELS", "CKQUORUM"):
+        assert talk.line(f"SENTINEL {word} mymaster").endswith("use the cluster's name, 'demo'")
+    assert "use `ringleader cluster`" in talk.line("SENTINEL FAILOVER demo")
+
+
+def test_a_node_that_is_not_ready_is_only_the_master_of_what_it_serves(talk: Talk) -> None:
+    talk.router.cut_off.add(0)
+    flags = [fields(it)[b"flags"] for it in talk.line("SENTINEL MASTERS")]
+    assert flags == [b"master,s_down,o_down", b"master"]
+    assert talk.line("SENTINEL MASTER demo").startswith("MASTERDOWN this node is not ready")
+    assert talk.line("SENTINEL CKQUORUM demo").endswith("it reaches no shard's leader")
+    assert talk.line("ROLE")[0] == b"slave"
+    assert b"role:slave" in talk.line("INFO replication")
+    assert talk.line(f"{ASK}-db3") == OWN
+    talk.line("SELECT 3")
+    assert talk.line("ROLE")[0] == b"master"
+
+
+def test_a_client_that_asks_no_other_sentinel_gets_each_other_node(talk: Talk) -> None:
+    talk.router.cut_off.add(0)
+    assert [talk.line(ASK) for _ in range(5)] == [None, SECOND, None, THIRD, None]
+    assert other(talk).line(ASK) is None
+    first, second, third = talk.router.nodes()
+    talk.router.nodes = lambda: (first, replace(second, is_silent=True), third)  # type: ignore[method-assign]
+    assert [talk.line(ASK) for _ in range(3)] == [THIRD, None, THIRD]
+
+
+def test_the_hosts_of_clients_are_bounded(talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failover, "SENTINEL_HOSTS_MAX", 2)
+    for host in "abac":
+        other(talk, ASK, host=host)
+    assert [talk.state.sentinel.has_client(f"{it}:1") for it in "abc"] == [True, False, True]
+
+
+def test_it_needs_a_login_but_no_dangerous_right_and_no_channel(talk: Talk) -> None:
+    user = User(is_on=True, hashes=(hashed(b"secret"),), commands=("+@all", "-@dangerous"))
+    talk.state.users.use_map({"default": User(), "app": user})
+    client = other(talk)
+    assert client.line(ASK).startswith("NOAUTH")
+    client.line("AUTH app secret")
+    assert (client.line(ASK), client.line("ROLE")[0]) == (OWN, b"master")
+    assert client.line("SUBSCRIBE news").startswith("NOPERM")
+    assert client.line("SUBSCRIBE +switch-master") == [b"subscribe", b"+switch-master", 1]
+    assert client.line("PSUBSCRIBE [-+]sdown") == [b"psubscribe", b"[-+]sdown", 2]
+
+
+class TestEvents:
+    SWITCH = b" 10.0.0.2 6379 10.0.0.1 6379"
+
+    def poll(self, talk: Talk, now_s: float, silent: str = "", draining: str = "") -> list[bytes]:
+        peers = SimpleNamespace(
+            names=("eu-2", "eu-3"), answers=silent.__ne__, draining=draining.__eq__
+        )
+        talk.state.sentinel.poll(peers, now_s)  # type: ignore[arg-type]
+        return [message[-1] for message in talk.read()]
+
+    def test_a_peer_that_has_gone_is_replaced_once(self, talk: Talk) -> None:
+        talk.line("SUBSCRIBE +switch-master")
+        assert self.poll(talk, 0, "eu-2") == self.poll(talk, 5, "eu-2") == [], "it was never up"
+        for now_s, silent in ((6, ""), (7, "eu-2"), (7.9, "eu-2"), (8, ""), (9, "eu-2")):
+            assert self.poll(talk, now_s, silent) == []
+        talk.state.pubsub.link_changed()
+        assert self.poll(talk, 10, "eu-2") == [b"demo" + self.SWITCH, b"demo-db3" + self.SWITCH]
+        assert self.poll(talk, 20, "eu-2") == self.poll(talk, 21) == []
+        assert len(self.poll(talk, 21, draining="eu-2")) == 2
+
+    def test_a_node_calls_no_clients_that_it_cannot_serve(self, talk: Talk) -> None:
+        talk.line("SUBSCRIBE +switch-master")
+        talk.router.cut_off |= {0, 3}
+        assert self.poll(talk, 0) == self.poll(talk, 1, "eu-2") == self.poll(talk, 9, "eu-2") == []
+        talk.router.cut_off.remove(3)
+        assert self.poll(talk, 10, "eu-2") == [b"demo-db3" + self.SWITCH]
+
+    def test_nobody_else_can_publish_one(self, talk: Talk) -> None:
+        talk.line("SUBSCRIBE +switch-master")
+        assert "reserved" in other(talk).line("PUBLISH +switch-master x")
+        script = "return redis.call('PUBLISH', '+switch-master', 'x')"
+        assert other(talk).ask("EVAL", script, 1, "key") == 0
+        head = b"p" + (1).to_bytes(8, "little") + (14).to_bytes(4, "little")
+        talk.state.pubsub.receive("eu-2", head + b"+switch-masterx")  # from an older release
+        assert talk.read() == []
+
+
+class TestCutOff:
+    def connect(self, talk: Talk, *lines: str, host: str = "10.9.9.9") -> Any:
+        session = other(talk, *lines, host=host).session
+        made = SimpleNamespace(session=session, abort=session.close, end=session.end)
+        self.connections[session.id] = made
+        return session
+
+    def poll(self) -> None:
+        self.clients.poll((0, 3))
+        while self.calls:
+            self.calls.pop()()
+
+    @pytest.fixture(autouse=True)
+    def _clients(self, talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(failover, "CLIENTS_CHECKED_PER_TURN", 2)
+        self.connections: dict[int, Any] = {}
+        self.calls: list[Any] = []
+        self.clients = CutOffClients(
+            talk.state.sentinel,
+            talk.router.cut_off.__contains__,
+            self.connections,
+            self.calls.append,
+            lambda event, **fields: None,
+        )
+
+    def test_only_those_of_its_lost_databases_are_sent_away(self, talk: Talk) -> None:
+        closed = [self.connect(talk, it) for it in ("PING", "SUBSCRIBE news", "SELECT 5")]
+        kept = [self.connect(talk, it) for it in ("READONLY", "SELECT 3", "SUBSCRIBE +sdown")]
+        self.poll()
+        assert not any(it.closing for it in closed + kept)
+        talk.router.cut_off.add(0)
+        self.poll()
+        assert all(it.is_finished for it in closed)
+        assert not any(it.closing for it in kept)
+        talk.router.cut_off.add(3)
+        self.poll()
+        assert [it.closing for it in kept] == [False, True, False]
+
+    def test_a_write_in_flight_is_answered_unless_its_client_uses_sentinel(
+        self, talk: Talk
+    ) -> None:
+        self.poll()
+        plain, moving = self.connect(talk, "INCR a"), self.connect(talk, ASK, "INCR b", host="b")
+        talk.router.cut_off.add(0)
+        self.poll()
+        assert (plain.is_finished, moving.is_finished) == (False, True)
+        talk.router.commit()
+        plain.drain()
+        assert (replies_in(plain.take()), plain.is_finished) == ([1], True)
+
+    def test_of_later_clients_only_those_of_sentinel_are_sent_away(self, talk: Talk) -> None:
+        self.poll()
+        talk.router.cut_off.add(0)
+        self.poll()
+        kept = [self.connect(talk, "GET a", "INCR a"), self.connect(talk, ASK, host="b")]
+        closed = [self.connect(talk, it, host="b") for it in ("INCR a", "SUBSCRIBE news")]
+        self.poll()
+        assert [it.closing for it in kept + closed] == [False, False, True, True]
+
+    def test_a_start_without_a_leader_sends_nobody_away(self, talk: Talk) -> None:
+        talk.router.cut_off.add(0)
+        session = self.connect(talk, "INCR a")
+        self.poll()
+        assert not session.closing
