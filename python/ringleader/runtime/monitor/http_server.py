@@ -231,8 +231,8 @@ class _Connection(asyncio.Protocol):
         self._answered = True
         port = self._server._looked_up().get("port")
         self._transport.write(
-            b"-ERR this is the HTTP port of a ringleader node: for commands, and as a sentinel, use "
-            b"its client port%b\r\n" % (b" %d" % port if port else b"")
+            b"-ERR this is the HTTP port of a ringleader node: for commands, and as a sentinel, "
+            b"use its client port%b\r\n" % (b" %d" % port if port else b"")
         )
         self._transport.close()
 
