@@ -221,16 +221,17 @@ def test_a_partial_run_loses_only_the_rows_that_it_names() -> None:
 
 
 def test_only_the_blocks_of_a_text_are_rewritten() -> None:
-    block = f"{markers.BEGIN.format('A')}\nold\n{markers.END}"
+    block = f"{markers.BEGIN.format('bench.page', 'A')}\nold\n{markers.END}"
     text = markers.rewrite(f"before\n{block}\nafter", {"A": r"new \1"})
     assert markers.read(text) == {"A": r"new \1"}
     assert text.startswith("before\n")
     assert text.endswith("\nafter")
-    for wrong in ("", block + block, markers.BEGIN.format("A")):
+    for wrong in ("", block + block, markers.BEGIN.format("bench.page", "A")):
         with pytest.raises(Refused, match="exactly once"):
             markers.rewrite(wrong, {"A": "new"})
     with pytest.raises(Refused, match="Nothing generates the block 'A'"):
         markers.rewrite(block, {})
+    assert markers.rewrite(block, {}, "another.generator") == block
 
 
 def assert_the_readme_repeats_the_page(root: Path) -> None:

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 from collections import Counter
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,7 +23,24 @@ WORKERS = {
 }
 
 
-def _kill(process: subprocess.Popen[bytes]) -> None:
+def launch(
+    command: Sequence[str | Path], log: Path, variables: Mapping[str, str], namespace: int = -1
+) -> subprocess.Popen[bytes]:
+    """Start a program in the folder of its log, and in a process group of its own."""
+    with log.open("ab") as output:
+        return subprocess.Popen(
+            [*inside(namespace), *command],
+            env={**os.environ, **variables},
+            cwd=log.parent,
+            stdout=output,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
+            pass_fds=[namespace] if namespace >= 0 else [],
+        )
+
+
+def kill(process: subprocess.Popen[bytes]) -> None:
+    """Kill a program of `launch` with its children."""
     with suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     process.wait()
@@ -52,16 +70,8 @@ class Application:
             "REDIS_URL": self.urls[dc],
             "PYTHONPATH": str(Path(__file__).parent),
         }
-        with (self.directory / f"{self.framework}-{name}.log").open("ab") as log:
-            return subprocess.Popen(
-                [*inside(namespace), PYTHON, "-m", *arguments.split()],
-                env={**os.environ, **variables},
-                cwd=self.directory,
-                stdout=log,
-                stderr=subprocess.STDOUT,
-                start_new_session=True,
-                pass_fds=[namespace] if namespace >= 0 else [],
-            )
+        log = self.directory / f"{self.framework}-{name}.log"
+        return launch([PYTHON, "-m", *arguments.split()], log, variables, namespace)
 
     def keep_workers(self) -> None:
         """Start the workers that do not run, as a supervisor would, and count those that exited."""
@@ -70,7 +80,7 @@ class Application:
             if worker := self.workers.get(number):
                 if worker.poll() is None:
                     continue
-                _kill(worker)
+                kill(worker)
                 self.exits += 1
             arguments = command.format(number=number, url=self.urls[self.home])
             self.workers[number] = self._launch(f"worker-{number}", self.home, arguments)
@@ -80,11 +90,11 @@ class Application:
 
     def kill_producer(self, dc: str) -> None:
         assert self.producers[dc].poll() is None, f"The producer in {dc} has exited."
-        _kill(self.producers.pop(dc))
+        kill(self.producers.pop(dc))
 
     def close(self) -> None:
         for process in (*self.workers.values(), *self.producers.values()):
-            _kill(process)
+            kill(process)
 
     def lines(self, suffix: str) -> list[str]:
         path = self.directory / f"{self.framework}.{suffix}"

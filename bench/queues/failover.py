@@ -40,17 +40,17 @@ class Outcome:
     pause_seconds: float
 
 
-def _contents(connection: Connection) -> str:
-    """Return the text of all lists and hashes, which is where the frameworks keep jobs."""
+def contents(connection: Connection) -> str:
+    """Return all keys, and the text of all lists and hashes, where the frameworks keep jobs."""
     keys = connection.call("KEYS", "*")
     connection.send(*(("LRANGE", key, 0, -1) for key in keys), *(("HVALS", key) for key in keys))
-    return str([connection.reply() for _ in range(2 * len(keys))])
+    return str([keys, *(connection.reply() for _ in range(2 * len(keys)))])
 
 
-def _outcome(application: Application, contents: str, ended: float) -> Outcome:
+def _outcome(application: Application, stored: str, ended: float) -> Outcome:
     acknowledged = {dc: application.acknowledged(dc) for dc in application.urls}
     waiting = application.waiting()
-    lost = {token for token in waiting if token not in contents}
+    lost = {token for token in waiting if token not in stored}
     return Outcome(
         application.framework,
         {dc: len(tokens) for dc, tokens in acknowledged.items()},
@@ -109,5 +109,5 @@ def run(
             if waiting != before:
                 idle_since = time.monotonic()
         with broker.connect() as connection:
-            contents = _contents(connection) if waiting else ""
-        return [_outcome(each, contents, ended) for each in applications]
+            stored = contents(connection) if waiting else ""
+        return [_outcome(each, stored, ended) for each in applications]

@@ -12,6 +12,7 @@ ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
 #: By the name of a server: the command that prints its version.
 _COMMANDS = {
     "Valkey": ["valkey-server", "--version"],
+    "Redis": ["redis-server", "--version"],
     "etcd": ["etcd", "--version"],
     "ZooKeeper": [
         *("java", "-cp", str(ZOOKEEPER_JAR), "org.apache.zookeeper.version.VersionInfoMain")

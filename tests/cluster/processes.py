@@ -269,7 +269,8 @@ class Cluster:
         """The JSON of `ringleader cluster WORDS`, run on this node's directory."""
         directory = self.nodes[name].directory
         wait_until((directory / "admin.key").exists, f"{name} has a map")
-        command = ("cluster", *words, "--dir", str(directory), "--json")
+        end = words.index("--") if "--" in words else len(words)
+        command = ("cluster", *words[:end], "--dir", str(directory), "--json", *words[end:])
         if self.network is None:
             return json.loads(_run(*command, codes=codes))
         namespace = self.network.namespace(self.nodes[name].dc)

@@ -32,6 +32,7 @@ QUICKSTARTS = Path(__file__).resolve().with_name("quickstarts")
 #: Each is named after its package.
 NAMES = sorted(path.stem.removeprefix("use_") for path in QUICKSTARTS.glob("use_*.py"))
 ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-frameworks"))
+NODE_MODULES = ROOT / "build/bullmq/node_modules"
 #: These are in the dependency group frameworks-old-redis.
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
 #: The quick starts that fail, by database. docs/howto/store.md gives the reasons.

@@ -16,12 +16,12 @@ from pathlib import Path
 import pytest
 from cluster.processes import ROOT, Cluster, inside, wait_until
 from cluster.test_residency import database
+from frameworks.run import NODE_MODULES
 from support.needs import needs
 
 pytestmark = pytest.mark.soak
 
 PROGRAMS = Path(__file__).resolve().with_name("workers")
-NODE_PREFIX = ROOT / "build/bullmq"
 #: With the default timeout, a busy machine would change the leader before the test kills it.
 SETTINGS = {"shards": 1, "timing": {"election_ms": 1000}}
 Command = list[str | Path]
@@ -29,9 +29,7 @@ Command = list[str | Path]
 
 def bullmq() -> tuple[Command, Command]:
     needs("node", "npm")
-    if not (NODE_PREFIX / "node_modules/bullmq").exists():
-        packages = "bullmq@6.9", "ioredis@6.2"
-        subprocess.run(["npm", "install", "--prefix", NODE_PREFIX, *packages], check=True)
+    subprocess.run([ROOT / ".ci/frameworks", "--install"], check=True)
     return ["node", PROGRAMS / "bull.js", "produce"], ["node", PROGRAMS / "bull.js", "work"]
 
 
@@ -55,7 +53,7 @@ FRAMEWORKS = {"bullmq": (bullmq, True), "sidekiq": (sidekiq, False), "taskiq": (
 def running(command: Command, port: int, directory: Path) -> Iterator[subprocess.Popen[bytes]]:
     variables = {
         "REDIS_URL": f"redis://127.0.0.1:{port}/1",
-        "NODE_PATH": str(NODE_PREFIX / "node_modules"),
+        "NODE_PATH": str(NODE_MODULES),
         "PYTHONPATH": str(PROGRAMS),
     }
     with subprocess.Popen(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -32,14 +33,16 @@ def openssl(folder: Path, *args: str) -> None:
 
 
 class Authority:
-    """One that signs whatever it is asked to.
+    """One that signs whatever it is asked to. `extensions` are those of its own certificate.
 
     Attributes:
         folder: of all that it makes: NAME.pem and NAME.key, its own among them.
         pem: its certificate.
     """
 
-    def __init__(self, folder: Path, name: str = "ca", days: int = 3650) -> None:
+    def __init__(
+        self, folder: Path, name: str = "ca", days: int = 3650, extensions: Sequence[str] = ()
+    ) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         self.folder, self.name = folder, name
         self.pem = folder / f"{name}.pem"
@@ -49,6 +52,7 @@ class Authority:
             folder,
             *("req", "-x509", *_NEW, "-subj", f"/CN={name}", "-days", str(days)),
             *("-keyout", f"{name}.key", "-out", self.pem.name),
+            *(word for each in extensions for word in ("-addext", each)),
         )
 
     def issue(

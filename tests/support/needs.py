@@ -10,8 +10,10 @@ from typing import NoReturn
 
 import pytest
 
+GO_SENTINEL = "/usr/share/gocode/src/github.com/FZambia/sentinel"
 #: The Debian package of each program or file.
 PACKAGES = {
+    GO_SENTINEL: "golang-github-fzambia-sentinel-dev",  # it depends on redigo
     "/usr/share/java/curator-recipes.jar": "libcurator-recipes-java",
     "/usr/share/java/zookeeper.jar": "zookeeper",
     "bash": "bash",
@@ -20,6 +22,8 @@ PACKAGES = {
     "chromedriver": "chromium-driver",
     "chromium": "chromium",
     "fish": "fish",
+    "go": "golang-go",
+    "haproxy": "haproxy",
     "ip": "iproute2",
     "java": "default-jdk-headless",
     "javac": "default-jdk-headless",

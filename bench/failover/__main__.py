@@ -1,0 +1,111 @@
+"""Measure how long real clients pause when their node fails, beside Redis with Sentinel.
+
+    sudo .ci/packages && .ci/frameworks --install
+    sudo .venv/bin/python -m bench.failover [--write] [--client celery] [--fault silent]
+
+docs/performance.md has the method and the results. The exit status is 1 if a client of ringleader
+does not work again, or loses an acknowledged write. It needs Linux and root.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+from collections import defaultdict
+from contextlib import suppress
+from datetime import UTC, datetime
+from itertools import product
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
+
+from cluster import wan
+
+from bench.__main__ import commit
+from bench.failover import clients, table, trial
+from bench.failover.clients import CLIENTS
+from bench.failover.systems import SYSTEMS
+from bench.failover.trial import FAULTS, Outcome
+from bench.page import markers
+from bench.support import cases, environment, servers
+from bench.support.report import ROOT
+
+PAGE = ROOT / "docs/performance.md"
+#: A trial that does not show its system at its best is tried this often in all.
+TRIES_MAX = 3
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("python -m bench.failover", description=__doc__.split("\n")[0])
+    choices = {"client": CLIENTS, "fault": FAULTS, "system": SYSTEMS}
+    for name, known in choices.items():
+        parser.add_argument(f"--{name}", nargs="+", choices=known, default=list(known))
+    parser.add_argument("--rounds", type=int, default=1, help="show the median of so many")
+    parser.add_argument(
+        "--round-trip", type=float, default=trial.ROUND_TRIP_MS, metavar="MS", help="of each link"
+    )
+    parser.add_argument("--keep", type=Path, metavar="DIR", help="keep all logs in this folder")
+    parser.add_argument("--write", action="store_true", help=f"write the table into {PAGE.name}")
+    options = parser.parse_args()
+    if options.rounds < 1 or not 0 <= options.round_trip <= 500:
+        parser.error("--rounds must be at least 1, and --round-trip from 0 to 500.")
+    for name, known in choices.items():
+        setattr(options, name, [each for each in known if each in getattr(options, name)])
+        if options.write and getattr(options, name) != list(known):
+            parser.error(f"--write needs the whole table, so leave out --{name}.")
+    return options
+
+
+def origin(options: argparse.Namespace) -> str:
+    """Say what is about to be measured. Only a commit without changes is published."""
+    if not (measured := commit()) or measured.endswith("-dirty"):
+        sys.exit("--write publishes only a commit of a Git repository. Commit your changes first.")
+    rounds = "one round" if options.rounds == 1 else f"the medians of {options.rounds} rounds"
+    return (
+        f"The times are {rounds} of commit {measured} on {datetime.now(UTC):%Y-%m-%d}, with round "
+        f"trips of {options.round_trip:g} ms, on {cases.cpus()} cores "
+        f"({environment.cpu_name()}), beside Redis {servers.version('Redis')}."
+    )
+
+
+def measure(
+    folder: Path, system: str, fault: str, options: argparse.Namespace
+) -> dict[str, Outcome]:
+    names = [it for it in options.client if system == table.OURS or CLIENTS[it].has_counterpart]
+    for tries in range(1, TRIES_MAX + 1) if names else ():
+        print(f"{system}: {FAULTS[fault].title.lower()}", file=sys.stderr, flush=True)
+        directory = Path(tempfile.mkdtemp(prefix=f"{system}-{fault}-", dir=folder))
+        arguments = directory, system, FAULTS[fault], names, options.round_trip
+        with suppress(trial.Unlucky):
+            return trial.run(*arguments, may_give_up=tries < TRIES_MAX)
+    return {}
+
+
+def main() -> int:
+    options = parse()
+    if reason := wan.missing() or clients.missing(options.client):
+        sys.exit(reason)
+    if table.PEER in options.system and (reason := servers.needs("redis-server", "redis-server")):
+        sys.exit(reason)
+    measured = origin(options) if options.write else ""
+
+    results: dict[tuple[str, str, str], list[Outcome]] = defaultdict(list)
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = (options.keep or Path(temporary)).resolve()
+        folder.mkdir(parents=True, exist_ok=True)
+        for fault, system in product(options.fault * options.rounds, options.system):
+            for client, outcome in measure(folder, system, fault, options).items():
+                results[system, fault, client].append(outcome)
+
+    print(text := table.text(results))
+    if options.write:
+        block = {"Pauses": f"{text}\n\n{measured}"}
+        PAGE.write_text(markers.rewrite(PAGE.read_text("utf-8"), block, "bench.failover"), "utf-8")
+    for failure in (failures := table.failures(results)):
+        print(failure, file=sys.stderr)
+    return 1 if failures else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,157 @@
+"""One trial: all clients write side by side to one system, and one fault strikes their node."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, replace
+from itertools import combinations, pairwise
+from pathlib import Path
+
+from cluster.processes import wait_until
+from cluster.wan import Wan
+
+from bench.failover.clients import Application
+from bench.failover.systems import DCS, HOME, NEAR, SYSTEMS, WITNESS, System
+
+#: The clients' machine. It is in HOME, but has a network of its own, so that it outlives its node.
+MACHINE = "clients"
+ROUND_TRIP_MS = 10
+#: A client works if it has not paused for PAUSE_SECONDS in the last STEADY_SECONDS.
+PAUSE_SECONDS, STEADY_SECONDS = 1.5, 3.0
+#: A fault lasts until all clients work, but within these limits.
+FAULT_SECONDS_MIN, FAULT_SECONDS_MAX = 7.0, 25.0
+#: How long the workers get for the jobs that they have taken when the writers stop.
+DRAIN_SECONDS = 1.0
+
+
+@dataclass(frozen=True)
+class Fault:
+    """`leaders` says which datacenter leads when the fault strikes, and which should take over."""
+
+    title: str
+    strike: Callable[[System], None]
+    leaders: tuple[str, str] = (HOME, NEAR)
+
+
+def _break_link(system: System) -> None:
+    system.wan.cut(NEAR, HOME, MACHINE)
+
+
+FAULTS = {
+    "killed": Fault("Killed", lambda system: system.kill(HOME)),
+    "silent": Fault("Silent", lambda system: system.wan.cut(HOME)),
+    "cut-off": Fault("Cut off", lambda system: system.wan.cut(HOME, NEAR, WITNESS)),
+    "follower-link": Fault("Link to a follower", _break_link),
+    "leader-link": Fault("Link to the leader", _break_link, leaders=(NEAR, HOME)),
+}
+
+
+@dataclass(frozen=True)
+class Outcome:
+    """What a fault did to one client.
+
+    Attributes:
+        pause_seconds: its longest pause, or None if it did not work again.
+        lost: the acknowledged tokens that the majority does not have, and that no worker has run.
+        restarts: how often its worker exited, and was started again.
+    """
+
+    pause_seconds: float | None
+    acknowledged: int
+    lost: int
+    restarts: int = 0
+
+
+def longest_pause(times: Iterable[float], since: float, until: float) -> float:
+    """Return the longest part of a period that has none of these times."""
+    within = sorted(each for each in times if since < each < until)
+    return max(end - begin for begin, end in pairwise([since, *within, until]))
+
+
+def _works(progress: Iterable[dict[str, float]], now: float) -> bool:
+    since = now - STEADY_SECONDS
+    return all(longest_pause(each.values(), since, now) < PAUSE_SECONDS for each in progress)
+
+
+def outcome(
+    progress: Sequence[dict[str, float]], contents: str, struck: float, ended: float
+) -> Outcome:
+    """Judge what a writer and its worker have noted. A write that was lost is no progress."""
+    acknowledged, *ran = progress
+    kept = set(re.findall(r"<\w+-\d+>", contents)).union(*ran)
+    done = [{token: when for token, when in acknowledged.items() if token in kept}, *ran]
+    pause = max(longest_pause(each.values(), struck, ended) for each in done)
+    lost = len(acknowledged.keys() - kept)
+    return Outcome(pause if _works(done, ended) else None, len(acknowledged), lost)
+
+
+class Unlucky(Exception):
+    """The trial does not show its system at its best."""
+
+
+def run(
+    directory: Path,
+    system_name: str,
+    fault: Fault,
+    clients: Sequence[str],
+    round_trip_ms: float = ROUND_TRIP_MS,
+    *,
+    seconds_max: float = FAULT_SECONDS_MAX,
+    may_give_up: bool = False,
+) -> dict[str, Outcome]:
+    """Return the outcome for each client. All logs are below `directory`.
+
+    Raises:
+        Unlucky: only with `may_give_up`.
+    """
+
+    def idle(now: float) -> list[str]:
+        return [each.name for each in applications if not _works(each.progress(), now)]
+
+    def is_calm() -> bool:
+        if logs := [log for each in applications for log in each.exited()]:
+            raise RuntimeError(f"A client has exited: {Path(logs[0]).read_text('utf-8')}")
+        if names := idle(time.time()):
+            raise TimeoutError(f"{', '.join(names)} made no steady progress")
+        return system.is_led_as_planned()
+
+    with ExitStack() as stack:
+        wan = stack.enter_context(Wan([*DCS, MACHINE]))
+        for pair in combinations(wan.dcs, 2):
+            wan.round_trip(*pair, 0 if pair == (HOME, MACHINE) else round_trip_ms)
+        system = stack.enter_context(SYSTEMS[system_name](directory, wan, fault.leaders, clients))
+        system.start()
+        wait_until(system.is_led_as_planned, f"{fault.leaders[0]} leads", step=0.25)
+        applications = []
+        for name in clients:
+            settings = system.hosts(name), system.files, system.password
+            applications.append(Application(name, directory / f"client-{name}", *settings))
+        for each in applications:
+            stack.enter_context(closing(each)).start(wan.namespace(MACHINE))
+        wait_until(is_calm, "all clients work, and the leaders are in place", 120, step=0.25)
+
+        fault.strike(system)
+        struck = time.time()
+        (directory / "struck").write_text(f"{struck}\n", encoding="ascii")
+        while (ended := time.time()) < struck + seconds_max:
+            if ended > struck + FAULT_SECONDS_MIN and not idle(ended):
+                break
+            for each in applications:
+                each.keep_worker()
+            time.sleep(0.1)
+        if may_give_up and system.was_unlucky():
+            raise Unlucky
+        for each in applications:
+            each.stop_writer()
+        time.sleep(DRAIN_SECONDS)
+
+        outcomes = {}
+        for each in applications:
+            db = each.client.db
+            contents = each.read_back(wan.namespace(WITNESS)) if db is None else system.contents(db)
+            judged = outcome(each.progress(), contents, struck, ended)
+            outcomes[each.name] = replace(judged, restarts=each.restarts)
+        return outcomes

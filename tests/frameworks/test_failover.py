@@ -1,0 +1,96 @@
+"""The clients of docs/howto/failover.md outlive their node. bench/failover/ runs the page's files.
+
+The frameworks have an environment of their own, which `.ci/frameworks --install` sets up.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+import pytest
+from cluster import wan
+from cluster.processes import ROOT
+from support.needs import give_up
+
+sys.path.append(str(ROOT))
+
+from bench.failover import clients, manual, table, trial
+from bench.failover.trial import FAULTS, Outcome
+
+
+def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str, Outcome]:
+    if reason := wan.missing():
+        pytest.skip(reason)
+    if reason := clients.missing(names):
+        give_up(reason)
+    # No speed is asserted, so a busy machine gets much more time than the benchmark gives.
+    seconds_max = 90 if system == table.OURS else 8
+    return trial.run(directory, system, FAULTS[fault], names, seconds_max=seconds_max)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("fault", FAULTS)
+def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str) -> None:
+    outcomes = run(tmp_path, table.OURS, fault, list(clients.CLIENTS))
+    assert table.failures({(table.OURS, fault, name): [it] for name, it in outcomes.items()}) == []
+
+
+@pytest.mark.soak
+@pytest.mark.needs("redis-server")
+def test_the_same_trial_finds_the_writes_that_redis_loses(tmp_path: Path) -> None:
+    outcomes = run(tmp_path, table.PEER, "cut-off", ["plain"])
+    assert outcomes["plain"].lost > 0
+    assert outcomes["plain"].pause_seconds is None
+
+
+def test_the_benchmark_runs_every_example_of_the_page() -> None:
+    files = manual.files()
+    assert len(files) == manual.PAGE.read_text("utf-8").count("\n```\n") - 1  # and one command
+    users = [path.read_text("utf-8") for path in clients.DRIVERS.glob("*.*")]
+    users += [Path(clients.__file__).read_text("utf-8"), *map(manual.worker, ("celery", "rq"))]
+    for name, source in files.items():
+        assert any(Path(name).stem in text for text in users), name
+        if name.endswith(".py"):
+            compile(source, name, "exec")
+
+
+def steady(name: str, begin: int, end: int) -> dict[str, float]:
+    """Return a token for each half second of a period."""
+    return {f"<{name}-{number}>": number / 2 for number in range(2 * begin, 2 * end + 1)}
+
+
+def test_the_pause_is_the_longest_one_after_the_fault() -> None:
+    done = steady("a", 0, 1) | steady("a", 9, 12) | steady("a", 15, 20)
+    assert trial.outcome([done], str(list(done)), 10, 20) == Outcome(3, len(done), 0)
+
+
+def test_a_lost_write_is_counted_and_is_no_progress() -> None:
+    kept, lost = steady("a", 9, 10) | steady("a", 15, 20), steady("a", 11, 14)
+    assert trial.outcome([kept | lost], str(list(kept)), 10, 20) == Outcome(5, 21, 7)
+
+
+def test_a_queue_is_down_while_its_worker_is() -> None:
+    sent, ran = steady("a", 9, 20), steady("a", 9, 12)
+    waiting = str([*sent.keys() - ran.keys()])
+    assert trial.outcome([sent, ran], waiting, 10, 20) == Outcome(None, len(sent), 0)
+
+
+def test_the_table_shows_where_ringleader_falls_short() -> None:
+    results = {
+        ("ringleader", "killed", "plain"): [Outcome(3.0, 10, 1)],
+        ("redis", "killed", "plain"): [Outcome(2.0, 10, 4)],
+        ("ringleader", "leader-link", "plain"): [Outcome(2.5, 10, 0)],
+        ("redis", "leader-link", "plain"): [Outcome(None, 10, 0)],
+        ("ringleader", "killed", "sidekiq"): [Outcome(1.0, 10, 1)],
+        ("ringleader", "leader-link", "sidekiq"): [Outcome(1.0, 10, 0), Outcome(None, 10, 0)],
+    }
+    text = table.text(results)
+    assert "| redis-py | 3.0 / 2.0 | 2.5 / down | 1 / 4 |" in text
+    assert "| Sidekiq | 1.0 | down | 1 |" in text
+    assert "in 1 cells, equal within 0.2 s in 0, and longer in 1: redis-py (killed)." in text
+    assert "two election timeouts for redis-py (link to the leader), Sidekiq" in text
+    assert table.failures(results) == [
+        "redis-py (killed) lost 1 acknowledged writes.",
+        "Sidekiq (link to the leader) did not work again.",
+    ]
