@@ -262,6 +262,10 @@ USER_BYTES_MAX: Final = 4096
 #: How long a change of users is repeated, and how long its reply waits for all nodes to have it.
 USER_CHANGE_S_MAX: Final = 7.0
 USER_SPREAD_S_MAX: Final = 5.0
+#: A node that has stood still for longer may have missed a change of users. It then makes clients
+#: wait, as after a start, for at most `USER_CHECK_S_MAX` if its peers do not answer.
+USER_PAUSE_S_MAX: Final = 2.5
+USER_CHECK_S_MAX: Final = 2.0
 #: The refusals that ACL LOG keeps; and the lines that they may add to the log in one period.
 DENIALS_KEPT_MAX: Final = 128
 DENIAL_LINES_MAX: Final = 100

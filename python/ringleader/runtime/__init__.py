@@ -26,6 +26,7 @@ These modules assemble them:
     agent_host  runs the membership agent, which starts and drops replicas from then on
     memory      which writes the leaders refuse because memory is short
     users       who may log in
+    user_sync   makes the node catch up with a change of users before it serves them
     observer    logs changes of leaders, faults of replicas and shortages
 
 docs/internals/node.md explains how they work together.

@@ -63,6 +63,7 @@ from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import listen, listen_http
 from ringleader.runtime.turn import Turn
 from ringleader.runtime.user_editor import UserEditor
+from ringleader.runtime.user_sync import UserSync
 from ringleader.runtime.users import Users
 from ringleader.storage.wal import Wal
 
@@ -176,7 +177,7 @@ class Runtime:
             disks=admission.disks,
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
             clock=self.clock,
-            more_about=self.services.hello,
+            more_about=lambda: self.services.hello() | self.user_sync.about(),
             dials_back=True,
             has_own_timer=False,
             queue_bytes_max=config.limits.peer_queue_bytes_max,
@@ -204,6 +205,9 @@ class Runtime:
         )
         #: The state of the replicas at the last inspection.
         self._inspected = ReplicaStates()
+        self.user_sync = UserSync(
+            self.users, self.peers, lambda: admission.has_adopted_map, self.router.give_up_waiting
+        )
         self.observer = NodeObserver(config, logger, self.router, self.peers)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
@@ -258,6 +262,8 @@ class Runtime:
                 self.status,
                 self.raise_level,
             )
+            self._user_editor = UserEditor(self.agent_host, self.level, self.loop, self.user_sync)
+            self.admin_server.await_users = self._user_editor.await_spread
             self.snapshot_sender = ThrottledSender(
                 self.peers, self.metrics.write_counts, self.agent_host.agent.executor.is_voter
             )
@@ -315,7 +321,7 @@ class Runtime:
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
         )
         self.peers.auth.credentials.set_key(map.head.key)
-        self.users.use_map(map.users)
+        self.user_sync.use_map(map)
         shards, table = config.layout.shards, config.layout.shard_of_slot
         opened = {it.database: it.number for it in shards if it.database and it.is_open}
         nodes, generations = [it.replicas for it in shards], [it.generation for it in shards]
@@ -365,6 +371,7 @@ class Runtime:
         self.loop.add_reader(self.disk.fileno(), self.turn.on_disk)
         if self.own.peer_port:  # a node without an address stays alone
             await listen(self.own, "peer_port", self.peers.start())
+        self.user_sync.tick()
         await listen_http(self.own, self.health)
         for service in self.services.all:
             await service.start()
@@ -381,6 +388,7 @@ class Runtime:
         every(agent.PERIOD_S, self._tick_agent)
         every(agent.REPORT_PERIOD_S, self._inspect)
         every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
+        every(PEER_PING_SECONDS, self.user_sync.tick)
         every(PEER_PING_SECONDS, self.peers.tick)
         self.turn.timer.set(1)
         self._raise_level_of_new_cluster()
@@ -651,10 +659,11 @@ class Runtime:
         self.agent_host.agent.admin(request, respond)
 
     def change_users(
-        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes, and pass the outcome to `done` later."""
-        UserEditor(self.agent_host, self.level, self.loop).submit(request, done)
+        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
+        user = self.users.all.get(by)
+        self._user_editor.submit(request, lambda: self.users.all.get(by) == user, done)
 
     def own_status(self) -> LocalNodeStatus:
         """Return the node's status without the list of its shards."""

@@ -143,9 +143,9 @@ class ServiceContext(Protocol):
         """
 
     def change_users(
-        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes, and pass the outcome to `done` later."""
+        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
 
 
 class ReservedGroup(Protocol):

@@ -11,51 +11,67 @@ from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 from ringleader.runtime.membership.planner.users import NEEDS_LEVEL
+from ringleader.runtime.user_sync import UserSync
 
 _POLL_S: Final = 0.02
 _RETRY_S: Final = 0.25
+_CHANGED: Final = "the user of this connection was changed meanwhile"
+
+Done = Callable[[AdminReply], None]
 
 
 class UserEditor:
     """Submits changes of users to the coordinator, the leader of the cluster map's group."""
 
-    def __init__(self, host: AgentHost, own: level.Level, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, host: AgentHost, own: level.Level, loop: asyncio.AbstractEventLoop, sync: UserSync
+    ) -> None:
         self._host = host
         self._level = own
         self._loop = loop
+        self._sync = sync
 
-    def submit(self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]) -> None:
-        """Have a change made, and call `done` once, later.
-
-        After the outcome "done", the nodes that are up have the change, unless one has taken longer
-        than `USER_SPREAD_S_MAX`. After "later", the change may still take effect.
-        """
-        self._loop.call_soon(self._ask, request, done, self._loop.time() + USER_CHANGE_S_MAX)
-
-    def _ask(
-        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None], until_s: float
+    def submit(
+        self, request: SetUser | DeleteUsers, is_allowed: Callable[[], bool], done: Done
     ) -> None:
-        """Send the request, and again while the cluster is about to be able to decide on it."""
+        """Have a change made, and call `done` once, later, as `await_spread` does.
+
+        The request is sent only while `is_allowed`. After the outcome "later", the change may still
+        take effect.
+        """
+        until_s = self._loop.time() + USER_CHANGE_S_MAX
+
+        def ask() -> None:
+            if self._level.active < level.USERS and not self._level.is_starting_at(level.USERS):
+                done(AdminReply("refused", NEEDS_LEVEL))
+            else:
+                self._host.enter()
+                self._host.agent.submit(request, on_reply, is_allowed)
 
         def on_reply(reply: AdminReply) -> None:
             is_early = reply.outcome == "later" or reply.reason == NEEDS_LEVEL
-            if is_early and self._loop.time() < until_s:
-                self._loop.call_later(_RETRY_S, self._ask, request, done, until_s)
+            if is_early and not is_allowed():
+                done(AdminReply("later", _CHANGED))
+            elif is_early and self._loop.time() < until_s:
+                self._loop.call_later(_RETRY_S, ask)
             else:
-                self._loop.call_soon(self._wait, reply, done, self._loop.time() + USER_SPREAD_S_MAX)
+                self.await_spread(reply, done)
 
-        if self._level.active < level.USERS and not self._level.is_starting_at(level.USERS):
-            done(AdminReply("refused", NEEDS_LEVEL))
-        else:
-            self._host.enter()
-            self._host.agent.submit(request, on_reply)
+        self._loop.call_soon(ask)
 
-    def _wait(self, reply: AdminReply, done: Callable[[AdminReply], None], until_s: float) -> None:
-        """Pass on the reply once all nodes that are up have reported a map with the change."""
-        agent = self._host.agent
-        others = (it.epoch for name, it in agent.liveness.up().items() if name != self._host.name)
-        is_behind = min((agent.gossip.epoch, *others)) < reply.epoch
-        if reply.outcome == "done" and is_behind and self._loop.time() < until_s:
-            self._loop.call_later(_POLL_S, self._wait, reply, done, until_s)
-        else:
-            done(reply)
+    def await_spread(self, reply: AdminReply, done: Done) -> None:
+        """Pass on the reply to a change of users once the nodes that are up have the change, and
+        have no connection to a node that lacks it. The wait ends after `USER_SPREAD_S_MAX`."""
+        agent, until_s = self._host.agent, self._loop.time() + USER_SPREAD_S_MAX
+
+        def poll() -> None:
+            # Below feature level 7, only the reports tell who has the change.
+            others = (it for name, it in agent.liveness.up().items() if name != self._host.name)
+            is_reported = all(it.epoch >= reply.epoch for it in others)
+            has_spread = is_reported and self._sync.has_spread(reply.epoch)
+            if reply.outcome == "done" and not has_spread and self._loop.time() < until_s:
+                self._loop.call_later(_POLL_S, poll)
+            else:
+                done(reply)
+
+        self._loop.call_soon(poll)

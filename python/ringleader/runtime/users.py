@@ -4,14 +4,15 @@ Users are part of the cluster map, so one change reaches all nodes. The users "d
 exist without it: until a change puts one of them into the map, each node takes its passwords from
 its own files.
 
-A node that was down or cut off may accept a password that the cluster has revoked meanwhile. So it
-remembers which passwords it has accepted while it could not know, and checks them again when the
-newer map arrives.
+A node that is cut off may accept a password that the cluster has revoked meanwhile. So it remembers
+which passwords it has accepted while it could not know, and checks them again when the newer map
+arrives. `user_sync.py` sees to it that this map comes before anything else.
 """
 
 from __future__ import annotations
 
 import hmac
+import math
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
@@ -125,6 +126,7 @@ class Users:
             be closed, because this node has accepted a password of theirs that was revoked, or has
             missed that they were deleted before they were created again.
         needs_login: whether a new connection is refused until it logs in.
+        confirmed_until_s: no client is served after this time, in seconds since 1970.
     """
 
     def __init__(
@@ -137,6 +139,9 @@ class Users:
         self.listeners: list[Callable[[Collection[str]], None]] = []
         self.file_hashes = {DEFAULT: hashes_of(*passwords), SUPER: hashes_of()}
         self._mapped: Mapping[str, User] = {}
+        self._clock_s = clock_s
+        self.confirmed_until_s = math.inf
+        self._waiting: dict[Callable[[], None], None] = {}
         self._is_current = False
         #: The user and the hash of each login since the map was last known to be the newest. The
         #: hash is "" if any password was accepted.
@@ -157,7 +162,7 @@ class Users:
             return
         before, self._mapped = self._mapped, users
         recreated = {it for it in before.keys() & users if before[it].epoch != users[it].epoch}
-        if not (self._is_current or self.needs_login):
+        if not (self.is_current or self.needs_login):
             self._unconfirmed.add((DEFAULT, ""))
         revoked = {
             (name, given)
@@ -167,10 +172,32 @@ class Users:
         self._unconfirmed -= revoked
         self._changed(recreated | {name for name, _ in revoked})
 
+    def confirm(self, until_s: float) -> None:
+        """Set the time until which clients are served by these users, and call those who wait."""
+        self._is_current &= self.is_confirmed()
+        self.confirmed_until_s = until_s
+        if self._waiting and self.is_confirmed():
+            waiting, self._waiting = self._waiting, {}
+            for call in waiting:
+                call()
+
+    def is_confirmed(self, then: Callable[[], None] | None = None) -> bool:
+        """Return whether clients may be served now. If not, call `then` once they may."""
+        if self._clock_s() <= self.confirmed_until_s:
+            return True
+        if then is not None:
+            self._waiting[then] = None
+        return False
+
+    @property
+    def is_current(self) -> bool:
+        """Whether this node's map is known to be the cluster's newest."""
+        return self._is_current and self.is_confirmed()
+
     def set_current(self, is_current: bool) -> None:
         """Note whether this node's map is known to be the cluster's newest."""
         self._is_current = is_current
-        if is_current:
+        if self.is_current:
             self._unconfirmed.clear()
 
     def _changed(self, revoked: Collection[str] = ()) -> None:
@@ -193,7 +220,7 @@ class Users:
         """Return whether a user may log in with a password, and remember a doubtful login."""
         given = hashed(password)
         is_right = _accepts(user, given)
-        if is_right and user and not self._is_current:
+        if is_right and user and not self.is_current:
             self._unconfirmed.add((name, "" if user.is_open else given))
         return is_right
 

@@ -134,6 +134,8 @@ class Access:
             why = "Clients use TLS, and this port has none: it takes no password over the network."
             return AccessDecision("closed", f"{why} Use a tunnel: {tunnel}")
         users, name = server.state.users, user_of(request)
+        if not users.is_confirmed():
+            return AccessDecision("closed", "The node is checking for changes of users. Try again.")
         if not users.needs_login and name == DEFAULT:
             if not is_local:  # whatever `protected_mode` says: a firewall may not guard this port
                 why = "Without a password, only the node's own machine sees this, and no proxy."

@@ -48,6 +48,9 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         memory: 1 if the sender's data is near its memory limit, 2 if it has reached it, or else 0
             (`runtime.memory`).
         client_host: the host that the sender advertises to clients, or "" if that is its `host`.
+        users_epoch: the epoch of the last change of users in the sender's map
+            (`runtime.user_sync`).
+        users_spread: the lowest `users_epoch` of the sender and its connected peers.
     """
 
     level: _Level = 1
@@ -72,6 +75,8 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
     lease_ms: Annotated[int, Meta(ge=0, le=2**31)] = 0
     memory: Annotated[int, Meta(ge=0, le=255)] = 0
     client_host: Annotated[str, Meta(pattern=r"\A[A-Za-z0-9_.:%-]{0,255}\Z")] = ""
+    users_epoch: Annotated[int, Meta(ge=0)] = 0
+    users_spread: Annotated[int, Meta(ge=0)] = 0
 
     def __post_init__(self) -> None:
         if self.level > self.knows:

@@ -48,6 +48,8 @@ ONE_TIME: Final = 6
 USERS: Final = 6
 #: From this level on, a group that has lost its majority can go on from one survivor.
 RECOVERY: Final = 6
+#: From this level on, the map records the epoch of the last change of users.
+USERS_EPOCH: Final = 7
 
 
 class Level:

@@ -58,6 +58,7 @@ class _PendingCall:
     respond: Respond
     until_s: float
     again_s: float
+    is_allowed: Callable[[], bool]
 
 
 class AdminRelay:
@@ -84,10 +85,13 @@ class AdminRelay:
         """Return whether a cluster status is still being computed."""
         return bool(self._statuses)
 
-    def submit(self, data: bytes, respond: Respond) -> None:
+    def submit(
+        self, data: bytes, respond: Respond, is_allowed: Callable[[], bool] = lambda: True
+    ) -> None:
         """Queue an encoded admin request for the leader of the cluster map's consensus group.
 
         `respond` is called exactly once with the encoded reply, even if no coordinator answers.
+        The request is given up if it is due to be sent, and no longer `is_allowed`.
         """
         if (envelope := _decoded(data, respond)) is None:
             return
@@ -96,7 +100,9 @@ class AdminRelay:
         until_s = now_s + timeout_s * (len(self._waiting) < CALLS_MAX)
         self._count += 1
         call = AdminCall(self._boot, self._count, data)
-        self._waiting[call.id] = _PendingCall(call, envelope.request, respond, until_s, now_s)
+        self._waiting[call.id] = _PendingCall(
+            call, envelope.request, respond, until_s, now_s, is_allowed
+        )
 
     def on_answer(self, answer: AdminAnswer) -> None:
         """Pass the coordinator's answer to a forwarded admin request on to its waiting caller."""
@@ -110,7 +116,7 @@ class AdminRelay:
         """
         for waiting in list(self._waiting.values()):
             now_s = self._liveness.host.now_s()
-            if now_s >= waiting.until_s:
+            if now_s >= waiting.until_s or (now_s >= waiting.again_s and not waiting.is_allowed()):
                 del self._waiting[waiting.call.id]
                 self._give_up(waiting)
             elif now_s >= waiting.again_s and (node := self._decider(waiting.request)):

@@ -16,6 +16,7 @@ import contextlib
 import hmac
 import ssl
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from msgspec import Struct, json
@@ -44,8 +45,10 @@ from ringleader.runtime.membership.planner.requests import (
     Add,
     AdminEnvelope,
     AdminReply,
+    DeleteUsers,
     Join,
     Replace,
+    SetUser,
 )
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.peers import admin
@@ -85,6 +88,14 @@ class _MapExchange(Struct):
     disk: str = ""
 
 
+def _changes_users(request: bytes) -> bool:
+    """Return whether an encoded admin request is a valid change of users."""
+    try:
+        return isinstance(decoded(request, AdminEnvelope).request, SetUser | DeleteUsers)
+    except FormatError:
+        return False
+
+
 class AdminServer:
     """Handles admin, join and map-exchange RPCs on the peer port, from the first call of `use` on.
 
@@ -112,6 +123,10 @@ class AdminServer:
         self.pages: dict[bytes, Callable[[], bytes]] = {}
         #: Takes the request of an RPC `backup`, and the function for its reply. A service sets it.
         self.serve_backup: Callable[[bytes, Callable[[bytes], None]], None] | None = None
+        #: Passes on the reply to a change of users, once the nodes have that change.
+        self.await_users: Callable[[AdminReply, Callable[[AdminReply], None]], None] = (
+            lambda reply, done: done(reply)
+        )
         self._raise_level = raise_level
         self._peers = peers
         self._agent = agent
@@ -180,7 +195,12 @@ class AdminServer:
             call.reply(encode(AdminReply("refused", why, self._map.epoch)))
         else:
             self._enter()
-            self._agent.admin(self._with_rotations(request, call.key), call.reply)
+            respond = partial(self._reply_later, call) if _changes_users(request) else call.reply
+            self._agent.admin(self._with_rotations(request, call.key), respond)
+
+    def _reply_later(self, call: RpcCall, reply: bytes) -> None:
+        """Answer a change of users once the nodes have it."""
+        self.await_users(decoded(reply, AdminReply), lambda it: call.reply(encode(it)))
 
     def _with_rotations(self, request: bytes, key: bytes) -> bytes:
         """Stamp an admin request with the version of the admin key that its caller has proved.

@@ -95,7 +95,7 @@ class Agent:
         self._node_state = node_state
         self._inspector = Inspector(host.name)
         self._initial_map: ClusterMap | None = None
-        self._sequence = 0
+        self._sequence = self._users_epoch = 0
         self._has_changed = True
         self._report_due_s = 0.0
         #: Messages from this node to itself. They are queued so that no part is re-entered.
@@ -183,10 +183,21 @@ class Agent:
         """
         self.admin_relay.submit(request, respond)
 
-    def submit(self, request: AdminRequest, done: Callable[[AdminReply], None]) -> None:
-        """Submit this node's own admin request to the cluster, and pass the reply to `done`."""
-        data = msgspec.msgpack.encode(AdminEnvelope(request))
-        self.admin(data, lambda reply: done(msgspec.msgpack.decode(reply, type=AdminReply)))
+    def submit(
+        self,
+        request: AdminRequest,
+        done: Callable[[AdminReply], None],
+        is_allowed: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Submit this node's own admin request to the cluster, and pass the reply to `done`.
+
+        The request is sent, and sent again, only while `is_allowed`.
+        """
+
+        def respond(reply: bytes) -> None:
+            done(msgspec.msgpack.decode(reply, type=AdminReply))
+
+        self.admin_relay.submit(msgspec.msgpack.encode(AdminEnvelope(request)), respond, is_allowed)
 
     def status(self) -> report.ClusterStatus:
         """Return the cluster's status as this node sees it, without asking the coordinator.
@@ -311,6 +322,11 @@ class Agent:
         if self.splitter:
             self.splitter.use(map)
         self._note_change()
+        if self._users_epoch != map.head.users_epoch:  # peers must get it before any later data
+            self._users_epoch = map.head.users_epoch
+            for node, last in self.liveness.reports.items():
+                if node != self.host.name and last.epoch < self._users_epoch:
+                    self.gossip.send_update(node, messages.FetchMap(last.epoch))
 
     def _note_change(self) -> None:
         """Make the next tick send this node's status report to its peers, even if none is due."""

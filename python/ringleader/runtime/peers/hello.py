@@ -52,6 +52,8 @@ class HelloExchange:
         no_room, memory: as in `About`. Call `announce` after a change.
         on_map_mismatch: is called, repeatedly, with a node that is reachable but may have another
             cluster map.
+        must_catch_up: says whether a connection must wait for an exchange of maps. It gets the
+            `users_epoch` of the peer's first HELLO, and that of this node's, if one was sent.
         on_prior_cluster: is called with evidence of a prior cluster (`datadir.prior_cluster`), and
             with whether a peer gave it. If it returns True, this node stops and must not connect.
     """
@@ -86,6 +88,7 @@ class HelloExchange:
         self.no_room = False
         self.on_lease: Callable[[str, int], None] = lambda peer, lease_ms: None
         self.on_map_mismatch: Callable[[PeerNode], None] = lambda node: None
+        self.must_catch_up: Callable[[int, int | None], bool] = lambda theirs, told: False
         self.on_prior_cluster: Callable[[str, bool], bool] = lambda evidence, is_peer: False
         #: The names of the nodes that were removed from the cluster.
         self.removed: Collection[str] = ()
@@ -182,6 +185,12 @@ class HelloExchange:
             self._refuse(link, reason, text)
             return
         assert peer is not None
+        told = link.told.users_epoch if link.told else None
+        if self.must_catch_up(hello.about.users_epoch, told):
+            link.close()
+            self._dialer.end(link, "one side has yet to take a change of users")
+            self.on_map_mismatch(peer.node)
+            return
         if hello.incarnation != peer.incarnation:
             peer.incarnation = hello.incarnation
             self._on_incarnation(peer)

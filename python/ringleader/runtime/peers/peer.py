@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -133,6 +134,8 @@ class Peer:
         #: The last round trips, each with the clock skew that it measured.
         self.round_trips: deque[tuple[float, float]] = deque(maxlen=_ROUND_TRIPS)  # both in ms
         self.smoothed_ms: float | None = None
+        #: When the last ping that the peer has answered was sent.
+        self.answered_s = -math.inf
         self.is_skewed = False
         #: Why the peer was last unreachable; "" while it is connected or has not been tried.
         self.trouble = ""

@@ -664,6 +664,7 @@ class Peers:
         sent = link.pings.pop(pong.number, None)
         if sent is None:
             return
+        peer.answered_s = sent
         rtt_ms = (self.host.monotonic_s() - sent) * 1000
         skew_ms = pong.wall_ms - (self.hello.wall_ms() - rtt_ms / 2)
         peer.round_trips.append((rtt_ms, skew_ms))

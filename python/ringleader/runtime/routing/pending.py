@@ -24,6 +24,7 @@ UNCERTAIN = ReplyError(
     "UNCERTAIN the outcome of this command is not known: it may have taken effect, or may yet"
 )
 REMOVED = ReplyError("TRYAGAIN this node was removed from the cluster: ask another one")
+USERS_CHANGED = ReplyError("TRYAGAIN users have changed while this command waited for a leader")
 UNANSWERED = ReplyError("TRYAGAIN the leader was lost before it answered this read")
 
 

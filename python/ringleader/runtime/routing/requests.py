@@ -32,7 +32,12 @@ from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.request_ids import NONCE, REQUEST_ID, RequestRules
 from ringleader.runtime.groups.routing import CallbackWaiter, HeldCommand, Origin, ReplyWaiter
-from ringleader.runtime.routing.pending import UNCERTAIN, PendingCommand, PendingRouter
+from ringleader.runtime.routing.pending import (
+    UNCERTAIN,
+    USERS_CHANGED,
+    PendingCommand,
+    PendingRouter,
+)
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 
 SKIPPED: Final = ReplyError(
@@ -553,7 +558,7 @@ class Requests:
     def _fail(self, request: _Request, error: ReplyError) -> None:
         """Answer the commands of a request with an error, and refuse those held behind it. In
         database 0, the connection stays open, and its commands for other shards go on."""
-        closes = request.shard in self._router.shard_of_database.values()
+        closes = error is USERS_CHANGED or request.shard in self._router.shard_of_database.values()
         for origin, _ in request.members:
             held, origin.held = origin.held or [], []
             for each in held:

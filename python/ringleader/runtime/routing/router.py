@@ -65,6 +65,7 @@ from ringleader.runtime.routing.pending import (
     REMOVED,
     UNANSWERED,
     UNCERTAIN,
+    USERS_CHANGED,
     PendingCommand,
 )
 from ringleader.runtime.routing.pending_pipeline import PendingPipeline
@@ -184,6 +185,8 @@ class Router:
         #: The time of the last tick, and the gap before it.
         self._ticked_s = clock.now_s()
         self._tick_gap_s = 0.0
+        #: The commands whose deadline is not after this time are not sent any more.
+        self._given_up_s = float("-inf")
         self.follower_watchers: list[Callable[[], None]] = []
 
     # --- changes of the map and replicas --------------------------------------------------------
@@ -431,6 +434,9 @@ class Router:
         has earlier commands of the same connection. They may be refused, and must then be retried
         first.
         """
+        if pending.deadline_s <= self._given_up_s:
+            pending.waiter.resolve(USERS_CHANGED)
+            return
         number = pending.number
         replica = self.local_replicas[number]
         command, origin = pending.command, pending.origin
@@ -493,6 +499,10 @@ class Router:
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until its shard has a reachable leader, or the command times out."""
         self._parking.add(pending)
+
+    def give_up_waiting(self) -> None:
+        """Answer each command that has arrived by now with an error, if it is due to be sent."""
+        self._given_up_s = self.clock.now_s() + self.timeout_s
 
     @property
     def needs_ticks(self) -> bool:

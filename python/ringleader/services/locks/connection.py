@@ -223,6 +223,9 @@ class ClientConnection:
         the rest for a later iteration of the event loop."""
         if self.state != CLOSED:
             self.shared.buffering[self] = None
+            if not self.shared.settings.users.is_confirmed(self.wake):
+                self.stream.pause(bool(self.stream.received))
+                return
         try:
             if self.state == NEW:
                 self._read_connect_request()

@@ -19,6 +19,10 @@ class LockUsers(Protocol):
         """Whether a client must log in. Otherwise it is the user "default"."""
         ...
 
+    def is_confirmed(self, then: Callable[[], None]) -> bool:
+        """Return whether clients may be served now. If not, call `then` once they may."""
+        ...
+
     def has_lock_login(self, name: str) -> bool:
         """Return whether a name is a user's, and not just part of one of ZooKeeper's digests."""
         ...

@@ -365,7 +365,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         return self.runtime.raise_level(to)
 
     def change_users(
-        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes, and pass the outcome to `done` later."""
-        self.runtime.change_users(request, done)
+        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
+        self.runtime.change_users(request, by, done)

@@ -244,6 +244,11 @@ class Socket(asyncio.Transport):
             self.drop()
             self._send(None)
 
+    def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
+        """Pass further input to another protocol, unless this end is closed."""
+        if self._protocol is not None:
+            self._protocol = protocol
+
     def pause_reading(self) -> None:
         """Hold input back."""
         self._is_paused = True

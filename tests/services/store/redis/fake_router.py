@@ -239,7 +239,7 @@ class FakeRouter:
                 for (_, waiter), reply in zip(queue, replies, strict=True):
                     waiter.resolve(reply)
 
-    def change_users(self, request: Any, done: Callable[[AdminReply], None]) -> None:
+    def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         done(AdminReply("refused", "this router has no cluster map"))
 
     def why_unready(self, database: int) -> list[str]:

@@ -80,6 +80,7 @@ class MapHeader(Struct, frozen=True, omit_defaults=True):
         cell_initial_members: the nodes on which the lock service was bootstrapped.
         rotated_key: the admin key after the last rotation.
         rotations: how often the admin key has been rotated.
+        users_epoch: the epoch of the last change of users at feature level 7 or above, or 0.
     """
 
     name: str
@@ -90,6 +91,7 @@ class MapHeader(Struct, frozen=True, omit_defaults=True):
     cell_initial_members: tuple[str, ...] = msgspec.field(name="cell_founders", default=())
     rotated_key: bytes = b""
     rotations: Count = 0
+    users_epoch: Count = 0
 
     @property
     def key(self) -> bytes:

@@ -32,12 +32,19 @@ def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap
                 raise AdminRequestRefused(f"The '{name}' user cannot be removed")
         gone = map.users.keys() & request.names
         kept = {name: user for name, user in map.users.items() if name not in gone}
-        return replace(map, users=kept), [f"deleted the user {name}" for name in sorted(gone)]
+        return _with_users(map, kept), [f"deleted the user {name}" for name in sorted(gone)]
     try:
         user = users.edited(map.users.get(request.name) or _new(map, request), request.rules)
     except SettingError as error:
         raise AdminRequestRefused(str(error)) from None
-    return replace(map, users=map.users | {request.name: user}), []
+    return _with_users(map, map.users | {request.name: user}), []
+
+
+def _with_users(map: ClusterMap, new: dict[str, users.User]) -> ClusterMap:
+    """Return the map with these users, and with the epoch that their change will have."""
+    if new != map.users and map.head.level >= level.USERS_EPOCH:
+        map = replace(map, head=replace(map.head, users_epoch=map.epoch + 1))
+    return replace(map, users=new)
 
 
 def _new(map: ClusterMap, request: SetUser) -> users.User:

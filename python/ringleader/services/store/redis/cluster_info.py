@@ -136,6 +136,6 @@ class ClusterInfo(Protocol):
         """Raise the cluster's feature level. Return the reasons against it, or [] on success."""
 
     def change_users(
-        self, request: SetUser | DeleteUsers, done: Callable[[AdminReply], None]
+        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes, and pass the outcome to `done` later."""
+        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""

@@ -60,7 +60,7 @@ cdef class RedisSession:
     cdef public int64_t taken_count
     cdef object _redirects
     cdef dict _table
-    cdef object _execute, _leased_reader, _clock_s
+    cdef object _execute, _leased_reader, _clock_s, _users
     cdef CommandStats _stats
     cdef dict _queries
     cdef int64_t _queried_count
@@ -73,13 +73,14 @@ cdef class RedisSession:
     cdef bint _large
     cdef bint _ending
 
-    @cython.locals(held=int64_t, commands=list)
+    @cython.locals(held=int64_t, commands=list, is_busy=bint)
     cpdef receive(self, data, dict leases=*)
     cdef _count_taken(self, int64_t taken)
     cdef _count_unanswered(self, int64_t taken)
     cdef _begin_all(self, list commands)
     cdef _begin_buffered(self)
     cdef bint _has_room(self) except -1
+    cpdef _wake_up(self)
     cpdef drain(self, bint begins=*)
     cpdef resume(self, bint begins=*)
     @cython.locals(is_over=bint)

@@ -23,6 +23,7 @@ Rules:
 5. After `close()`, late replies are ignored.
 6. Commands begin in steps. After a step or a slow command, the session checks whether its
    slice of the loop's turn is over (`turn.py`). A long reply leaves in pieces (`LongReply`).
+7. No command begins while the node may have missed a change of users (`runtime.user_sync`).
 
 The loop of `_run` is the node's hottest code, so this module is compiled. Its fast path takes
 commands with one key, the minimum number of arguments, and a name all in upper or lower case. The
@@ -223,6 +224,7 @@ class RedisSession:
         "_stats",
         "_table",
         "_unanswered_bytes",
+        "_users",
         "address",
         "blocked_output",
         "blocker",
@@ -320,7 +322,7 @@ class RedisSession:
         )
         self._table: dict[bytes, Entry] = state.table
         self._execute, self._leased_reader = state.router.execute, state.router.leased_reader
-        self._stats, self._clock_s = state.stats, state.clock_s
+        self._stats, self._clock_s, self._users = state.stats, state.clock_s, state.users
         #: The queries of `await_map` by database, and `taken_count` when they were begun.
         self._queries: dict[int, MapQuery] = {}
         self._queried_count = 0
@@ -356,7 +358,8 @@ class RedisSession:
         parser = self._parser
         held = parser.count_buffered()
         self.last_s = self._clock_s()
-        if parser.more or self._backlog or self.blocked_output or self._reads_left <= 0:
+        is_busy = parser.more or self._backlog or self.blocked_output or self._reads_left <= 0
+        if is_busy or self.last_s > self._users.confirmed_until_s:
             parser.hold(data)
         else:
             commands = parser.feed(data)
@@ -424,7 +427,14 @@ class RedisSession:
             or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
             or len(self._pending) >= self.state.unanswered_max
             or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
+            or not self._users.is_confirmed(self._wake_up)
         )
+
+    def _wake_up(self) -> None:
+        """Have the server call `drain`, unless that is due already."""
+        if not self.is_awake:
+            self.is_awake = True
+            self.wake(self)
 
     def drain(self, begins: bool = True) -> None:
         """Encode the replies that have become ready, in order. The server calls this after the
@@ -682,9 +692,7 @@ class RedisSession:
         self._held.append(data)
         self.pushed_bytes += len(data) + _PUSH_BYTES
         self._release_pushed()
-        if not self.is_awake:
-            self.is_awake = True
-            self.wake(self)
+        self._wake_up()
 
     def _release_pushed(self) -> None:
         """Move the pushed messages to the output, unless that is full or amid a long reply."""

@@ -93,7 +93,7 @@ def _submit(
             waiter.resolve(ReplyError(f"ERR the change may or may not take effect: {reply.reason}"))
 
     session.pause_commands()
-    session.state.cluster.change_users(request, done)
+    session.state.cluster.change_users(request, session.user, done)
     return PENDING
 
 
