@@ -13,7 +13,6 @@ import argparse
 import sys
 import tempfile
 from collections import defaultdict
-from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import product
 from pathlib import Path
@@ -32,8 +31,6 @@ from bench.support import cases, environment, servers
 from bench.support.report import ROOT
 
 PAGE = ROOT / "docs/performance.md"
-#: A trial that does not show its system at its best is tried this often in all.
-TRIES_MAX = 3
 
 
 def parse() -> argparse.Namespace:
@@ -42,14 +39,11 @@ def parse() -> argparse.Namespace:
     for name, known in choices.items():
         parser.add_argument(f"--{name}", nargs="+", choices=known, default=list(known))
     parser.add_argument("--rounds", type=int, default=1, help="show the median of so many")
-    parser.add_argument(
-        "--round-trip", type=float, default=trial.ROUND_TRIP_MS, metavar="MS", help="of each link"
-    )
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep all logs in this folder")
     parser.add_argument("--write", action="store_true", help=f"write the table into {PAGE.name}")
     options = parser.parse_args()
-    if options.rounds < 1 or not 0 <= options.round_trip <= 500:
-        parser.error("--rounds must be at least 1, and --round-trip from 0 to 500.")
+    if options.rounds < 1:
+        parser.error("--rounds must be at least 1.")
     for name, known in choices.items():
         setattr(options, name, [each for each in known if each in getattr(options, name)])
         if options.write and getattr(options, name) != list(known):
@@ -64,22 +58,9 @@ def origin(options: argparse.Namespace) -> str:
     rounds = "one round" if options.rounds == 1 else f"the medians of {options.rounds} rounds"
     return (
         f"The times are {rounds} of commit {measured} on {datetime.now(UTC):%Y-%m-%d}, with round "
-        f"trips of {options.round_trip:g} ms, on {cases.cpus()} cores "
+        f"trips of {trial.ROUND_TRIP_MS} ms, on {cases.cpus()} cores "
         f"({environment.cpu_name()}), beside Redis {servers.version('Redis')}."
     )
-
-
-def measure(
-    folder: Path, system: str, fault: str, options: argparse.Namespace
-) -> dict[str, Outcome]:
-    names = [it for it in options.client if system == table.OURS or CLIENTS[it].has_counterpart]
-    for tries in range(1, TRIES_MAX + 1) if names else ():
-        print(f"{system}: {FAULTS[fault].title.lower()}", file=sys.stderr, flush=True)
-        directory = Path(tempfile.mkdtemp(prefix=f"{system}-{fault}-", dir=folder))
-        arguments = directory, system, FAULTS[fault], names, options.round_trip
-        with suppress(trial.Unlucky):
-            return trial.run(*arguments, may_give_up=tries < TRIES_MAX)
-    return {}
 
 
 def main() -> int:
@@ -95,7 +76,17 @@ def main() -> int:
         folder = (options.keep or Path(temporary)).resolve()
         folder.mkdir(parents=True, exist_ok=True)
         for fault, system in product(options.fault * options.rounds, options.system):
-            for client, outcome in measure(folder, system, fault, options).items():
+            names = [
+                name
+                for name in options.client
+                if system == table.OURS or CLIENTS[name].has_counterpart
+            ]
+            if not names:
+                continue
+            print(f"{system}: {FAULTS[fault].title.lower()}", file=sys.stderr, flush=True)
+            directory = Path(tempfile.mkdtemp(prefix=f"{system}-{fault}-", dir=folder))
+            outcomes = trial.run(directory, system, FAULTS[fault], names)
+            for client, outcome in outcomes.items():
                 results[system, fault, client].append(outcome)
 
     print(text := table.text(results))

@@ -27,7 +27,8 @@ from ringleader.replicated import client_token, new_secret
 #: The clients' datacenter comes first. No fault touches the last one.
 DCS = HOME, NEAR, WITNESS = "eu", "us", "ap"
 #: ringleader's `election_ms`, Sentinel's `down-after-milliseconds` and `cluster-node-timeout`.
-TIMEOUT_MS = 1000
+#: With 1000, a sentinel suspects the new primary before it has connected, and fails over again.
+TIMEOUT_MS = 1200
 
 
 class System(ExitStack):
@@ -43,7 +44,8 @@ class System(ExitStack):
     ) -> None:
         super().__init__()
         self.directory, self.wan, self.leaders, self.clients = directory, wan, leaders, clients
-        self.password, self._admin_password = secrets.token_hex(16), secrets.token_hex(16)
+        # Passwords in Base64 can have characters that a URL must quote.
+        self.password, self._admin_password = f"/+{secrets.token_hex(16)}", secrets.token_hex(16)
         authority = Authority(directory / "tls", extensions=["keyUsage=critical,keyCertSign"])
         names = [f"DNS:{dc}-1" for dc in DCS]
         names += [f"IP:{wan.host(dc, number)}" for dc in DCS for number in range(3)]
@@ -65,10 +67,6 @@ class System(ExitStack):
     def kill(self, dc: str) -> None:
         """Kill all servers of a datacenter."""
         raise NotImplementedError
-
-    def was_unlucky(self) -> bool:
-        """Return whether chance has made this failover slower than the system's usual one."""
-        return False
 
     def _primary(self, db: int) -> tuple[str, int]:
         """Return the address at which the majority serves a database."""
@@ -182,8 +180,6 @@ class Redis(System):
     SERVER = ("appendonly yes", "appendfsync always", 'save ""', "repl-diskless-sync-delay 0")
     #: The lag is in whole seconds, and 0 would turn the check off.
     FIRST_PRIMARY = ("min-replicas-to-write 1", "min-replicas-max-lag 1")
-    #: A failover whose vote was split is tried again after twice this time.
-    FAILOVER_TIMEOUT_MS = 2000
 
     def start(self) -> None:
         self._processes: dict[str, list[subprocess.Popen[bytes]]] = {dc: [] for dc in DCS}
@@ -223,14 +219,16 @@ class Redis(System):
             replica = f"replicaof {primary}", f"replica-priority {priority}"
             self._launch(dc, 0, self.SERVER_PORT, *self.SERVER, *replica)
         self._wait_for_replicas(self.wan.host(first, 0), self.SERVER_PORT, 2)
-        settings = {
-            "monitor": f"{primary} 2",
-            "auth-pass": self._admin_password,
-            "down-after-milliseconds": TIMEOUT_MS,
-            "failover-timeout": self.FAILOVER_TIMEOUT_MS,
-        }
-        lines = [f"sentinel {key} {manual.SERVICE} {value}" for key, value in settings.items()]
         for dc in DCS:
+            # Sentinels that start a failover together split the vote, and retry seconds later. So
+            # only one can reach its quorum, and the others are ready to agree when it asks them.
+            quorum, down_after_ms = (2, TIMEOUT_MS) if dc == second else (3, TIMEOUT_MS // 2)
+            settings = {
+                "monitor": f"{primary} {quorum}",
+                "auth-pass": self._admin_password,
+                "down-after-milliseconds": down_after_ms,
+            }
+            lines = [f"sentinel {key} {manual.SERVICE} {value}" for key, value in settings.items()]
             self._launch(dc, 0, manual.PORT, *lines, is_sentinel=True)
 
     def _wait_for_replicas(self, host: str, port: int, count: int) -> None:
@@ -283,12 +281,6 @@ class Redis(System):
     def kill(self, dc: str) -> None:
         for process in self._processes[dc]:
             kill(process)
-
-    def was_unlucky(self) -> bool:
-        """The sentinels have needed a second election, as after a split vote."""
-        asked = "SENTINEL", "MASTER", manual.SERVICE
-        state = self._call(self.wan.host(WITNESS, 0), manual.PORT, *asked)
-        return int(state[state.index(b"config-epoch") + 1]) > 1
 
     def _primary(self, db: int) -> tuple[str, int]:
         if db:

@@ -88,25 +88,15 @@ def outcome(
     return Outcome(pause if _works(done, ended) else None, len(acknowledged), lost)
 
 
-class Unlucky(Exception):
-    """The trial does not show its system at its best."""
-
-
 def run(
     directory: Path,
     system_name: str,
     fault: Fault,
     clients: Sequence[str],
-    round_trip_ms: float = ROUND_TRIP_MS,
     *,
     seconds_max: float = FAULT_SECONDS_MAX,
-    may_give_up: bool = False,
 ) -> dict[str, Outcome]:
-    """Return the outcome for each client. All logs are below `directory`.
-
-    Raises:
-        Unlucky: only with `may_give_up`.
-    """
+    """Return the outcome for each client. All logs are below `directory`."""
 
     def idle(now: float) -> list[str]:
         return [each.name for each in applications if not _works(each.progress(), now)]
@@ -121,7 +111,7 @@ def run(
     with ExitStack() as stack:
         wan = stack.enter_context(Wan([*DCS, MACHINE]))
         for pair in combinations(wan.dcs, 2):
-            wan.round_trip(*pair, 0 if pair == (HOME, MACHINE) else round_trip_ms)
+            wan.round_trip(*pair, 0 if pair == (HOME, MACHINE) else ROUND_TRIP_MS)
         system = stack.enter_context(SYSTEMS[system_name](directory, wan, fault.leaders, clients))
         system.start()
         wait_until(system.is_led_as_planned, f"{fault.leaders[0]} leads", step=0.25)
@@ -142,8 +132,6 @@ def run(
             for each in applications:
                 each.keep_worker()
             time.sleep(0.1)
-        if may_give_up and system.was_unlucky():
-            raise Unlucky
         for each in applications:
             each.stop_writer()
         time.sleep(DRAIN_SECONDS)
