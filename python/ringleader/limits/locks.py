@@ -75,6 +75,8 @@ CELL_REMOVALS_MAX: Final = 1_000
 CELL_SWEEP_WATCHES: Final = 4_000
 #: If a leader confirms no session heartbeats for longer, that time does not count against sessions.
 CELL_STALL_S: Final = 0.5
+#: The level from which a client can raise the sequence number of a znode.
+CELL_ADVANCE_LEVEL: Final = 7
 #: The level from which leaders record deadlines in the log; how often they do so while there are
 #: any; and how many deadlines one checkpoint adds or removes.
 CELL_CHECKPOINT_LEVEL: Final = 5

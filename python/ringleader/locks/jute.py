@@ -52,6 +52,7 @@ class Op:
     CONFIRM: Final = 20001
     CACHE: Final = 20002
     UNCACHE: Final = 20003
+    ADVANCE: Final = 20004
 
 
 class Code:

@@ -92,7 +92,7 @@ def test_without_the_password_there_is_no_data(read_only: bool) -> None:
     lone.wait(3)
     anonymous = lone.connect(read_only=read_only)
     anonymous.do(f.auth("ann:sesame"), f.auth("super:"), f.auth("", "ip"))
-    ops = {*range(-12, 110), Op.CACHE, Op.UNCACHE} - {Op.PING, Op.AUTH, Op.CLOSE}
+    ops = {*range(-12, 110), Op.CACHE, Op.UNCACHE, Op.ADVANCE} - {Op.PING, Op.AUTH, Op.CLOSE}
     requests = [f.pack(op, "/a", 1) for op in ops]
     requests += [f.random_request(random, ["/a"]) for _ in range(100)]
     requests = [each for each in requests if int.from_bytes(each[:4]) not in SET_WATCHES]

@@ -24,7 +24,7 @@ def logged_in(lone: Lone, credential: str = "ann:secret") -> Client:
 
 def cell() -> tuple[Lone, Client, Client]:
     """Return a cell, the user "default", and the user "ann", who has /apps/ann."""
-    lone = Lone(password=b"sesame")
+    lone = Lone(password=b"sesame", level=lambda: 7)
     set_user(lone, "on >secret locks=/apps/ann")
     admin = logged_in(lone, "default:sesame")
     admin.do(f.create("/lock", b"hidden"))
@@ -44,6 +44,7 @@ def test_every_request_outside_the_subtree_is_refused() -> None:
             *(f.pack(Op.GET_ACL, path), f.pack(Op.COUNT_DESCENDANTS, path), f.delete(path)),
             *(f.pack(Op.ADD_WATCH, path, 1), f.pack(Op.CACHE, path), f.create(path, b"data")),
             *(f.set_acl(path, f.acl((31, "auth:"))), f.create(path, b"", mode=1)),
+            f.pack(Op.ADVANCE, path, 9),
             *[f.exists(path)] * (path not in ("/", "/apps")),
         ):
             assert ann.code(request) == Code.NO_AUTH, (path, request)

@@ -33,7 +33,8 @@ ODD_BYTES = [b"", b"/", b"a", b"//a", b"/a/", b"/a", b"/c", b"/\xff", b"/zookeep
 
 
 def fresh() -> Lone:
-    return Lone(seed=2, all_words=True)  # the stored sessions have the passwords of seed 1
+    # The stored sessions have the passwords of seed 1.
+    return Lone(seed=2, all_words=True, level=lambda: 7)
 
 
 def opened(snapshot: bytes = SNAPSHOT) -> Lone:
@@ -175,7 +176,7 @@ def test_damaged_frames(seed: int) -> None:
     random, lone = Random(seed), opened()
     names = ["/a", "/a/b", "/c", "/lock/lock-", "/zookeeper/quota/a/zookeeper_limits"]
     names += [f"/ringleader/{each}" for each in ("held/x-14/lock", "delay/lock", "sessions")]
-    ops = (Op.CACHE, Op.UNCACHE, Op.CONFIRM, Op.ADD_WATCH, Op.PING, Op.CLOSE)
+    ops = (Op.CACHE, Op.UNCACHE, Op.CONFIRM, Op.ADD_WATCH, Op.PING, Op.CLOSE, Op.ADVANCE)
     rare = [f.auth("ann:secret"), *(f.pack(op, "/a", 1) for op in ops)]
     lone.machine.writes.bounds = c.Bounds()
     other = lone.connect()

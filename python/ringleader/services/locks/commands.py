@@ -130,7 +130,16 @@ class Close(ArrayStruct, tag=9):
     """The operation that ends a session and deletes its ephemeral znodes, without a lock-delay."""
 
 
-Operation: TypeAlias = MultiOp | SetAcl | Multi | Cache | Close
+@final
+class Advance(ArrayStruct, tag=10):
+    """The operation that raises the number of a znode's next sequential child to at least
+    `sequence`, as creating and deleting children would. It needs feature level 7."""
+
+    path: bytes
+    sequence: Annotated[int, Meta(ge=0, lt=2**31)]
+
+
+Operation: TypeAlias = MultiOp | SetAcl | Multi | Cache | Close | Advance
 
 # --- commands: all that changes the cell ---------------------------------------------------------
 

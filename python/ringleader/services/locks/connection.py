@@ -549,6 +549,8 @@ class ClientConnection:
         """Validate a write and forward it to the leader. Return OK, or the code that refuses it."""
         if self.state == READ_ONLY:
             return Code.NOT_READ_ONLY
+        if op == Op.ADVANCE and self.shared.settings.level() < limits.CELL_ADVANCE_LEVEL:
+            return Code.UNIMPLEMENTED
         try:
             operation = requests.operation(op, Reader(frame, jute.REQUEST.size), self.identities)
             if self.scope is not None:

@@ -26,7 +26,7 @@ from ringleader.services.locks.commands import Identities, KeeperError
 
 _CREATES = frozenset((Op.CREATE, Op.CREATE2, Op.CREATE_CONTAINER, Op.CREATE_TTL))
 WRITES: Final = _CREATES | {
-    *(Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.MULTI, Op.CACHE, Op.UNCACHE, Op.CLOSE)
+    *(Op.DELETE, Op.SET_DATA, Op.SET_ACL, Op.MULTI, Op.CACHE, Op.UNCACHE, Op.CLOSE, Op.ADVANCE)
 }
 #: ZooKeeper's modes of `create` -> the kind of znode, and whether it gets a number.
 _MODES = {
@@ -71,6 +71,11 @@ def operation(op: int, reader: Reader, identities: Identities) -> c.Operation:
         return c.Close()
     if op in (Op.CACHE, Op.UNCACHE):
         return c.Cache(validate_path(reader.string()), op == Op.CACHE)
+    if op == Op.ADVANCE:
+        path, sequence = reader.string(), reader.int32()
+        if sequence < 0:
+            raise KeeperError(Code.BAD_ARGUMENTS)
+        return c.Advance(validate_path(path), sequence)
     if op == Op.SET_ACL:
         path, node_acl, version = reader.string(), acl.read_from(reader), reader.int32()
         return c.SetAcl(validate_path(path), _valid(node_acl, identities), version)

@@ -83,7 +83,7 @@ class Scope:
                 write.path in self._ancestors
             ):
                 pass
-            case c.Create() | c.Delete() | c.SetData() | c.SetAcl() | c.Check():
+            case c.Create() | c.Delete() | c.SetData() | c.SetAcl() | c.Check() | c.Advance():
                 self.require(Scope.contains, write.path)
             case c.Cache(begins=True):
                 self.require(Scope.contains, write.path)

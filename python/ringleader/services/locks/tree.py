@@ -34,7 +34,7 @@ BUILT_IN: Final = (b"/", b"/zookeeper", CONFIG, quotas.ROOT)
 #: The bytes that a name takes in a list of children, besides its own.
 NAME_OVERHEAD: Final = 4
 #: Numbering starts again beyond this, once the parent is empty: clients expect 31 bits.
-_SEQUENCE_RESTART = 2**30
+SEQUENCE_RESTART: Final = 2**30
 
 #: One change to the tree: an `Event`, its path, and the ACL that says who may be notified of it.
 Change: TypeAlias = tuple[int, bytes, bytes]
@@ -178,7 +178,7 @@ class DataTree:
         self.changes.append((Event.DELETED, path, node.acl))
         parent = self._note_children(above)
         parent.ptime = self.now
-        if parent.sequence > _SEQUENCE_RESTART and above not in self.children:
+        if parent.sequence > SEQUENCE_RESTART and above not in self.children:
             parent.sequence = 0
 
     def set_data(self, path: bytes, data: bytes | None) -> None:
@@ -198,6 +198,13 @@ class DataTree:
         self.size += len(node_acl) - len(node.acl)
         node.acl = node_acl
         node.aversion = _next(node.aversion)
+
+    def advance(self, path: bytes, sequence: int) -> None:
+        """Raise the number of a znode's next sequential child. Clients derive that number from
+        `cversion`, which therefore counts as if the children between had come and gone."""
+        if sequence > self.nodes[path].sequence:
+            node, changes = self.edit(path), 2 * sequence - len(self.children.get(path, ()))
+            node.sequence, node.cversion = sequence, (changes + 2**31) % 2**32 - 2**31
 
     def edit(self, path: bytes) -> Znode:
         """Replace a znode by a copy, and return that copy for the caller to change. A snapshot in

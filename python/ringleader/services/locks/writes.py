@@ -37,7 +37,7 @@ class Writes:
         self._acl_bytes = 0
 
     def run(
-        self, op: c.MultiOp | c.SetAcl | c.Multi, session: int, identities: Identities
+        self, op: c.MultiOp | c.SetAcl | c.Multi | c.Advance, session: int, identities: Identities
     ) -> bytes:
         """Apply one operation of a session, and return the body of its reply. If it fails, raise
         `KeeperError` and change nothing."""
@@ -53,6 +53,10 @@ class Writes:
             return self._check(op, identities)
         if type(op) is c.SetAcl:
             return self._set_acl(op, identities)
+        if type(op) is c.Advance:
+            self._require(self.tree.get(op.path).acl, identities, acl.CREATE)
+            self.tree.advance(op.path, op.sequence)
+            return b""
         assert type(op) is c.Fail
         raise KeeperError(op.code)
 
