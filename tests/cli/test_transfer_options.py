@@ -59,6 +59,7 @@ def test_a_damaged_url_is_parsed_or_refused_without_its_password() -> None:
         ("import zookeeper://PLACE/zookeeper --to zookeeper://PLACE", "belongs to the server"),
         ("export redis://PLACE --from redis://PLACE --target-password-env NONE", "is not set"),
         ("export redis://PLACE --from redis://PLACE --source-tls-ca none", "cannot read"),
+        ("export redis://PLACE --from redis://PLACE --source-tls-name a..b", "a host name"),
         ("export redis://PLACE --from redis://PLACE", "cannot be reached"),
         ("export redis://PLACE", "no cluster was found"),
     ],

@@ -19,12 +19,12 @@ def connect(port: int) -> Connection:
 
 
 @contextmanager
-def redis_on_port(folder: Path, *options: str) -> Iterator[int]:
+def redis_on_port(folder: Path, *options: str, port: int = 0) -> Iterator[int]:
     """The port of a server that saves nothing. RINGLEADER_REDIS_SERVER names another program than
     redis-server, such as valkey-server."""
     if not (program := os.environ.get("RINGLEADER_REDIS_SERVER")):
         needs(program := "redis-server")
-    (port,) = free_ports(1)
+    port = port or free_ports(1)[0]
     command = [*inside(), program, "--port", str(port), "--bind", "127.0.0.1", "--save", ""]
     with subprocess.Popen([*command, *options], cwd=folder, stdout=subprocess.DEVNULL) as process:
         try:

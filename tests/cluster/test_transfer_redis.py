@@ -147,6 +147,11 @@ def test_all_types_there_and_back(
     transfer("export", port, cluster)
     assert content(redis) == content(ours)
     assert do(redis, "PFCOUNT sparse") == [4]
+    lags = [
+        {it[b"name"]: it[b"lag"] for it in map(pairs, side.call("XINFO", "GROUPS", "stream"))}
+        for side in (redis, ours)
+    ]
+    assert lags == [{b"late": 0, b"workers": 9}] * 2
 
 
 def test_each_kind_of_difference_is_found_and_repaired(
@@ -216,9 +221,9 @@ def test_a_change_of_the_source_during_the_copy_is_listed(
     changes = ["SET value 2", "EXPIRE timed 1000", "DEL gone", "PERSIST kept", "SET new 1"]
     writing = redis_copy.writing
 
-    def change_first(records: Any) -> Any:
+    def change_first(*arguments: Any) -> Any:
         do(redis, *changes)
-        return writing(records)
+        return writing(*arguments)
 
     monkeypatch.setattr(redis_copy, "writing", change_first)
     found = reasons(transfer("import", port, cluster, code=1))
@@ -245,7 +250,7 @@ def test_users_without_the_right_to_info(
     target = f"redis://ann:pw@127.0.0.1:{cluster.nodes['eu-1'].port}"
     result = transfer("import", f"redis://ann:pw@127.0.0.1:{port}", "--to", target)
     assert do(ours, "GET k", "ACL DELUSER ann") == [b"1", 1]
-    assert "refuses INFO" in result["warnings"][0]
+    assert not result["warnings"]
 
 
 def test_one_database_into_another(

@@ -14,7 +14,7 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from ringleader.cli.app import app
-from ringleader.cli.transfer import znode_copy
+from ringleader.locks.jute import Op
 
 pytestmark = pytest.mark.soak
 
@@ -96,6 +96,16 @@ def test_a_whole_tree_there_and_back(
     assert (result["copied"], result["verified"]) == (203, 204)
     assert content(ours, "/") == content(theirs, "/")
     assert transfer("import", "", "--resume")["copied"] == 0
+    ours.create("/other/order", makepath=True)
+    ours.create("/app/old")
+    result = transfer("import", "", "--resume", "--delete")
+    assert (result["deleted"], ours.get_children("/other")) == (1, ["order"])
+    assert "the target keeps them: /other." in result["warnings"][0]
+    ours.create("/other/invoice")
+    theirs.create("/other", b"theirs")
+    result = transfer("import", "", "--resume", "--delete", code=2)
+    assert "end the URL with /other" in result["message"]
+    assert transfer("import", "/other", "--resume", "--delete")["deleted"] == 2
     source = f"zookeeper://:common@127.0.0.1:{cell.ports['eu-1']}/jobs"
     transfer("export", "/back/jobs", "--from", source)
     assert content(theirs, "/back/jobs") == content(theirs, "/jobs")
@@ -125,23 +135,21 @@ def test_differences_are_found_and_repaired(
 
 
 def test_what_cannot_be_taken_is_listed(
-    transfer: Any, theirs: KazooClient, ours: KazooClient, monkeypatch: pytest.MonkeyPatch
+    transfer: Any, theirs: KazooClient, ours: KazooClient
 ) -> None:
-    monkeypatch.setattr(znode_copy, "TRANSFER_SEQUENCE_MAX", 3)
     bob = make_digest_acl("bob", "pw", all=True)
     theirs.create("/c/lock", ephemeral=True, makepath=True)
     theirs.create("/c/forbidden", b"1", [bob])
     theirs.create("/c/hidden", b"1", [bob, READ_ONLY])
     theirs.create("/c/good", b"1")
-    for _ in range(4):
-        theirs.delete(theirs.create("/c/good/id-", sequence=True))
+    theirs.create("/c/sha256", b"1", [ANN, make_acl("digest", f"carl:{'A' * 43}=", read=True)])
     theirs.create("/c/" + "x" * 4096)
     found = transfer("import", "/c", code=1)["problems"]
     words = {"lock": "ephemeral", "forbidden": "ACL forbids", "hidden": "ADMIN"}
-    words |= {"good": "number 0, not 4", "x" * 4096: "at most 4096"}
+    words |= {"sha256": "not SHA-1", "x" * 4096: "at most 4096"}
     assert found.keys() == {f"/c/{name}" for name in words}
     assert all(word in found[f"/c/{name}"] for name, word in words.items()), found
-    assert sorted(ours.get_children("/c")) == ["good", "hidden"]
+    assert sorted(ours.get_children("/c")) == ["good", "hidden", "sha256"]
     ours.create("/c/forbidden/child", makepath=True)
     assert transfer("import", "/c", "--resume", "--delete", code=1)["deleted"] == 0
 
@@ -159,6 +167,51 @@ def test_what_zookeeper_cannot_take_is_listed(
     assert "x509" in found["/d/x509"]
     assert sorted(theirs.get_children("/d")) == ["small", "x509"]
     assert theirs.get_acls("/d/x509")[0] == [ANN]  # it is not left open
+
+
+def test_a_sequence_number_arrives_however_large_the_gap(
+    transfer: Any, theirs: KazooClient, ours: KazooClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    theirs.create("/f")
+    for _ in range(4):
+        theirs.delete(theirs.create("/f/id-", sequence=True))
+    transfer("import", "/f", "--sequence-gap-max", "0")
+    for number in range(4, 9):
+        ours.delete(path := ours.create("/f/id-", sequence=True))
+        assert path == f"/f/id-{number:010}"
+    found = transfer("export", "/f", "--resume", "--sequence-gap-max", "4", code=1)["problems"]
+    assert "number 4, not 9: give --resume --sequence-gap-max 5" in found["/f"]
+    transfer("export", "/f", "--resume", "--sequence-gap-max", "5")
+    theirs.delete(theirs.create("/f/id-", sequence=True))
+    monkeypatch.setattr(Op, "ADVANCE", 20_999)  # which the node knows as little as a released one
+    transfer("import", "/f", "--resume")
+    assert ours.create("/f/id-", sequence=True) == "/f/id-0000000010"
+
+
+def test_a_quota_of_a_subtree_is_listed_until_the_target_has_it(
+    transfer: Any, theirs: KazooClient, ours: KazooClient
+) -> None:
+    limits = "/zookeeper/quota/g/app/zookeeper_limits"
+    theirs.create("/g/app/inner", makepath=True)
+    theirs.create("/g/apple")
+    theirs.create(limits, b"count=5,bytes=-1", makepath=True)
+    try:
+        for path in ("/g", "/g/app", "/g/app/inner"):
+            found = transfer("import", path, "--resume", code=1)["problems"]
+            assert found == {
+                "/g/app": "its quota is not copied: set count=5,bytes=-1 in the target"
+            }
+        transfer("import", "/g/apple", "--check")
+        ours.create(limits, b"count=5,bytes=-1", makepath=True)
+        transfer("import", "/g", "--check")
+    finally:
+        theirs.delete("/zookeeper/quota/g", recursive=True)
+
+
+def test_a_lock_delay_is_mentioned(transfer: Any, ours: KazooClient) -> None:
+    ours.delete(ours.create("/h/lock/a__lock__", sequence=True, makepath=True))
+    ours.create("/ringleader/delay/h/lock", b"1000")
+    assert "such as /h/lock" in transfer("export", "/h")["warnings"][0]
 
 
 def test_an_acl_without_a_hash_is_listed(

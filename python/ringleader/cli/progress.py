@@ -1,7 +1,7 @@
 """The progress bar of all commands.
 
 It is drawn on stderr, only on a terminal, and only once the work has lasted a moment. It leaves
-nothing behind. Print after the `with` block, not inside it.
+nothing behind. Print after the `with` block, and inside it only with `Bar.say`.
 """
 
 from __future__ import annotations
@@ -61,6 +61,11 @@ class Bar:
         self._done, self._total = done, total
         if words is not None:
             self.words = words
+
+    def say(self, text: str) -> None:
+        """Print a line on stderr at once. The bar is drawn again below it."""
+        erase = "\r\x1b[2K" if self.is_shown else ""
+        print(f"{erase}{text}\n", end="", file=sys.stderr, flush=True)
 
     def state(self) -> tuple[float | None, str]:
         """Return the finished fraction (None if unknown), and a text with the time left

@@ -332,7 +332,9 @@ TRANSFER_PAGE_ITEMS: Final = 2**10
 TRANSFER_BATCH_ZNODES: Final = 2**7
 #: ZooKeeper's default for jute.maxbuffer. It closes a connection that sends a larger request.
 TRANSFER_REQUEST_BYTES_MAX: Final = 2**20 - 1
-#: The most by which the sequence number of one znode is advanced.
+#: The databases of a Redis that are tried one by one, if its user may not run INFO.
+TRANSFER_DATABASES_MAX: Final = 2**10
+#: The default for the most children that are created to advance the sequence number of one znode.
 TRANSFER_SEQUENCE_MAX: Final = 10**6
 #: A silent connection is replaced after this time, and an outage ends the transfer after this time.
 TRANSFER_SILENCE_SECONDS: Final = 15.0

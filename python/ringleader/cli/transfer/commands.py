@@ -15,6 +15,7 @@ from ringleader.cli.cluster.options import cluster_directory, config_option, dir
 from ringleader.cli.progress import working
 from ringleader.cli.transfer.job import Job
 from ringleader.errors import RingleaderError
+from ringleader.limits import TRANSFER_SEQUENCE_MAX
 
 if TYPE_CHECKING:
     from ringleader.cli.transfer.endpoints import Endpoint
@@ -43,9 +44,16 @@ def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., Non
         ),
         click.option(
             "--delete", "deletes", is_flag=True,
-            help="With --resume, also delete from the target what the source lacks.",
+            help="With --resume, also delete from the target what the source lacks. Unless URL "
+            "names them, this spares the databases and top-level znodes that the source lacks.",
         ),
         click.option("--check", "only_checks", is_flag=True, help="Compare, and change nothing."),
+        click.option(
+            "--sequence-gap-max", type=click.IntRange(0, 2**31), metavar="N",
+            default=TRANSFER_SEQUENCE_MAX, show_default=True,
+            help="The most children that are created and deleted to advance the sequence number "
+            "of one znode, in a target that cannot set that number.",
+        ),
     ]  # fmt: skip
     for side in ("source", "target"):
         options += [
@@ -56,6 +64,11 @@ def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., Non
             click.option(
                 f"--{side}-tls-ca", metavar="FILE",
                 help=f"Use TLS for the {side}, and trust this certificate authority.",
+            ),
+            click.option(
+                f"--{side}-tls-name", metavar="NAME",
+                help=f"Use TLS for the {side}, and expect a certificate for NAME, not for its "
+                "host.",
             ),
         ]  # fmt: skip
 
@@ -79,7 +92,9 @@ def import_(url: str, **given: Any) -> None:
       zookeeper://[USER:PASSWORD@]HOST[:PORT][/PATH]
 
     Expiries are copied as points in time, and each collection is held in memory as a whole. The
-    command waits for up to a minute for a server that fails, and stops if the target is full.
+    command waits for up to a minute for a server that fails. It stops if the target is full, or if
+    a Redis has restarted. From a replica of Redis it copies, but it neither deletes nor exits with
+    0, because a replica may lag behind.
 
     A user in a ZooKeeper URL logs in with the scheme `digest`, on both sides. A znode whose ACL
     cannot be copied is listed, and belongs to that user instead. Without a password, such a znode
@@ -109,6 +124,7 @@ def _transfer(
     resumes: bool,
     deletes: bool,
     only_checks: bool,
+    sequence_gap_max: int,
     as_json: bool,
     **given: Any,
 ) -> None:
@@ -123,7 +139,7 @@ def _transfer(
     began_s, stopped = time.monotonic(), ""
     with refusals(as_json=as_json), working("connecting") as bar:
         source, target = _endpoints(url, url_flag, **given)
-        job = Job(resumes, deletes, only_checks, bar.update)
+        job = Job(resumes, deletes, only_checks, bar.update, bar.say, sequence_gap_max)
         try:
             if source.protocol == "redis":
                 asyncio.run(redis_copy.transfer(source, target, job))
@@ -154,6 +170,7 @@ def _endpoints(
 ) -> list[Endpoint]:
     """Return the source and the target."""
     from ringleader.cli.transfer.endpoints import from_cluster, from_url
+    from ringleader.runtime.config import names
 
     other = from_url(url)
     if other.protocol == "redis" and len(other.hosts) > 1:  # a scan cannot change the server
@@ -179,7 +196,11 @@ def _endpoints(
                 raise click.UsageError(f"--{side}-password-env {name}: this variable is not set.")
             sides[at] = replace(sides[at], password=os.environ[name])
         if (ca := given[f"{side}_tls_ca"]) is not None:
-            sides[at] = replace(sides[at], ca=ca)
+            sides[at] = replace(sides[at], ca=ca, tls_name="")
+        if (name := given[f"{side}_tls_name"]) is not None:
+            if not (names.HOST.fullmatch(name) and names.is_host(name)):
+                raise click.UsageError(f"--{side}-tls-name must be a host name or an address.")
+            sides[at] = replace(sides[at], ca=sides[at].ca or "", tls_name=name)
         if sides[at].user and not sides[at].password:
             raise click.UsageError(
                 f"The {side}'s URL has a user, but no password: write USER:PASSWORD@ or "

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+import ssl
 from dataclasses import dataclass, field, replace
-from typing import Final, Literal, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 from urllib.parse import unquote
 
 from ringleader.errors import SettingError
@@ -31,6 +32,21 @@ _FORMS: Final = (
 )
 
 
+class _Context(ssl.SSLContext):
+    """A client's TLS context that expects the certificate to be for `name`, if that is set."""
+
+    name = ""
+
+    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
+        return super().wrap_bio(*arguments, **self._named(options))
+
+    def wrap_socket(self, *arguments: Any, **options: Any) -> ssl.SSLSocket:
+        return super().wrap_socket(*arguments, **self._named(options))
+
+    def _named(self, options: dict[str, Any]) -> dict[str, Any]:
+        return options | {"server_hostname": self.name} if self.name else options
+
+
 @dataclass(frozen=True)
 class Endpoint:
     """One side of a transfer.
@@ -38,7 +54,9 @@ class Endpoint:
     Attributes:
         hosts: servers that all have the same data.
         user: "" stands for the default user.
-        ca: as for `resp.tls`.
+        ca: the file of the trusted authority, "" for those of the system, or None for no TLS.
+        tls_name: the name that a certificate must have. "" stands for the host, and None for any
+            name, which is only right for a cluster's own authority.
         database, path: the part of the data that is meant, or None if none was named.
     """
 
@@ -49,10 +67,30 @@ class Endpoint:
     ca: str | None = None
     database: int | None = None
     path: bytes | None = None
+    tls_name: str | None = ""
 
     def __str__(self) -> str:
         host, port = self.hosts[0]
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+    def tls(self) -> ssl.SSLContext | None:
+        """Return the TLS context for this side, or None if it uses no TLS.
+
+        Raises:
+            SettingError: the authority's file cannot be read, or holds no certificate.
+        """
+        if self.ca is None:
+            return None
+        context = _Context(ssl.PROTOCOL_TLS_CLIENT)
+        context.name, context.check_hostname = self.tls_name or "", self.tls_name is not None
+        try:
+            if self.ca:
+                context.load_verify_locations(self.ca)
+            else:
+                context.load_default_certs()
+        except OSError as error:
+            raise SettingError(f"{self.ca}: cannot read the authority: {error.strerror}") from error
+        return context
 
 
 def from_url(url: str) -> Endpoint:
@@ -88,10 +126,11 @@ def from_cluster(protocol: Protocol, directory: str | None, file: str | None) ->
 
     config = cluster_of(directory, file, secrets=True)
     ca = config.tls.ca if config.tls.clients else None
+    user, password = "", config.password
     if protocol == "redis":
         hosts = client_hosts.addresses(config.nodes)
     else:
         hosts = client_hosts.addresses(lock_nodes(config), "locks_port")
         if config.super_password:  # no ACL restricts this user
-            return Endpoint(protocol, tuple(hosts), "super", config.super_password, ca)
-    return Endpoint(protocol, tuple(hosts), "", config.password, ca)
+            user, password = "super", config.super_password
+    return Endpoint(protocol, tuple(hosts), user, password, ca, tls_name=None if ca else "")

@@ -1,8 +1,13 @@
-"""A connection to one side of a transfer, which repeats a pipeline until an outage has ended."""
+"""A connection to one side of a transfer, which repeats a pipeline until an outage has ended.
+
+A server that has restarted may have lost keys, and the cursor of a scan means nothing to another
+server. So each new connection is used only once it is known to reach the same data as the first.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import ssl
 import time
 from collections.abc import Sequence
 from typing import Any, Final
@@ -12,6 +17,7 @@ from hiredis import ReplyError
 from ringleader.cli.cluster import resp
 from ringleader.cli.cluster.resp import Command, RespConnection, RespError, packed
 from ringleader.cli.transfer.endpoints import Endpoint
+from ringleader.cli.transfer.redis_server import PROBES, Server, examined
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import TRANSFER_OUTAGE_SECONDS, TRANSFER_SILENCE_SECONDS
 
@@ -34,6 +40,10 @@ def has_error(replies: Sequence[Any]) -> bool:
     return ReplyError in set(map(type, replies))
 
 
+class _NotReady(ConnectionError):
+    """A server has accepted a connection, but cannot be examined yet."""
+
+
 class Client:
     """Sends pipelines to a database of Redis, Valkey or ringleader.
 
@@ -42,50 +52,79 @@ class Client:
 
     Attributes:
         name: "the source" or "the target", with its address.
-        has_expire_time, has_field_expiries: whether the server knows PEXPIRETIME, and HPTTL.
+        server: what the first connection has reached. `open` sets it.
     """
+
+    server: Server
 
     def __init__(self, side: str, endpoint: Endpoint) -> None:
         self.name = f"the {side} at {endpoint}"
-        self.has_expire_time = self.has_field_expiries = False
-        self._endpoint, self._turn = endpoint, 0
-        self._tls = resp.tls(endpoint.ca)
+        self._side, self._endpoint, self._turn = side, endpoint, 0
+        self._tls = endpoint.tls()
         self._connection: RespConnection | None = None
         self._connecting = asyncio.Lock()
         self._database = 0
+        #: The first `run_id` of each host that was reached.
+        self._run_ids: dict[tuple[str, int], str] = {}
 
     async def open(self) -> None:
-        """Connect to any of the hosts, without waiting for the end of an outage.
+        """Connect to any of the hosts, without waiting for one that is down.
 
         Raises:
             UnreachableError: none of them answers.
-            RefusedError: the server does not let this user in, or lists no keys on this port.
+            RefusedError: the server does not let this user in, or is of no use for a transfer.
         """
         for left in reversed(range(len(self._endpoint.hosts))):
             try:
-                probes = [(b"PEXPIRETIME",), (b"HPTTL",), (b"PING",), (b"HELLO",)]
-                _, replies = await self._exchange(b"".join(map(packed, probes)), len(probes))
+                await self._connect()
+                break
+            except _NotReady:
+                await self.confirm()
                 break
             except OSError as error:
                 if not left:
                     raise UnreachableError(
-                        f"{self.name} cannot be reached: {resp.describe_error(error)}"
+                        f"{self.name} cannot be reached: {self._describe(error)}"
                     ) from error
-        known = ["wrong number of arguments" in str(reply) for reply in replies[:2]]
-        self.has_expire_time, self.has_field_expiries = known
-        self._passing_error(replies)
-        if isinstance(hello := replies[-1], list) and b"ringleader" in hello:
-            await self._refuse_second_port()
         if len(self._endpoint.hosts) > 1:
             await self._prefer_leader()
 
-    async def _refuse_second_port(self) -> None:
-        """Refuse the port on which a node seems empty. Only there does SCAN ignore an invalid
-        option. That also tells the port of released nodes, and needs no further right."""
-        if not has_error(await self.run([(b"SCAN", b"0", b"COUNT", b"0")])):
+    async def confirm(self) -> None:
+        """Raise `RefusedError` if the server has changed, as by becoming a replica. That closes no
+        connection."""
+        self._check(examined(await self.run(PROBES)))
+
+    def _check(self, server: Server) -> None:
+        if server.obstacle:
+            raise RefusedError(f"{self.name} {server.obstacle}")
+        if server.master and not self.server.master:
+            raise RefusedError(f"{self.name} has become a replica: use {server.master}")
+
+    def _admit(self, host: tuple[str, int], server: Server) -> None:
+        """Refuse a new connection unless it is the first, or reaches the same data as that."""
+        if not self._run_ids:
+            self.server = server
+        elif not (server.run_id or server.is_ours):
             raise RefusedError(
-                f"{self.name} is a node's second_port, which lists no keys: give its normal port"
+                f"the connection to {self.name} was lost. It may have restarted without its data, "
+                "which only a user with the right to INFO could rule out"
             )
+        run_id = self._run_ids.setdefault(host, server.run_id)
+        if (server.run_id, server.is_ours) != (run_id, self.server.is_ours):
+            raise RefusedError(
+                f"{self.name} has restarted, or another server has taken its address: check that "
+                "it still has all its data"
+            )
+        self._check(server)
+
+    def _describe(self, error: OSError) -> str:
+        if isinstance(cause := error.__cause__, ssl.SSLCertVerificationError):
+            return (
+                f"its certificate is not trusted: {cause.verify_message.rstrip('.')}. "
+                f"--{self._side}-tls-ca names its authority, and --{self._side}-tls-name the host "
+                "that it is for"
+            )
+        return resp.describe_error(error)
 
     async def _prefer_leader(self) -> None:
         """Change to the leader of the first shard if it is among the hosts. It forwards least."""
@@ -101,14 +140,14 @@ class Client:
             self._connection.close()
         self._connection, self._turn = None, self._turn + 1
 
-    async def select(self, database: int) -> bool:
-        """Change to a database, and return whether the server has it."""
+    async def select(self, database: int) -> str:
+        """Change to a database. Return "", or the error with which the server refuses that."""
         if database != self._database:
             (reply,) = await self.run([(b"SELECT", b"%d" % database)])
             if isinstance(reply, ReplyError):
-                return False
+                return str(reply)
             self._database = database
-        return True
+        return ""
 
     async def call(self, *command: bytes) -> Any:
         """Return the reply to one command, or raise `RefusedError` if that is an error."""
@@ -127,7 +166,8 @@ class Client:
 
         Raises:
             UnreachableError: an outage has lasted too long.
-            RefusedError: the server is full or read-only, or no longer lets this user in.
+            RefusedError: the server is full or read-only, has restarted, or no longer lets this
+                user in.
         """
         until_s = None
         while count:
@@ -137,7 +177,7 @@ class Client:
                     return replies
                 self._drop(connection)
             except OSError as error:
-                trouble = resp.describe_error(error)
+                trouble = self._describe(error)
             until_s = until_s or time.monotonic() + TRANSFER_OUTAGE_SECONDS
             if time.monotonic() > until_s:
                 raise UnreachableError(f"{self.name} keeps failing: {trouble}")
@@ -170,16 +210,23 @@ class Client:
             self.close()
 
     async def _connect(self) -> RespConnection:
+        """Connect to the host whose turn it is, and examine it."""
         endpoint = self._endpoint
-        host, port = endpoint.hosts[self._turn % len(endpoint.hosts)]
+        host = endpoint.hosts[self._turn % len(endpoint.hosts)]
         try:
             async with asyncio.timeout(TRANSFER_SILENCE_SECONDS):
                 self._connection = connection = await RespConnection.open(
-                    host, port, user=endpoint.user, password=endpoint.password, tls=self._tls
+                    *host, user=endpoint.user, password=endpoint.password, tls=self._tls
                 )
-                if self._database:
+            data = b"".join(map(packed, PROBES))
+            replies = await connection.pipeline(data, len(PROBES), TRANSFER_SILENCE_SECONDS)
+            if trouble := self._passing_error(replies):
+                raise _NotReady(trouble)
+            self._admit(host, examined(replies))
+            if self._database:
+                async with asyncio.timeout(TRANSFER_SILENCE_SECONDS):
                     await connection.call(b"SELECT", b"%d" % self._database)
-        except (OSError, RespError) as error:
+        except BaseException as error:
             self.close()
             if isinstance(error, RespError):
                 raise RefusedError(f"{self.name} answers: {error}") from error

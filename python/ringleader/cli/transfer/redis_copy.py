@@ -1,23 +1,32 @@
 """Copies the keys of one Redis server to another, and verifies the copy. Either may be ringleader.
 
 One scan of the source copies, and a second scan compares. Only the second reports problems, so a
-key is listed whatever kept it from arriving, also if the source has changed meanwhile.
+key is listed whatever kept it from arriving, also if the source has changed meanwhile. All
+databases are copied before any is compared, because a later one may make the target evict keys.
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import closing
-from typing import Final, NamedTuple
+from typing import Final
 
 from hiredis import ReplyError
 
-from ringleader.cli.transfer import redis_values
+from ringleader.cli.transfer import redis_plan
 from ringleader.cli.transfer.endpoints import Endpoint
-from ringleader.cli.transfer.job import DIFFERENT, MISSING, ONLY_IN_TARGET, Job, Problem, shown
+from ringleader.cli.transfer.job import (
+    DIFFERENT,
+    MISSING,
+    ONLY_IN_TARGET,
+    Job,
+    Problem,
+    check_is_copy,
+    shown,
+)
 from ringleader.cli.transfer.redis_client import Client, for_each, has_error
+from ringleader.cli.transfer.redis_plan import Pair, Sides
 from ringleader.cli.transfer.redis_values import NEVER, Records, Unreadable, read, writing
 from ringleader.errors import RefusedError
 from ringleader.limits import (
@@ -27,100 +36,44 @@ from ringleader.limits import (
     TRANSFER_CLOCK_MS_MAX,
 )
 
-_DATABASES: Final = range(16)
 #: The size that is assumed for a key if the server does not tell.
 _UNKNOWN_BYTES: Final = TRANSFER_BATCH_BYTES // 64
 
 
-class _Sides(NamedTuple):
-    source: Client
-    target: Client
-
-
 async def transfer(source: Endpoint, target: Endpoint, job: Job) -> None:
     """Do a job, and record its results in it."""
-    sides = _Sides(Client("source", source), Client("target", target))
+    sides = Sides(Client("source", source), Client("target", target))
     with closing(sides.source), closing(sides.target):
         for client in sides:
             await client.open()
-        for numbers in await _plan(sides, source.database, target.database, job):
-            for client, number in zip(sides, numbers, strict=True):
-                if not await client.select(number):
-                    raise RefusedError(f"{client.name} has no database {number}")
-            is_empty = not await sides.target.call(b"DBSIZE")
-            await _Database(sides, numbers[0], job, is_empty).transfer()
-
-
-async def _plan(
-    sides: _Sides, source: int | None, target: int | None, job: Job
-) -> list[tuple[int, int]]:
-    """Check both sides, and return the numbers on both sides of each database that has keys."""
-    infos = [await _info(client) for client in sides]
-    for client, info in zip(sides, infos, strict=True):
-        if "cluster_enabled:1" in info and "server_name:ringleader" not in info:
-            raise RefusedError(f"{client.name} is part of a Redis Cluster, which is not supported")
-    named = [number for number in (source, target) if number is not None]
-    used = {*map(int, re.findall(r"^db([0-9]+):", infos[0], re.MULTILINE))}
-    pairs = [(named[0], named[-1])] if named else [(n, n) for n in sorted({*_DATABASES, *used})]
-    sizes = {}
-    for pair in pairs:
-        counts = [await _size(client, number) for client, number in zip(sides, pair, strict=True)]
-        if named and None in counts:
-            side = counts.index(None)
-            raise RefusedError(f"{sides[side].name} has no database {pair[side]}")
-        if None not in counts and any(counts):
-            sizes[pair] = counts
-        elif counts[0]:
-            reason = f"the target has no such database, so {counts[0]:,} keys are not copied"
-            job.problems.append(Problem(pair[0], "*", reason))
-        elif counts[0] is None and pair[0] in used:
-            job.problems.append(Problem(pair[0], "*", "the source refuses to select it"))
-    if not (named or infos[0]):
-        job.warnings.append(
-            "The source refuses INFO, so databases above 15, and those that its user may not "
-            "select, are neither copied nor listed."
-        )
-    if re.search(r"^number_of_libraries:[1-9]", infos[0], re.MULTILINE):
-        job.warnings.append("The source has functions (FUNCTION LIST), which are not copied.")
-    await _compare_clocks(sides, job)
-    full = [f"database {pair[1]} has {it[1]:,} keys" for pair, it in sizes.items() if it[1]]
-    job.begin(not any(counts[0] for counts in sizes.values()), ", ".join(full))
-    return [*sizes]
-
-
-async def _info(client: Client) -> str:
-    """Return the reply to INFO, or "" if the user may not run it, as after `-@dangerous`."""
-    (reply,) = await client.run([(b"INFO",)])
-    return reply.decode(errors="replace") if isinstance(reply, bytes) else ""
-
-
-async def _size(client: Client, database: int) -> int | None:
-    """Return the number of keys in a database, or None if it cannot be selected."""
-    return int(await client.call(b"DBSIZE")) if await client.select(database) else None
-
-
-async def _compare_clocks(sides: _Sides, job: Job) -> None:
-    """Expiries are copied as points in time, so warn if the servers disagree on the time."""
-    times = [(await client.run([(b"TIME",)]))[0] for client in sides]
-    if not has_error(times):
-        source_ms, target_ms = map(redis_values.milliseconds, times)
-        if abs(ahead_ms := target_ms - source_ms) > TRANSFER_CLOCK_MS_MAX:
-            job.warnings.append(
-                f"The clocks differ, so keys expire {abs(ahead_ms) / 1000:,.0f} s "
-                f"{'earlier' if ahead_ms > 0 else 'later'} in the target."
-            )
+        named = [it.database for it in (source, target) if it.database is not None]
+        databases = [_Database(sides, it, job) for it in await redis_plan.plan(sides, named, job)]
+        for database in databases:
+            await database.prepare(is_named=bool(named))
+        job.has_begun = True
+        for database in databases:  # first, because that makes room
+            await database.delete()
+        for database in () if job.only_checks else databases:
+            await database.copy()
+        for database in databases:
+            await database.verify()
+        for client in sides:
+            await client.confirm()
 
 
 class _Database:
-    """The transfer of the database that both sides have selected.
+    """The transfer of one database.
 
     A target that was empty is not read before it is written. It may not exist yet, and ringleader
     then asks its coordinator for each read.
     """
 
-    def __init__(self, sides: _Sides, number: int, job: Job, was_empty: bool) -> None:
+    def __init__(self, sides: Sides, pair: Pair, job: Job) -> None:
         self._source, self._target = self._sides = sides
-        self._number, self._job, self._was_empty = number, job, was_empty
+        self._pair, self._number, self._job = pair, pair.source, job
+        self._was_empty = was_empty = not pair.target_keys
+        #: The keys that only the target had at the start.
+        self._others: set[bytes] = set()
         #: The error that the target gave for each key that it did not take.
         self._refused: dict[bytes, str] = {}
         self._problems: dict[bytes, str] = {}
@@ -129,24 +82,69 @@ class _Database:
         #: Whether a key with an expiry was compared.
         self._has_expiries = False
         #: An expiry that is computed from a time to live is not exact.
-        is_exact = all(client.has_expire_time for client in sides)
+        is_exact = all(client.server.has_expire_time for client in sides)
         self._slack_ms = 0 if is_exact else TRANSFER_CLOCK_MS_MAX
 
-    async def transfer(self) -> None:
-        """Delete, copy and verify, as far as the job asks for that."""
+    async def prepare(self, *, is_named: bool) -> None:
+        """Find the keys that only the target has, if they decide anything. Change nothing."""
+        if self._was_empty or not self._job.resumes or (is_named and not self._job.deletes):
+            return
+        await self._select()
+        await self._scan("looking for other keys", self._note_others, of_target=True)
+        await self._confirm_source()
+        if not is_named:
+            place, naming = f"database {self._pair.target}", f"end the URL with /{self._number}"
+            total = max(self._pair.target_keys, len(self._others))
+            check_is_copy(place, len(self._others), total, naming)
+
+    async def delete(self) -> None:
+        """Delete the keys that `prepare` has found, if the job asks for that."""
+        keys, self._others = [*self._others], set()
+        if not (keys and self._job.deletes):
+            return
+        await self._select()
+        self._job.say(
+            f"Deleting {len(keys):,} of the {self._pair.target_keys:,} keys in database "
+            f"{self._pair.target} of the target, because the source lacks them."
+        )
+        for at in range(0, len(keys), TRANSFER_BATCH_KEYS):
+            some = keys[at : at + TRANSFER_BATCH_KEYS]
+            replies = await self._target.ask(for_each((b"DEL",), some), len(some))
+            self._job.deleted += replies.count(1)
+            self._job.show(at, len(keys), f"database {self._number}: deleting")
+
+    async def copy(self) -> None:
+        """Write the keys that the target lacks, or in which it differs."""
+        await self._select()
+        await self._scan("copying", self._copy)
+
+    async def verify(self) -> None:
+        """Compare both sides, and add what differs to the job's problems."""
         job, before = self._job, self._job.verified
+        await self._select()
         try:
-            if job.deletes:  # first, because that makes room
-                await self._scan("deleting", self._delete, of_target=True)
-            if not job.only_checks:
-                await self._scan("copying", self._copy)
             await self._scan("verifying", self._verify)
             if {*await self._counts()} != {job.verified - before}:
                 await self._scan("looking for other keys", self._list_others, of_target=True)
                 await self._compare_counts()
+            await self._confirm_source()
         finally:
             found = sorted(self._problems.items())
             job.problems += (Problem(self._number, shown(key), reason) for key, reason in found)
+
+    async def _select(self) -> None:
+        for client, number in zip(self._sides, (self._pair.source, self._pair.target), strict=True):
+            if error := await client.select(number):
+                raise RefusedError(f"{client.name} refuses database {number}: {error}")
+
+    async def _confirm_source(self) -> None:
+        """Refuse to rely on what the source has answered, if it has lost its keys or its role."""
+        await self._source.confirm()
+        if self._pair.source_keys and not await self._source.call(b"DBSIZE"):
+            raise RefusedError(
+                f"database {self._number} of {self._source.name} has become empty: check that "
+                "this is intended"
+            )
 
     async def _counts(self) -> list[int]:
         return [await client.call(b"DBSIZE") for client in self._sides]
@@ -213,7 +211,7 @@ class _Database:
         """Write keys. One that the target refuses in part is deleted."""
         if self._expiring is not None:
             self._expiring.update([key for key, it in records.items() if it[1] != NEVER])
-        commands, owners = writing(records)
+        commands, owners = writing(records, self._target.server)
         replies = await self._target.ask(b"".join(commands), len(commands))
         refused: dict[bytes, str] = {}
         for key, reply in zip(owners, replies, strict=True) if has_error(replies) else ():
@@ -262,10 +260,8 @@ class _Database:
 
     # --- keys that only one side has ------------------------------------------------------------
 
-    async def _delete(self, keys: list[bytes]) -> None:
-        others = await _by_existence(self._source, keys, 0)
-        replies = await self._target.run([(b"DEL", key) for key in others])
-        self._job.deleted += replies.count(1)
+    async def _note_others(self, keys: list[bytes]) -> None:
+        self._others.update(await _by_existence(self._source, keys, 0))
 
     async def _list_others(self, keys: list[bytes]) -> None:
         others = await _by_existence(self._source, keys, 0)

@@ -6,6 +6,7 @@ Comparisons ignore the order of a hash or a set, idle times, and a stream's stat
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
@@ -15,6 +16,7 @@ from hiredis import ReplyError
 from ringleader.cli.cluster.resp import Command, packed
 from ringleader.cli.transfer.job import shown
 from ringleader.cli.transfer.redis_client import Client, for_each, has_error
+from ringleader.cli.transfer.redis_server import Server
 from ringleader.limits import TRANSFER_BATCH_BYTES, TRANSFER_PAGE_ITEMS
 
 #: What PEXPIRETIME and PTTL answer for a key without expiry, and for a missing key.
@@ -53,11 +55,13 @@ class Group:
 
 @dataclass
 class Stream:
-    """A stream: the fields and values of each entry, the highest id it ever had, and its groups."""
+    """A stream: the fields and values of each entry, the highest id it ever had, its groups, and
+    the number of entries that it has ever had."""
 
     entries: dict[_Id, list[bytes]]
     last_id: _Id
     groups: dict[bytes, Group]
+    added: int = field(compare=False)
 
 
 @dataclass(eq=False)
@@ -83,7 +87,7 @@ async def read(client: Client, keys: Sequence[bytes], lasting: Sequence[bytes] =
     `lasting` are further keys. They are known not to expire, which saves a command for each.
     """
     data = packed((b"MGET", *keys, *lasting))
-    if client.has_expire_time:
+    if client.server.has_expire_time:
         data += for_each((b"PEXPIRETIME",), keys)
         strings, *expiries = await client.ask(data, 1 + len(keys))
     else:
@@ -158,7 +162,7 @@ def _any(client: Client, key: bytes) -> _Reading[Value | None]:
         case b"set":
             return set((yield from _scan(b"SSCAN", key)))
         case b"hash":
-            return (yield from _hash(key, client.has_field_expiries))
+            return (yield from _hash(key, client.server.has_field_expiries))
         case b"zset":
             scores = _pairs((yield from _scan(b"ZSCAN", key)))
             return SortedSet((member, float(score)) for member, score in scores.items())
@@ -208,9 +212,11 @@ def _stream(key: bytes) -> _Reading[Stream]:
         pending = {at: Pending(who, count, idle_ms) for at, (who, idle_ms, count) in rows.items()}
         consumers = {_pairs(it)[b"name"] for it in (yield b"XINFO", b"CONSUMERS", key, name)}
         groups[name] = Group(_id(about[b"last-delivered-id"]), consumers, pending)
-    last_id = _id(_pairs((yield b"XINFO", b"STREAM", key))[b"last-generated-id"])
+    about = _pairs((yield b"XINFO", b"STREAM", key))
+    last_id = _id(about[b"last-generated-id"])
     rows = yield from _by_id((b"XRANGE", key), (_text(last_id), b"COUNT"))
-    return Stream({at: fields for at, (fields,) in rows.items()}, last_id, groups)
+    added = max(about.get(b"entries-added", 0), len(rows))
+    return Stream({at: fields for at, (fields,) in rows.items()}, last_id, groups, added)
 
 
 def _by_id(head: Command, tail: Command) -> _Reading[dict[_Id, list[Any]]]:
@@ -236,7 +242,7 @@ def _text(entry_id: _Id) -> bytes:
 # --- writing -----------------------------------------------------------------------------------
 
 
-def writing(records: Records) -> tuple[list[bytes], list[bytes]]:
+def writing(records: Records, target: Server) -> tuple[list[bytes], list[bytes]]:
     """Return encoded commands that replace whatever these keys hold, and the key of each command.
 
     They are safe to repeat as a whole. Plain SETs come first, because a node is fastest when it
@@ -250,13 +256,13 @@ def writing(records: Records) -> tuple[list[bytes], list[bytes]]:
         else:
             others.append(key)
     for key in others:
-        for command in _writing(key, *records[key]):
+        for command in _writing(key, *records[key], target):
             commands.append(packed(command))
             owners.append(key)
     return commands, owners
 
 
-def _writing(key: bytes, value: Value, expiry: int) -> Iterator[Command]:
+def _writing(key: bytes, value: Value, expiry: int, target: Server) -> Iterator[Command]:
     if isinstance(value, Unreadable):
         return
     if isinstance(value, bytes):
@@ -265,6 +271,8 @@ def _writing(key: bytes, value: Value, expiry: int) -> Iterator[Command]:
     yield b"DEL", key
     if isinstance(value, Stream):
         yield from _writing_stream(key, value)
+        if target.estimates_lag:
+            yield from _writing_counters(key, value)
     else:
         name, items = _items(value)
         yield from ((name, key, *page) for page in _pages(items))
@@ -315,3 +323,16 @@ def _writing_stream(key: bytes, stream: Stream) -> Iterator[Command]:
             yield b"XCLAIM", key, name, it.consumer, b"0", _text(at), *state, b"FORCE", b"JUSTID"
     for page in _pages((_text(at),) for at in deleted):
         yield b"XDEL", key, *page
+
+
+def _writing_counters(key: bytes, stream: Stream) -> Iterator[Command]:
+    """Redis takes a group's lag to be the entries added minus the entries read. It calls the lag
+    unknown if an entry after the group's position was deleted, as a placeholder may be. These
+    counters are exact for the entries that are left, so the highest deleted id is set back."""
+    if stream.last_id != (0, 0):
+        counters = b"ENTRIESADDED", b"%d" % stream.added, b"MAXDELETEDID", b"0-1"
+        yield b"XSETID", key, _text(stream.last_id), *counters
+    ids = sorted(stream.entries) if stream.groups else []
+    for name, group in stream.groups.items():
+        count = stream.added - len(ids) + bisect_right(ids, group.last_id)
+        yield b"XGROUP", b"SETID", key, name, _text(group.last_id), b"ENTRIESREAD", b"%d" % count

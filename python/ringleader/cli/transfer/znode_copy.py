@@ -3,28 +3,38 @@
 Both trees are read into memory, which the lock service needs for them anyway. A znode's ACL might
 forbid creating its children or reading it back. So it belongs to the transfer's own user until the
 data is verified, and gets its ACL last.
+
+Each side is used through one session. A server refuses a session that has seen newer data than its
+own, so a side that has lost data ends the transfer.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
-from ringleader.cli.cluster import resp
 from ringleader.cli.transfer.endpoints import Endpoint
-from ringleader.cli.transfer.job import DIFFERENT, MISSING, ONLY_IN_TARGET, Job, Problem, shown
+from ringleader.cli.transfer.job import (
+    DIFFERENT,
+    MISSING,
+    ONLY_IN_TARGET,
+    Job,
+    Problem,
+    check_is_copy,
+    shown,
+)
 from ringleader.errors import CellError, LimitError, RefusedError, RingleaderError
 from ringleader.limits import (
     CELL_PATH_BYTES_MAX,
     TRANSFER_BATCH_ZNODES,
     TRANSFER_OUTAGE_SECONDS,
     TRANSFER_REQUEST_BYTES_MAX,
-    TRANSFER_SEQUENCE_MAX,
     TRANSFER_SILENCE_SECONDS,
 )
-from ringleader.locks import jute
+from ringleader.locks import claims, jute
 from ringleader.locks.jute import INT, Code, Op
 from ringleader.locks.options import Options
 from ringleader.locks.protocol import calls, znodes
@@ -33,6 +43,7 @@ from ringleader.locks.protocol.session import Session
 from ringleader.locks.protocol.steps import Steps
 from ringleader.locks.session import finish, opened, run
 from ringleader.services.locks import acl, quotas
+from ringleader.services.locks.tree import SEQUENCE_RESTART
 
 _T = TypeVar("_T")
 _SYSTEM: Final = b"/zookeeper"
@@ -42,6 +53,9 @@ _OPEN: Final = frozenset([(_ALL_RIGHTS, b"world", b"anyone")])
 _FILLER: Final = b"ringleader-sequence"
 #: Fillers in one transaction, which may have 1,000 operations.
 _FILLERS_MAX: Final = 250
+#: The length of a SHA-1 hash in Base64. The lock service knows no other hash of passwords.
+_DIGEST_BYTES: Final = 28
+_ELSEWHERE: Final = "end the URL with the path of the subtree that you want"
 
 
 @dataclass(slots=True)
@@ -96,9 +110,11 @@ class _Side:
     def read(self) -> _Tree:
         """Read the whole tree, which is empty if its root does not exist."""
         tree: _Tree = {}
-        paths, done = [b""], 0
-        self.ask([calls.sync()])
-        while some := paths[done : done + TRANSFER_BATCH_ZNODES]:
+        queue, done = [b""], 0
+        self.ask([sync := calls.sync()])
+        if sync.code:
+            raise RefusedError(f"{self.error_of(sync)} to `sync`, so its znodes may be out of date")
+        while some := queue[done : done + TRANSFER_BATCH_ZNODES]:
             reads = [
                 (Call(Op.GET_DATA, at, NO_WATCH), Call(Op.GET_ACL, at), _listing(at))
                 for at in map(self.path, some)
@@ -110,11 +126,23 @@ class _Side:
                         tree[path] = _Znode(trouble=self.error_of(failed))
                     continue
                 tree[path] = _parsed(data.result(), rights.result())
+                tree[path].is_ephemeral |= self.session.is_ours and _is_placeholder(path)
                 children = (path + b"/" + name for name in sorted(listing.result().strings()))
-                paths += (each for each in children if self.path(each) != _SYSTEM)
+                queue += (each for each in children if self.path(each) != _SYSTEM)
             done += len(some)
             self._job.show(0, 0, f"reading {self.name}, {done:,} znodes")
         return tree
+
+    def texts(self, wanted: Sequence[bytes]) -> list[str]:
+        """Return the data at each of these paths of the server, or "" where none can be read."""
+        self.ask(reads := [Call(Op.GET_DATA, path, NO_WATCH) for path in wanted])
+        return ["" if call.code else shown(call.result().buffer() or b"") for call in reads]
+
+
+def _is_placeholder(path: bytes) -> bool:
+    """Return whether a znode of the lock service only keeps a lock taken during its lock-delay."""
+    name = path.rpartition(b"/")[2]
+    return name.startswith(claims.DELAYED) and bool(claims.among([name]))
 
 
 def _listing(path: bytes) -> Call:
@@ -125,7 +153,7 @@ def _parsed(data: jute.Reader, rights: jute.Reader) -> _Znode:
     value, stat = data.buffer(), data.stat()
     entries = [(rights.int32(), rights.string(), rights.string()) for _ in range(rights.int32())]
     # `cversion` counts the creations and the deletions of children, and a sequence only the former.
-    sequence = (stat.cversion + stat.children) // 2
+    sequence = (stat.cversion + stat.children) % 2**32 // 2
     return _Znode(value, frozenset(entries), sequence, stat.owner != 0)
 
 
@@ -139,7 +167,7 @@ def _credential(endpoint: Endpoint) -> bytes:
 def _session(name: str, endpoint: Endpoint, *credentials: bytes) -> Iterator[Session]:
     options = Options(
         [*endpoint.hosts], b"", TRANSFER_SILENCE_SECONDS, TRANSFER_OUTAGE_SECONDS, None,
-        resp.tls(endpoint.ca), credentials=tuple(filter(None, credentials)),
+        endpoint.tls(), credentials=tuple(filter(None, credentials)),
     )  # fmt: skip
     try:
         session = opened(options, TRANSFER_SILENCE_SECONDS)
@@ -166,7 +194,7 @@ def transfer(source: Endpoint, target: Endpoint, job: Job) -> None:
             _Side("the source", reading, roots[0], job),
             _Side("the target", writing, roots[1], job),
         )
-        _Copy(*sides, own or also, job).transfer()
+        _Copy(*sides, own or also, job).transfer(is_named=roots != (b"/", b"/"))
 
 
 class _Copy:
@@ -180,15 +208,20 @@ class _Copy:
         self._first_acl = acl.encode([(_ALL_RIGHTS, b"digest", identity)] if owner else _OPEN)
         #: Why a write to a znode has failed.
         self._refused: dict[bytes, str] = {}
+        #: The top-level znodes of the target that are no part of the transfer.
+        self._spared: set[bytes] = set()
 
-    def transfer(self) -> None:
+    def transfer(self, *, is_named: bool) -> None:
         """Delete, copy and verify, as far as the job asks for that."""
         job, wanted, found = self._job, self._source.read(), self._target.read()
         if not wanted or wanted[b""].trouble:
             why = wanted[b""].trouble if wanted else "the source has no such znode"
             raise RefusedError(f"{shown(self._source.path(b''))}: {why}")
         content = f"{shown(self._target.path(b''))} has data or children"
-        job.begin(_is_empty(wanted), "" if _is_empty(found) else content)
+        job.check_target(_is_empty(wanted), "" if _is_empty(found) else content, _ELSEWHERE)
+        if not (is_named or _is_empty(wanted)):
+            self._spare_other_applications(wanted, found)
+        job.has_begun = True
         if not job.only_checks:
             if job.deletes:
                 self._delete(wanted, found)
@@ -197,6 +230,26 @@ class _Copy:
             wanted, found = self._source.read(), self._target.read()
             self._set_acls(wanted, found)
         self._verify(wanted, found)
+
+    def _spare_other_applications(self, wanted: _Tree, found: _Tree) -> None:
+        """Leave the top-level znodes that the source lacks alone, and refuse to resume in one that
+        does not look like an earlier copy."""
+        totals = Counter(map(_top, found))
+        for top, count in Counter(map(_top, _only_in_target(wanted, found))).items():
+            if top not in wanted:
+                self._spared.add(top)
+            elif self._job.resumes:
+                check_is_copy(shown(top), count, totals[top], f"end the URL with {shown(top)}")
+        if self._spared:
+            names = ", ".join(map(shown, sorted(self._spared)))
+            self._job.warnings.append(
+                f"The source lacks these, so the target keeps them: {names}. "
+                "If an earlier run has copied them, delete them yourself."
+            )
+
+    def _others(self, wanted: _Tree, found: _Tree) -> list[bytes]:
+        """Return the znodes that the target should not have, with parents first."""
+        return [path for path in _only_in_target(wanted, found) if _top(path) not in self._spared]
 
     def _send(self, writes: dict[bytes, Call], step: str, harmless: int = Code.OK) -> int:
         """Send a write for each of some znodes, and return how many have succeeded. `harmless` is
@@ -207,7 +260,11 @@ class _Copy:
         return len(writes) - len(failed)
 
     def _delete(self, wanted: _Tree, found: _Tree) -> None:
-        others = reversed(_only_in_target(wanted, found))
+        if others := self._others(wanted, found)[::-1]:
+            self._job.say(
+                f"Deleting {len(others):,} of the {len(found):,} znodes in "
+                f"{shown(self._target.path(b''))} of the target, because the source lacks them."
+            )
         writes = {at: Call(Op.DELETE, self._target.path(at), ANY_VERSION) for at in others}
         self._job.deleted += self._send(writes, "deleting", Code.NO_NODE)
 
@@ -236,10 +293,23 @@ class _Copy:
         self._job.copied += self._send(writes, "copying", Code.NODE_EXISTS)
 
     def _advance_sequences(self, wanted: _Tree, found: _Tree) -> None:
-        """Make new sequential children follow those that the source has ever had. No request sets
-        that number, so children are created and deleted until it is reached."""
+        """Make new sequential children follow those that the source has ever had."""
         gaps = {at: wanted[at].sequence - it.sequence for at, it in found.items() if at in wanted}
-        gaps = {at: gap for at, gap in gaps.items() if 0 < gap <= TRANSFER_SEQUENCE_MAX}
+        if self._target.session.is_ours:
+            # A high number may have started again at 0, which no stat shows.
+            writes = {
+                at: Call(Op.ADVANCE, self._target.path(at), INT.pack(wanted[at].sequence))
+                for at, gap in gaps.items()
+                if gap > 0 or wanted[at].sequence > SEQUENCE_RESTART
+            }
+            self._send(writes, "advancing sequence numbers", Code.UNIMPLEMENTED)
+            gaps = {at: gaps[at] for at, call in writes.items() if call.code == Code.UNIMPLEMENTED}
+        most = self._job.sequence_gap_max
+        self._fill({at: gap for at, gap in gaps.items() if 0 < gap <= most})
+
+    def _fill(self, gaps: dict[bytes, int]) -> None:
+        """Advance sequence numbers by creating and deleting children. ZooKeeper has no other way,
+        and neither has the lock service below feature level 7."""
         done, total = 0, sum(gaps.values())
         for path, gap in gaps.items():
             filler = jute.buffer(calls.child(self._target.path(path), _FILLER))
@@ -273,17 +343,76 @@ class _Copy:
         job, source = self._job, self._source
         problems = {}
         for path, node in wanted.items():
-            if reason := _left_out(node) or _difference(node, found.get(path)):
+            if reason := _left_out(node) or self._difference(node, found.get(path)):
                 problems[source.path(path)] = self._refused.get(path, reason)
             else:
                 job.verified += 1
-        for path in _only_in_target(wanted, found):
+        for path in self._others(wanted, found):
             problems[source.path(path)] = self._refused.get(path, ONLY_IN_TARGET)
-        if source.path(b"") == b"/":
-            source.ask([listing := _listing(quotas.ROOT)])
-            for name in () if listing.code else listing.result().strings():
-                problems[calls.child(quotas.ROOT, name)] = "quotas are not copied"
-        job.problems += (Problem(None, shown(at), why) for at, why in sorted(problems.items()))
+        listed = [*problems.items(), *self._quota_problems()]
+        job.problems += (Problem(None, shown(at), why) for at, why in sorted(listed))
+        if source.session.is_ours:
+            self._warn_of_lock_delays(wanted)
+        if not job.only_checks:
+            job.warnings.append(
+                "No client can tell containers and TTL znodes from others, so any that the source "
+                "has are persistent in the target."
+            )
+
+    def _difference(self, node: _Znode, other: _Znode | None) -> str:
+        """Return how a znode of the target differs from that of the source, or ""."""
+        if other is None or other.trouble:
+            return other.trouble if other else MISSING
+        if node.data != other.data or other.is_ephemeral:
+            return DIFFERENT
+        if why := _hides_acl(node):
+            return f"its ACL is not copied, because {why}"
+        if node.acl != other.acl:
+            return "its ACL differs"
+        is_ours = self._target.session.is_ours
+        if is_ours and any(len(it) > _DIGEST_BYTES for it in _hashes(node)):
+            return "no password matches its ACL in the target, because the hash is not SHA-1"
+        if (gap := node.sequence - other.sequence) <= 0:
+            return ""
+        why = f"its next sequential child gets the number {other.sequence}, not {node.sequence}"
+        if gap > self._job.sequence_gap_max and not (is_ours and self._job.only_checks):
+            upgrade = "run `ringleader cluster upgrade --finish`, or " * is_ours
+            why += f": {upgrade}give --resume --sequence-gap-max {gap}, which may take long"
+        return why
+
+    def _quota_problems(self) -> Iterator[tuple[bytes, str]]:
+        """Yield each quota that limits some part of the source's tree, unless the target has it."""
+        source, root = self._source, self._source.path(b"")
+        system = _Side(source.name, source.session, quotas.ROOT, self._job).read()
+        for path, node in system.items():
+            there = subtree = path.removesuffix(quotas.LIMITS) or b"/"
+            if calls.is_within(subtree, root):
+                there = self._target.path(subtree.removeprefix(root.rstrip(b"/")))
+            elif not calls.is_within(root, subtree):
+                continue
+            if node.trouble:
+                self._job.warnings.append(
+                    f"Any quotas in {shown(subtree)} are not copied, and cannot be listed, because "
+                    f"{node.trouble}."
+                )
+            elif path.endswith(quotas.LIMITS):
+                limits = shown(node.data or b"")
+                if self._target.texts([quotas.ROOT + there + quotas.LIMITS]) != [limits]:
+                    yield subtree, f"its quota is not copied: set {limits} in the target"
+
+    def _warn_of_lock_delays(self, wanted: _Tree) -> None:
+        """A lock-delay is no data of a znode, and only the lock service has it."""
+        locks = [self._source.path(at) for at, node in wanted.items() if node.sequence]
+        delays = self._source.texts([claims.DELAY + lock for lock in locks])
+        if names := [shown(lock) for lock, delay in zip(locks, delays, strict=True) if delay]:
+            self._job.warnings.append(
+                f"The lock-delays of {len(names):,} locks, such as {names[0]}, are not copied."
+            )
+
+
+def _top(path: bytes) -> bytes:
+    """Return the top-level znode that a path of a `_Tree` is in."""
+    return b"/".join(path.split(b"/", 2)[:2])
 
 
 def _is_empty(tree: _Tree) -> bool:
@@ -295,27 +424,17 @@ def _left_out(node: _Znode) -> str:
     return "it is ephemeral, so its client must create it" if node.is_ephemeral else node.trouble
 
 
+def _hashes(node: _Znode) -> set[bytes]:
+    """Return the hashes of passwords in the ACL of a znode."""
+    return {name.rpartition(b":")[2] for _, scheme, name in node.acl if scheme == b"digest"}
+
+
 def _hides_acl(node: _Znode) -> str:
     """Return why the ACL of a znode lacks the hash of a password, or ""."""
-    hashes = {name.rpartition(b":")[2] for _, scheme, name in node.acl if scheme == b"digest"}
+    hashes = _hashes(node)
     if b"x" in hashes:
         return "the source shows it only with the right ADMIN"
     return "it names a user of the cluster without a password's hash" if b"*" in hashes else ""
-
-
-def _difference(node: _Znode, other: _Znode | None) -> str:
-    """Return how a znode of the target differs from that of the source, or ""."""
-    if other is None or other.trouble:
-        return other.trouble if other else MISSING
-    if node.data != other.data or other.is_ephemeral:
-        return DIFFERENT
-    if why := _hides_acl(node):
-        return f"its ACL is not copied, because {why}"
-    if node.acl != other.acl:
-        return "its ACL differs"
-    if node.sequence > other.sequence:
-        return f"its next sequential child gets the number {other.sequence}, not {node.sequence}"
-    return ""
 
 
 def _only_in_target(wanted: _Tree, found: _Tree) -> list[bytes]:
