@@ -32,6 +32,7 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.rejoin import DONE, JOIN, LEAVE, WAIT
 from ringleader.runtime.lifecycle.refetch_wait import RefetchWaiter
+from ringleader.runtime.membership.map import bootstrap
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.routing.claims import encode_claims
 from ringleader.storage import layout
@@ -405,6 +406,40 @@ def test_a_log_is_kept_while_the_other_stops_or_has_failed(tmp_path: Path) -> No
         assert "full or failed: n2" in str(waiter.waiting)
 
     asyncio.run(look())
+
+
+@pytest.mark.parametrize(
+    ("nodes", "trouble", "words"),
+    [
+        (2, "full", "(disk full or failed: n2, so free up space there"),
+        (3, "full", "the cluster map (disk full or failed: n2, so free up space there"),
+        (3, "stopping", "(down or without data: n2)"),
+        (3, "leaderless", "shard 0, 1 (they have no leader)"),
+    ],
+)
+def test_a_damaged_node_restarts_only_if_it_can_then_refetch(
+    tmp_path: Path, nodes: int, trouble: str, words: str
+) -> None:
+    def look(node: Node) -> None:
+        admission, peers, troubles = node.admission, node.peers, {trouble}
+        map = bootstrap.initial_map(config(nodes), {"n1": admission.disks.id}, b"key")
+        admission.use(map, node.config)
+        admission.has_adopted_map, admission.disks.damage = True, "its log is damaged"
+        (tmp_path / "n1/log/0.log").touch()
+        peers.has_data = peers.connected = lambda name: True
+        peers.draining = lambda name: name == "n2" and "stopping" in troubles
+        peers.abouts = lambda: {"n2": About(no_room="full" in troubles)}
+        claims = [(0, TERM), (1, TERM)]
+        node.router.leaders.learn_claims("n2", [] if trouble == "leaderless" else claims)
+        admission._refetch_if_lost()
+        assert not admission.restart.is_set()
+        assert words in str(node.waiting)
+        troubles.clear()
+        node.router.leaders.learn_claims("n2", claims)
+        admission._refetch_if_lost()
+        assert admission.must_refetch
+
+    Boot(tmp_path / "n1", nodes=nodes).run(look)
 
 
 def test_a_waiting_node_has_the_metrics_of_its_services(tmp_path: Path) -> None:

@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from ringleader.errors import IdentityError, RingleaderError, SettingError, StorageError
+from ringleader.runtime import refetch_check
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir import disks, identity, level, prior_cluster
@@ -52,7 +53,7 @@ def unfetchable_group(config: ClusterConfig, name: str, directory: Path) -> Shar
     single = [it for it in config.groups_of(name) if it.is_open and len(it.replicas) < 2]
     if found := next((it for it in single if not it.database), None):
         return found
-    has_log = bool(single) and any((directory / "log").glob("[!.]*.log"))
+    has_log = bool(single) and refetch_check.has_log(directory)
     saved = map_file.read(directory) if has_log else None
     return next((it for it in single if saved and it.number in saved.held), None)
 
@@ -137,6 +138,7 @@ class Admission:
         self.must_refetch = self._is_in_map = False
         self.discard_shared: Callable[[], None] = lambda: None
         self._listens_until_s = math.inf
+        self._map: ClusterMap | None = None
         #: The evidence that this node belonged to a prior cluster, or "".
         self._evidence = ""
         if is_new or self.refetch.incarnation:
@@ -177,7 +179,7 @@ class Admission:
         A node that joined the running cluster must keep the directory whose id the map records. An
         initial member that shares no group with another node is accepted with any directory.
         """
-        self.config = config
+        self.config, self._map = config, map
         groups = [*config.layout.shards, *([config.cell] if config.cell else [])]
         sharing = {name for group in groups if len(group.replicas) > 1 for name in group.replicas}
         self.disks.pinned = {name for name, node in map.nodes.items() if node.has_joined}
@@ -269,7 +271,8 @@ class Admission:
             fetched = self._shared_groups()
         lacking = rejoin.groups_without_quorum(self.name, fetched, self._peers.has_data)
         if not lacking:
-            return why
+            is_due = self.disks.state == disks.LOST and self.can_refetch
+            return f"{why}; {more}" if is_due and (more := self._refetch_obstacle()) else why
         why = f"{why}; {rejoin.describe(lacking, fetched)}"
         if self.config.epoch and self.level.active >= level.RECOVERY:
             why += ". If their data is lost for good, use `ringleader cluster recover`"
@@ -441,9 +444,17 @@ class Admission:
             return  # the cluster file may name other replicas
         has_data = self._peers.has_data
         lacking = rejoin.groups_without_quorum(self.name, self._shared_groups(), has_data)
-        if not lacking and any(map(has_data, self._peers.names)):
+        if not lacking and any(map(has_data, self._peers.names)) and not self._refetch_obstacle():
             self.must_refetch = True
             self.restart.set()
+
+    def _refetch_obstacle(self) -> str | None:
+        """Return what a refetch would wait for after the restart, or None."""
+        is_bootstrapped = self.services.is_bootstrapped
+        groups = [it for it in self._shared_groups() if self._map or is_bootstrapped(it.number)]
+        led = self._registry.router.leaders.led_by_peers()
+        has_log = refetch_check.has_log(self.directory)
+        return refetch_check.obstacle(self._peers, groups, self._map, led, has_log=has_log)
 
     @property
     def _blocks_first_map(self) -> bool:

@@ -27,7 +27,7 @@ could answer from an old configuration.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from ringleader.consensus.driver import Outcome
@@ -149,10 +149,15 @@ def groups_without_quorum(
     return found
 
 
-def describe(lacks: Mapping[int, Iterable[str]], layouts: Iterable[ShardLayout] = ()) -> str:
+def describe(
+    lacks: Mapping[int, Iterable[str]],
+    layouts: Iterable[ShardLayout] = (),
+    full: Collection[str] = (),
+) -> str:
     """Describe for an operator which groups a node waits for, and which nodes they miss.
 
     `lacks` is a result of `groups_without_quorum`. `layouts` tells which groups are databases.
+    `full` has the nodes that are up, but whose disks are full or have failed.
     """
     databases = {it.number: it.database for it in layouts if it.database and it.number in lacks}
     shards = [str(number) for number in sorted(lacks.keys() - databases) if number < SHARDS_MAX]
@@ -162,8 +167,12 @@ def describe(lacks: Mapping[int, Iterable[str]], layouts: Iterable[ShardLayout] 
     groups += [it.title for number, it in RESERVED_GROUPS.items() if number in lacks]
     if SHARDS_MAX in lacks:
         groups.append("the cluster map")
-    down = ", ".join(sorted({name for names in lacks.values() for name in names}))
-    why = f"down or without data: {down}" if down else "they have no leader"
+    missed, reasons = {name for names in lacks.values() for name in names}, []
+    if down := ", ".join(sorted(missed.difference(full))):
+        reasons.append(f"down or without data: {down}")
+    if short := ", ".join(sorted(missed.intersection(full) if missed else full)):
+        reasons.append(f"disk full or failed: {short}, so free up space there, or repair the disk")
+    why = "; ".join(reasons if missed else ["they have no leader", *reasons])
     return f"it waits for the other replicas of {' and '.join(groups)} ({why})"
 
 

@@ -3,9 +3,7 @@
 Meanwhile the node votes in no group, and tells its peers so. Of two nodes that are started with
 --refetch, the one that stopped later therefore cannot count on the other. The node shows no disk
 id, so that its peers keep the old one: a start without --refetch, on the old disk, undoes it all.
-
-A node with a log waits for all its groups. A node without one has nothing to discard. It begins as
-soon as it can fetch one group, so that a group that is lost for good does not block the others.
+`refetch_check` has the rule for the end of the wait.
 """
 
 from __future__ import annotations
@@ -17,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from ringleader.runtime import refetch_check
 from ringleader.runtime.admission import QUIET_WAIT_S, has_other_copies, unfetchable_group
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
@@ -24,8 +23,7 @@ from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.lifecycle import name_wait
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
-from ringleader.runtime.membership.map.effective import config_at_start, layout_of, stored_map
+from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.logs import Logger
@@ -36,7 +34,7 @@ from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
-from ringleader.runtime.service import Service, is_shard
+from ringleader.runtime.service import Service
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.runtime.start import waiting_ports, waiting_status
 
@@ -67,21 +65,13 @@ class RefetchWaiter:
         self._services.check_groups(config)
         config.check_identity(directory, name, host.random_bytes)
         self._services.open(written, name, directory)
-        map = stored_map(directory, refetch=True)
+        self._map = map = stored_map(directory, refetch=True)
         self.groups = [
             group
             for group in config.groups_of(name)
             if has_other_copies(group) and (map or self._services.is_bootstrapped(group.number))
         ]
-        #: The groups that may have only two voters, as a move may have removed the third.
-        self._pairs = {group.number for group in self.groups if len(group.replicas) == 2} | {
-            number
-            for number, group in (map.groups.items() if map else ())
-            if len(group.replicas) == 3 and group.move and group.move.target is None
-        }
-        #: The map group assigns new replica ids, so it needs a quorum too.
-        self._map_group = [layout_of(map.groups[MAP_GROUP])] if map else []
-        self.has_log = any((directory / "log").glob("[!.]*.log"))
+        self.has_log = refetch_check.has_log(directory)
         #: Whether the node has decided on this refetch by itself.
         self.is_automatic = False
         self._has_begun = bool(Refetch(directory, starts_over=True).shards)
@@ -128,13 +118,6 @@ class RefetchWaiter:
         else:
             self._led.pop(peer, None)
 
-    def _is_dependable(self, name: str) -> bool:
-        """Return whether a peer has its data and is not stopping.
-
-        A peer that is stopping may be about to discard its data too.
-        """
-        return self.peers.has_data(name) and not self.peers.draining(name)
-
     @property
     def waiting(self) -> str | None:
         """The reason why this node may not yet discard its log and fetch its data again.
@@ -142,33 +125,10 @@ class RefetchWaiter:
         The text also tells the operator how to return to the old data. The result is None if the
         node may begin.
         """
-        lacking = rejoin.groups_without_quorum(self.own.name, self.groups, self._is_dependable)
-        # A peer also claims to have its data if its disk has failed, or if its release cannot say
-        # otherwise. So only a leader proves that a quorum works. But a group of two has no leader
-        # now, and only the leaders of shards send claims.
         led = {number for numbers in self._led.values() for number in numbers}
-        full = {name for name, about in self.peers.abouts().items() if about and about.no_room}
-        healthy = {name for name in self.peers.names if self._is_dependable(name)} - full
-        for group in self.groups:
-            if group.number in self._pairs or not is_shard(group.number):
-                if self.has_log:
-                    lacking |= rejoin.groups_without_quorum(
-                        self.own.name, [group], healthy.__contains__
-                    )
-                continue
-            if group.number not in led:
-                lacking.setdefault(group.number, [])
-            elif not self.has_log:
-                return None
-        if self.has_log and not lacking:
-            lacking = rejoin.groups_without_quorum(
-                self.own.name, self._map_group, healthy.__contains__
-            )
-        if not lacking or (not self.has_log and len(lacking) < len(self.groups)):
+        why = refetch_check.obstacle(self.peers, self.groups, self._map, led, has_log=self.has_log)
+        if why is None:
             return None
-        why = rejoin.describe(lacking, self.groups)
-        if full:
-            why += f"; disk full or failed: {', '.join(sorted(full))}"
         if self.is_automatic:
             return f"it has lost its data, and {why}"
         option = "refetch=" if self.config.is_embedded else "--refetch"

@@ -147,6 +147,10 @@ class LeaderCache:
         claim = self._claims.get(number)
         return claim[1] if claim is not None else self.nodes_of_shard[number][0]
 
+    def led_by_peers(self) -> set[int]:
+        """Return the shards that any connected peer claims to lead."""
+        return {it for name, led in self._led.items() if self.peers.connected(name) for it in led}
+
     def claimed_term(self, number: int) -> int:
         """Return the term in which a node last announced that it leads a shard, or else 0."""
         claim = self._claims.get(number)
