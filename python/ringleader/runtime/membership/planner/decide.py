@@ -402,7 +402,14 @@ class _Draft:
         elif (node := validate.existing_node(map, name)).leaving:
             self.job = self._leaving_job(name).id
         else:
-            yield from self._balance(self._mark_leaving(node, "remove", f"remove {name}"))
+            job = self._mark_leaving(node, "remove", f"remove {name}")
+            # A group of two has no majority, so its replicas could not be lowered beforehand.
+            if is_gone and any(
+                name in it.nodes and len(it.nodes) == 2 for it in map.groups.values()
+            ):
+                self.map, notes = recovery.with_fitting_policies(self.map)
+                self.notes += notes
+            yield from self._balance(job)
 
     def _recover(self, request: requests.Recover) -> Steps[None]:
         """Give each group without a majority to its best survivor, and remove the lost nodes."""

@@ -139,6 +139,15 @@ def shortage(
     return dict((Counter(replicas) - Counter(node.dc for node in nodes)).items())
 
 
+def fitting_replicas(
+    replicas: int | Mapping[str, int], nodes: Sequence[NodeDescriptor]
+) -> int | dict[str, int]:
+    """Return as many of these replicas as the nodes can hold. That may be none at all."""
+    if isinstance(replicas, int):
+        return min(replicas, len(nodes))
+    return dict(Counter(replicas) & Counter(node.dc for node in nodes))
+
+
 def nodes_after_move(group: GroupDescriptor) -> tuple[str, ...]:
     """Return the nodes that will hold a group once its current replica move, if any, has ended."""
     move = group.move
@@ -182,6 +191,10 @@ def balanced_goals(
     planned = [shard.goal or names for shard, names in zip(shards, held, strict=True)]
     sets = yield from placed(nodes, planned, policy.replicas)
     if sets != planned != held:
+        sets = yield from placed(nodes, held, policy.replicas)
+    is_shrinking = any(len(names) > total_replicas(policy.replicas) for names in held)
+    if is_shrinking and not all(observed.has_majority(names) for names in sets):
+        nodes = _spared(nodes, observed.down, policy.replicas)
         sets = yield from placed(nodes, held, policy.replicas)
     sets = yield from ordered(map.nodes, sets, policy.leaders)
     goals = {shard.number: names for shard, names in zip(shards, sets, strict=True)}

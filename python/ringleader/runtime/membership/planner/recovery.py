@@ -12,7 +12,6 @@ again empty.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterable
 from math import ceil
 from typing import Final
@@ -177,17 +176,13 @@ def with_fitting_policies(map: ClusterMap) -> tuple[ClusterMap, list[str]]:
     def fit(replicas: int | dict[str, int], key: str) -> int | dict[str, int]:
         if not goal.shortage(replicas, nodes):
             return replicas
-        if isinstance(replicas, int):
-            before = str(replicas)
-            replicas = max(1, len(nodes))
-        else:
-            before = ",".join(f"{dc}={count}" for dc, count in replicas.items())
-            replicas = dict(Counter(replicas) & Counter(node.dc for node in nodes)) or replicas
         notes.append(
             "too few nodes remain, so there are fewer replicas: add nodes, and then run "
-            f"`ringleader cluster set {key} {before}`"
+            f"`ringleader cluster set {key} {validate.shown_replicas(replicas)}`"
         )
-        return replicas
+        return goal.fitting_replicas(replicas, nodes) or (
+            1 if isinstance(replicas, int) else replicas
+        )
 
     policy = replace(
         map.policy,

@@ -305,10 +305,18 @@ def _check_nodes(
 ) -> None:
     """Refuse a cluster map with too few eligible nodes for these replicas of `what`."""
     for _, missing, needs in unmet_needs(map, replicas):
-        raise AdminRequestRefused(
-            f"{what} {needs}: add {missing} first, or lower {key} with "
-            f"`ringleader cluster set{option}`"
-        )
+        remedy = f"add {missing} first"
+        if fewer := goal.fitting_replicas(replicas, goal.eligible_nodes(map)):
+            command = f"ringleader cluster set{option} {key} {shown_replicas(fewer)}"
+            remedy += f", or keep fewer replicas with `{command}`"
+        raise AdminRequestRefused(f"{what} {needs}: {remedy}")
+
+
+def shown_replicas(replicas: int | dict[str, int]) -> str:
+    """Format replicas as an operator writes them, such as "3" or "eu=3,us=2"."""
+    if isinstance(replicas, int):
+        return str(replicas)
+    return ",".join(f"{dc}={count}" for dc, count in replicas.items())
 
 
 def unmet_needs(
