@@ -147,6 +147,8 @@ class ReplicaMachine(ABC):
     def read(self, args: list[bytes], *, hide_due_ms: int | None = None) -> Any:
         """Return the reply to a read-only command, without the items that expire by `hide_due_ms`.
 
+        That is the time of the read, which the reply may depend on even if nothing expires.
+
         Raises:
             MisuseError: the subclass serves no reads through its replica.
         """
@@ -225,7 +227,7 @@ class ReplicaMachine(ABC):
 
     @property
     def expires(self) -> Sized:
-        """Return the items that have an expiry time. Without any, no read depends on the time."""
+        """Return the items that have an expiry time."""
         return ()
 
     @property

@@ -543,14 +543,11 @@ class Replica:
             return PENDING
         if machine.locked and self.holds.meets_lock(args):
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
-        if machine.next_due_ms is not None:
-            wall_ms = self.time_ms()
-            if machine.is_due(command, args, wall_ms):
-                # The read goes through the log, so that all replicas agree on when the key expired.
-                return PENDING if self.enqueue(args, waiter, origin) else BUSY
-            reply = machine.read(args, hide_due_ms=wall_ms)
-        else:
-            reply = machine.read(args)
+        wall_ms = self.time_ms()
+        if machine.next_due_ms is not None and machine.is_due(command, args, wall_ms):
+            # The read goes through the log, so that all replicas agree on when the key expired.
+            return PENDING if self.enqueue(args, waiter, origin) else BUSY
+        reply = machine.read(args, hide_due_ms=wall_ms)
         self.reads += 1
         if reply.__class__ is bytes and len(reply) <= SHARD_QUICK_READ_BYTES and len(args) == 2:
             return reply

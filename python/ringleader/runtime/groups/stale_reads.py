@@ -130,9 +130,9 @@ class StaleReads:
         return read.is_locked
 
     def _read_local(self, args: Args) -> Any:
-        """Read the local state machine, hiding keys that have expired by this node's clock."""
+        """Read the local state machine at the time of this node's clock."""
         machine, since_s = self._machine, self._clock.now_s()
-        reply = machine.read(args, hide_due_ms=self._clock.wall_ms() if machine.expires else None)
+        reply = machine.read(args, hide_due_ms=self._clock.wall_ms())
         self._budget.charge(self._clock.now_s() - since_s)
         return reply
 

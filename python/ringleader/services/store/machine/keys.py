@@ -128,7 +128,7 @@ class Keys:
     Attributes:
         now: the latest timestamp of any applied log entry, in ms since 1970. Invariant: it never
             goes back.
-        clock: the time from which TTL counts: `now`, or the reading node's clock if that is ahead.
+        clock: the time for TTL and idle times: `now`, or the reading node's clock if that is ahead.
         data: the keys with their values. Invariant: no collection is empty, except a stream.
         expires: the expiries in `data`.
         watch_version: grows when a watched key is modified, and when new keys are watched.

@@ -503,7 +503,7 @@ class Store(ReplicaMachine):
         Args:
             args: the command, whose number of arguments has been checked.
             hide_due_ms: the reader's clock: keys that expire then or before are hidden, and TTL
-                counts from then. Without it the clock is `now`.
+                and idle times go by it. Without it the clock is `now`.
         """
         keys = self.keys
         due = keys.data.next_due
