@@ -16,6 +16,8 @@ CLIENTS_BYTES_MAX: Final = 2**30
 CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
 #: Clients checked in one turn of the event loop, to find those that must be closed.
 CLIENTS_CHECKED_PER_TURN: Final = 2**8
+#: Clients that have left, and whose connections are closed in one turn.
+CLIENTS_CLOSED_PER_TURN: Final = 2**6
 #: Arguments of one command, including its name. The same as in Redis.
 CLIENT_ARGUMENTS_MAX: Final = 2**20
 CLIENT_BULK_BYTES_MAX: Final = 2**25

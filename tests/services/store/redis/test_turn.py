@@ -17,6 +17,7 @@ from ringleader.limits import (
     CLIENT_SLICE_SECONDS,
     CLIENT_STEP_COMMANDS,
     CLIENTS_CHECKED_PER_TURN,
+    CLIENTS_CLOSED_PER_TURN,
     CLIENTS_FRESH_SECONDS,
     CLIENTS_TURN_BYTES,
     CLIENTS_TURN_SECONDS,
@@ -156,6 +157,18 @@ class Crowd:
                 client.transport.flush()
             after = [client.session.taken_count for client in clients]
             yield [new - old for old, new in zip(before, after, strict=True)]
+
+
+def test_clients_that_leave_together_are_closed_in_several_turns() -> None:
+    crowd = Crowd()
+    clients = [crowd.client() for _ in range(2 * CLIENTS_CLOSED_PER_TURN + 1)]
+    stays_open = [client.connection.eof_received() for client in clients]
+    assert stays_open == [not client.transport.closing for client in clients]
+    counts = [sum(client.transport.closing for client in clients)]
+    while crowd.loop.soon:
+        crowd.loop.turn()
+        counts.append(sum(client.transport.closing for client in clients))
+    assert counts == [CLIENTS_CLOSED_PER_TURN, 2 * CLIENTS_CLOSED_PER_TURN, len(clients)]
 
 
 def test_the_replies_to_several_clients_are_written_together() -> None:

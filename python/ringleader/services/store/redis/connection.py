@@ -196,6 +196,10 @@ class RedisConnection:
         session = self.session
         if session is None:
             return False
+        if self._server.postpones_end(self):
+            if session.blocker is not None:
+                session.end()  # at once, so that it gets no element
+            return True
         self._receive_deferred(None)
         session.end()
         self._update_transport(session)

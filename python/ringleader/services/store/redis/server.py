@@ -43,6 +43,7 @@ from ringleader.limits import (
     CLIENT_UNANSWERED_MAX,
     CLIENT_UNAUTHENTICATED_MAX,
     CLIENTS_BYTES_MAX,
+    CLIENTS_CLOSED_PER_TURN,
     CLIENTS_MAX,
 )
 from ringleader.runtime.groups.routing import CommandRouter
@@ -225,6 +226,9 @@ class RedisServer:
         self._short: deque[RedisConnection] = deque()
         self._long: deque[RedisConnection] = deque()
         self._is_resume_scheduled = False
+        #: How many more clients that leave are closed at once, and those that wait for a turn.
+        self._ends_left = CLIENTS_CLOSED_PER_TURN
+        self._leaving: deque[RedisConnection] = deque()
         self._preauth_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
         self._memory = ClientMemoryLimiter(
             self, settings.clients_bytes_max, settings.command_timeout_s
@@ -349,6 +353,28 @@ class RedisServer:
         self._is_resume_scheduled = bool(self._unauthenticated or self._short or self._long)
         if self._is_resume_scheduled:
             self.loop.call_soon(self._resume_queued)
+
+    def postpones_end(self, connection: RedisConnection) -> bool:
+        """Return whether a connection whose input has ended is closed in a later iteration of the
+        event loop, because very many clients leave together. TLS closes its sockets by itself."""
+        if not self._leaving:
+            if self.settings.tls is not None:
+                return False
+            if self._ends_left:
+                self._ends_left -= 1
+                return False
+            self.loop.call_soon(self._end_some)
+        self._leaving.append(connection)
+        return True
+
+    def _end_some(self) -> None:
+        """End as many of the postponed connections as one iteration of the event loop may."""
+        count = min(len(self._leaving), CLIENTS_CLOSED_PER_TURN)
+        self._ends_left = CLIENTS_CLOSED_PER_TURN - count
+        if count < len(self._leaving):
+            self.loop.call_soon(self._end_some)
+        for _ in range(count):
+            self._leaving.popleft().end()
 
     def schedule_flush(self, connection: RedisConnection) -> None:
         """Note that this connection has replies for the next `flush`."""
