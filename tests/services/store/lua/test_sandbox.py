@@ -278,6 +278,8 @@ cjson.encode({1, 'a/\0\n\127\255"', true, false, cjson.null, {}, {a = {0.1, 1e15
 cjson.encode({[1] = 1, [5] = 2}), cjson.encode({[0] = 1}), cjson.encode({[1.5] = 1})
 cjson.encode(nil)
 cjson.encode({[1] = 1, [11] = 2})
+cjson.encode({[1798548067123] = 1}), cjson.encode({[2^31] = 1}), cjson.encode({1, [2^32 + 5] = 2})
+cjson.encode({[2^31 - 1] = 1})
 cjson.encode({[true] = 1})
 cjson.encode(1/0)
 cjson.encode(type)

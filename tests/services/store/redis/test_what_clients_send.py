@@ -15,7 +15,7 @@ from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.slots import shard_table
-from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.store import Store, encode_batch
 from ringleader.services.store.redis import cursors
 from ringleader.services.store.redis.cluster_info import Topology
 
@@ -80,6 +80,16 @@ class TestFlush:
         piped(Talk(talk.router), "FLUSHDB;WATCH a")
         assert piped(talk, "MULTI;SET a 2;EXEC")[-1] is None
 
+    @pytest.mark.parametrize("flush", ["FLUSHDB", "FLUSHALL", "MULTI;FLUSHDB;MSET a 1 b 1;EXEC"])
+    @pytest.mark.parametrize(("level", "reply"), [(6, None), (7, [b"PONG"])])
+    def test_a_watch_of_a_missing_key_holds(
+        self, talk: Talk, flush: str, level: int, reply: object
+    ) -> None:
+        talk.router.level.active = level
+        piped(talk, "SET other 1;WATCH absent")
+        piped(Talk(talk.router), flush)
+        assert piped(talk, "EXISTS other;MULTI;PING;EXEC")[::3] == [0, reply]
+
     def test_a_shard_that_fails(self) -> None:
         talk = Talk()
         talk.router.refusing[1] = ReplyError("CLUSTERDOWN no leader")
@@ -122,6 +132,24 @@ def test_a_stored_entry_of_level_3() -> None:
         b"\x94\xc4\x0cLOCK.SHORTEN\xc4\x01k\xc4\x012\xc4\x02-1\x91\xc4\x07FLUSHDB"
     )
     assert (store.apply([(1, entry)]), store.count) == ([[2, 1, 1, "OK"]], 0)
+
+
+@pytest.mark.parametrize("count", [2, 3 * STORE_STEP_ITEMS])
+def test_a_stored_entry_of_level_7(count: int) -> None:
+    store, keys = Store(), [b"%d" % number for number in range(count)]
+    store.apply([(1, encode_batch(1, [[b"WATCH", *keys], [b"MSET", keys[-1], b"v", b"k", b"v"]]))])
+    before = dict(store.keys.watched)
+    assert (store.apply([(2, b"\x92\x01\x91\x91\xc4\x0aKEYS.CLEAR")]), store.count) == ([["OK"]], 0)
+    assert store.keys.watched == before | {keys[-1]: before[keys[-1]] + 1}
+
+
+def test_clients_find_the_fields_of_redis() -> None:
+    talk = Talk()
+    fields = dict(it.split("=") for it in talk.line("CLIENT INFO").decode().split())
+    numbers = "fd qbuf qbuf-free argv-mem multi-mem rbs rbp obl oll omem tot-mem"
+    assert all(int(fields[name]) >= -1 for name in numbers.split())
+    names = b"flags passwords commands keys channels selectors".split()
+    assert talk.line("ACL GETUSER default")[:12:2] == names
 
 
 class TestKnownScripts:

@@ -118,7 +118,11 @@ MUTANTS = (
         {13},
         1,
         "a leader hides a key that is due, instead of letting it expire on all replicas",
-        (SHARD, "            if machine.is_due(command, args, wall_ms):", "            if False:"),
+        (
+            SHARD,
+            "is not None and machine.is_due(command, args, wall_ms):",
+            "is not None and False:",
+        ),
         setting=_UNDER_LEASE,
     ),
     _mutant(

@@ -86,11 +86,11 @@ local function number_text(number, settings)
   return format(settings.precision == 14 and "%.14g" or "%." .. settings.precision .. "g", number)
 end
 
--- Returns the length of a table that is an array, and otherwise 0.
+-- Returns the length of a table that is an array, and otherwise 0. An index is an int of C.
 local function array_length(list, settings)
   local most, count = 0, 0
   for key in next, list do
-    if type(key) ~= "number" or key < 1 or key % 1 ~= 0 then return 0 end
+    if type(key) ~= "number" or key < 1 or key >= 2 ^ 31 or key % 1 ~= 0 then return 0 end
     if guard.due then guard.pause() end
     most, count = key > most and key or most, count + 1
   end

@@ -46,7 +46,8 @@ _AnyRun: TypeAlias = Run | Callable[[internal.Executor, list[bytes]], Reply]
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
 HIDDEN_FLAGS: Final = frozenset(
-    ("compound", "internal", "level3", "level5", "level6", "once", "pop", "push", "random", "value")
+    {"compound", "internal", "once", "pop", "push", "random", "value"}
+    | {"level3", "level5", "level6", "level7"}
 )
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -66,7 +67,7 @@ class DataCommand:
             "once" or "pop" if it has a request id in database 0 too, and "pop" if its element is
             recorded whatever its size;
             "random" if it needs the seed of `seeded`; "value" for a write whose reply may hold a
-            stored value; "level3", "level5" or "level6" for the feature level that it needs.
+            stored value; "level3", "level5" and so on for the feature level that it needs.
         first_key, last_key, step: the positions of its keys, as in COMMAND INFO. A `last_key` of
             -1 is the last argument, and a command without keys has 0, 0, 0.
         find_keys: returns the keys if their positions depend on the arguments; or None. The
@@ -291,6 +292,7 @@ INTERNAL: Final = _table(
     ("HLL.MERGE", -2, "write denyoom internal level6", 1, -1, 1, hyperloglog.pfmerge),
     ("HSCAN", -3, "read internal level3", 1, 1, 1, hashes.hscan),
     ("INCRBY.EXISTING", 3, "write denyoom fast internal level3", 1, 1, 1, internal.incrby_existing),
+    ("KEYS.CLEAR", 1, "write internal level7", 0, 0, 0, generic.clear_keys),
     ("LIST.UNPOP", 4, "write once fast internal level5", 1, 1, 1, blocking.list_unpop),
     ("LOCK.EXTEND", 5, "write fast internal", 1, 1, 1, internal.lock_extend),
     # Through the log like the other scripts, so that READONLY cannot make it stale.
@@ -344,13 +346,17 @@ SUCCESSORS: Final = {
     COMMANDS[b"PFCOUNT"]: INTERNAL[b"HLL.COUNT"],
     COMMANDS[b"PFMERGE"]: INTERNAL[b"HLL.MERGE"],
     COMMANDS[b"ZREMRANGEBYLEX"]: INTERNAL[b"ZSET.REMLEX"],
+    INTERNAL[b"FLUSHDB"]: INTERNAL[b"KEYS.CLEAR"],
 }
+#: The names under which a command that empties a shard enters the log.
+FLUSHES: Final = frozenset((b"FLUSHDB", b"KEYS.CLEAR"))
 
 #: The writes that clients send, and whose replies hold no stored value.
 _SHARING: Final = frozenset(
     command
     for command in (*COMMANDS.values(), *SUCCESSORS.values())
     if command.is_write and command.flags.isdisjoint(("value", "once", "pop"))
+    if command.name not in FLUSHES
 )
 
 

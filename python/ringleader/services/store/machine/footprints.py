@@ -11,7 +11,7 @@ from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL
 from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.batches import BAD_BATCH, decode_time, decoding_commands
-from ringleader.services.store.machine.commands import KNOWN, find, has_arity, keys_of
+from ringleader.services.store.machine.commands import FLUSHES, KNOWN, find, has_arity, keys_of
 from ringleader.services.store.machine.internal import decode_watches
 
 #: These stand among the slots of a command that changes all keys, or that reads all keys.
@@ -58,7 +58,7 @@ def _adding(slots: set[int], args: list[bytes]) -> Iterator[None]:
             yield from _adding_all(slots, (yield from decoding_commands(args[1])))
         elif name == two_phase.PREPARE:
             slots.update(two_phase.slots_in(args))
-        elif name == b"FLUSHDB":
+        elif name in FLUSHES:
             slots.add(WRITES_ALL)
         elif not command.is_write:
             slots.add(READS_ALL)

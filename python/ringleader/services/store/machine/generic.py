@@ -9,6 +9,7 @@ from typing import Any, Final
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
+from ringleader.runtime.base.scheduler import Steps, finish
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
 from ringleader.services.store.machine.scan import step, steps
@@ -172,6 +173,23 @@ def flushdb(store: Keys, args: list[bytes]) -> Reply:
     store.data.clear()
     store.drop_watches(len(store.watched))
     return OK
+
+
+def clear_keys(store: Keys, args: list[bytes]) -> Reply:
+    """Run KEYS.CLEAR, which succeeds FLUSHDB: a WATCH of a key that does not exist stays valid.
+
+    With many watches, this returns its steps.
+    """
+
+    def clearing() -> Steps[Reply]:
+        watched = list(store.watched_until)  # all replicas have this order
+        for at in range(0, len(watched), STORE_STEP_ITEMS):
+            store.remove_all(watched[at : at + STORE_STEP_ITEMS])
+            yield None
+        store.data.clear()
+        return OK
+
+    return clearing() if len(store.watched) > STORE_STEP_ITEMS else finish(clearing())
 
 
 def keys(store: Keys, args: list[bytes]) -> Reply:

@@ -9,6 +9,7 @@
     LOCK.OWNED key token            1 or 0
     INCRBY.EXISTING key amount      INCRBY, or None if the key is missing: django-redis's script
     FLUSHDB                         a client's FLUSHDB or FLUSHALL, for one shard
+    KEYS.CLEAR                      the same, but a WATCH of a missing key stays valid
     SLOT.COUNT slot                 how many keys the slot has, for CLUSTER COUNTKEYSINSLOT
     SLOT.KEYS slot count            up to `count` of them, for CLUSTER GETKEYSINSLOT
     MEMORY USAGE key [SAMPLES n]    as clients send them, once the level allows it

@@ -33,7 +33,7 @@ from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.request_ids import REQUEST_ID
 from ringleader.services.store.machine import scripts
 from ringleader.services.store.machine.batches import encoding_commands
-from ringleader.services.store.machine.commands import KNOWN, find, keys_of, uses_time
+from ringleader.services.store.machine.commands import FLUSHES, KNOWN, find, keys_of, uses_time
 from ringleader.services.store.machine.internal import (
     AGREES_ON_TIME,
     GROWS,
@@ -122,7 +122,7 @@ def encoding_part(
     flags |= AGREES_ON_TIME * agrees_on_time
     for args in commands:
         command = KNOWN.get(args[0]) or find(args[0])
-        if command is not None and command.name == b"FLUSHDB":
+        if command is not None and command.name in FLUSHES:
             slots.update(own_slots)
             work += len(own_slots)
         elif command is None or not command.first_key:

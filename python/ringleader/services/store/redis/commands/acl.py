@@ -153,9 +153,9 @@ def getuser(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
         b"commands": " ".join(users.command_rules(user)).encode(),
         b"keys": " ".join(user.keys).encode(),
         b"channels": " ".join(f"&{each}" for each in user.channels).encode(),
+        b"selectors": [],  # clients find Redis's fields by their position, so others come last
         b"databases": users.database_rule(user).encode(),
         b"locks": " ".join(f"locks={each}" for each in user.subtrees).encode(),
-        b"selectors": [],
     }
 
 

@@ -24,7 +24,13 @@ from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
-from ringleader.services.store.machine.commands import INTERNAL, KNOWN, DataCommand, keys_of
+from ringleader.services.store.machine.commands import (
+    FLUSHES,
+    INTERNAL,
+    KNOWN,
+    DataCommand,
+    keys_of,
+)
 from ringleader.services.store.machine.cross_shard import (
     CROSSSLOT,
     DIVISIBLE,
@@ -274,7 +280,7 @@ class _Division:
         command = KNOWN[args[0].upper()]
         numbers = [self._shard_of_slot[slot_of(key)] for key in keys_of(command, args)]
         first = numbers[0] if numbers else next(iter(self._commands))
-        if command.name == b"FLUSHDB":
+        if command.name in FLUSHES:
             self._has_flush = True
             for commands in self._commands.values():
                 commands.append(args)

@@ -27,6 +27,7 @@ from ringleader.services.store.machine.commands import COMMANDS as DATA
 from ringleader.services.store.machine.commands import (
     INTERNAL,
     DataCommand,
+    as_logged,
     check_level,
     check_sizes,
 )
@@ -217,9 +218,10 @@ def flush(session: RedisSession, args: list[bytes]) -> FanOut:
     """
     if len(args) > 2 or (len(args) == 2 and args[1].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR syntax error")
-    command = INTERNAL[b"FLUSHDB"]
-    check_level(command, session.state.cluster.level.active)
-    return FanOut(command, [command.name], _all(session), merge_of(command.name, args))
+    level = session.state.cluster.level.active
+    command, logged = as_logged(INTERNAL[b"FLUSHDB"], [b"FLUSHDB"], level)
+    check_level(command, level)
+    return FanOut(command, logged, _all(session), merge_of(command.name, args))
 
 
 def flush_all(session: RedisSession, args: list[bytes]) -> FanOut:
