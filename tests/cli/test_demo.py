@@ -73,6 +73,7 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert 0 < store["acknowledged"] < store["writes"]
     assert (store["checked"], store["lost"]) == (60 + store["acknowledged"], 0)
     assert len(store["pauses_s"]) == 6
+    assert store["through_another_dc"] > 0
     assert store["transaction_ms"] > 0
     assert list(store["database_write_ms"]) == ["before", "after"]
     assert {dc: list(kinds) for dc, kinds in store["latency_ms"].items()} == {
@@ -83,6 +84,7 @@ def test_the_cluster_loses_a_datacenter_and_no_write(
     assert "eu-1 leads database 1" in text
     assert "Now us-1 leads it" in text
     assert "kills eu-1 with kill -9" in text
+    assert re.search("The clients in eu find a node in (us|ap) by Sentinel, and write again", text)
     assert text.count("all are correct") == 3
     assert "eu-2, joins and takes over 4 of the shards" in text
     assert "had to be killed" not in text

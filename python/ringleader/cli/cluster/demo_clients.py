@@ -7,7 +7,7 @@ import itertools
 import threading
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass, field
 from statistics import median
 from typing import Any, TypeVar
@@ -36,6 +36,7 @@ class TimedWrite:
         dc: the client's datacenter.
         begun, ended: seconds since the clients began.
         failure: the error, or "" if the write was acknowledged.
+        via: the datacenter of the node that took the write, if that is not the client's.
     """
 
     dc: str
@@ -43,6 +44,7 @@ class TimedWrite:
     begun: float
     ended: float
     failure: str
+    via: str = ""
 
     @property
     def slot(self) -> int:
@@ -82,6 +84,10 @@ class Timeline:
             w for w in self.acknowledged() if self.killed < w.begun and w.ended < self.restarted
         ]
 
+    def moved(self, dc: str) -> list[TimedWrite]:
+        """Return the acknowledged writes that a datacenter's clients made through another one."""
+        return [write for write in self.acknowledged() if write.dc == dc and write.via]
+
     def pauses(self, shard_of_slot: Sequence[int]) -> dict[int, float]:
         """Return for each shard the seconds from the datacenter's kill to its next
         acknowledged write.
@@ -96,12 +102,27 @@ class Timeline:
 class Writers:
     """Clients in each datacenter that write one new key after another, in a thread of their own.
 
-    They write from the start of a `with` block until its end.
+    They write from the start of a `with` block until its end. Each finds its node as a client of
+    Redis Sentinel does, and asks the nearest first.
+
+    Args:
+        addresses: a node of each datacenter.
+        service: the name of the cluster.
+        round_trips_ms: the simulated round trip between each two datacenters, which a client also
+            has to a node of another datacenter.
     """
 
-    def __init__(self, addresses: Mapping[str, Address]) -> None:
+    def __init__(
+        self,
+        addresses: Mapping[str, Address],
+        service: str,
+        round_trips_ms: Mapping[frozenset[str], float],
+    ) -> None:
         self.timeline = Timeline()
         self._addresses = addresses
+        self._service = service.encode()
+        self._round_trips_ms = round_trips_ms
+        self._reconnects = 0
         self._numbers = itertools.count()
         self._begun = time.perf_counter()
         self._stop = threading.Event()
@@ -110,6 +131,10 @@ class Writers:
     def now(self) -> float:
         """Return the seconds since the clients began to write."""
         return time.perf_counter() - self._begun
+
+    def reconnect(self) -> None:
+        """Have the clients that use another datacenter look for their nearest node again."""
+        self._reconnects += 1
 
     def __enter__(self) -> Writers:
         self._thread.start()
@@ -125,28 +150,59 @@ class Writers:
         )
 
     async def _write(self, dc: str) -> None:
-        """Run one client: write new keys through a node of this datacenter, and
-        record each outcome.
-        """
+        """Run one client of this datacenter: write new keys, and record each outcome."""
         connection: RespConnection | None = None
+        via, reconnects = dc, 0
         while not self._stop.is_set():
             key, begun, failure = f"demo:{next(self._numbers)}", self.now(), ""
             try:
                 async with asyncio.timeout(REPLY_SECONDS):
-                    connection = connection or await RespConnection.open(*self._addresses[dc])
+                    if connection is None:
+                        reconnects = self._reconnects
+                        connection, via = await self._connect(dc)
+                    await self._round_trip(dc, via)
                     await connection.call(b"SET", key.encode(), _value_of(key, dc))
+                is_done = via != dc and reconnects != self._reconnects
             except RespError as error:
-                failure = str(error)
+                failure, is_done = str(error), False
             except OSError:  # also a timeout
-                failure = "no answer" if connection else NO_CONNECTION
-                if connection:
-                    connection.close()
+                failure, is_done = "no answer" if connection else NO_CONNECTION, True
+            write = TimedWrite(dc, key, begun, self.now(), failure, "" if via == dc else via)
+            self.timeline.writes.append(write)
+            if is_done and connection:
+                connection.close()
                 connection = None
-            self.timeline.writes.append(TimedWrite(dc, key, begun, self.now(), failure))
             if failure:
                 await asyncio.sleep(PAUSE_SECONDS)
         if connection:
             connection.close()
+
+    async def _connect(self, dc: str) -> tuple[RespConnection, str]:
+        """Return a connection to the nearest node that is a master, and that node's datacenter.
+
+        Raises:
+            ConnectionError: there is none.
+        """
+        for via in sorted(self._addresses, key=lambda it: self._round_trip_s(dc, it)):
+            with suppress(OSError, RespError), ExitStack() as stack:
+                connection = await RespConnection.open(*self._addresses[via])
+                stack.callback(connection.close)
+                await self._round_trip(dc, via)
+                master = await connection.call(
+                    b"SENTINEL", b"GET-MASTER-ADDR-BY-NAME", self._service
+                )
+                if master and int(master[1]) == self._addresses[via][1]:
+                    stack.pop_all()
+                    return connection, via
+        raise ConnectionError("no node is a master")
+
+    def _round_trip_s(self, dc: str, via: str) -> float:
+        return self._round_trips_ms.get(frozenset((dc, via)), 0.0) / 1000
+
+    async def _round_trip(self, dc: str, via: str) -> None:
+        """Wait for as long as a command and its reply travel between two datacenters."""
+        if via != dc:
+            await asyncio.sleep(self._round_trip_s(dc, via))
 
 
 async def pipeline(address: Address, commands: list[Command]) -> list[Any]:

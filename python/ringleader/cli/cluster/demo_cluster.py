@@ -98,6 +98,7 @@ class DemoOutcome:
             "pauses_s": self.pauses_s,
             "writes": len(self.timeline.writes),
             "acknowledged": len(self.timeline.acknowledged()),
+            "through_another_dc": len(self.timeline.moved(HOME)),
             "checked": self.checked,
             "lost": len(self.lost),
         }
@@ -131,7 +132,8 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
             _start(out, cluster)
             demo_database.create(cluster)  # it opens during the next steps
             outcome.loaded = _load(out, config, paths)
-            with Writers({dc: _address(config, dc) for dc in DCS}) as writers:
+            addresses = {dc: _address(config, dc) for dc in DCS}
+            with Writers(addresses, config.name, config.wan) as writers:
                 outcome.timeline = writers.timeline
                 outcome.latency_ms = _measure(out, config)
                 outcome.transaction_ms = _transact(out, config)
@@ -299,6 +301,12 @@ def _kill(out: Console, cluster: local.LocalCluster, writers: Writers) -> list[f
     )
     with working(f"the clients write without {HOME}", seconds=OUTAGE_SECONDS):
         time.sleep(OUTAGE_SECONDS)
+    _wait_until(cluster, f"the clients in {HOME} write again", lambda: bool(timeline.moved(HOME)))
+    first = timeline.moved(HOME)[0]
+    out.print(
+        f"The clients in {HOME} find a node in {first.via} by Sentinel, and write again after "
+        f"{first.ended - timeline.killed:.1f} s."
+    )
     return pauses()
 
 
@@ -309,6 +317,7 @@ def _restart(out: Console, cluster: local.LocalCluster, writers: Writers) -> Non
         if node.dc == HOME:
             cluster.start_node(node.name)
     took = _wait_until(cluster, f"{HOME} has caught up", lambda: _is_led_from_home(cluster.config))
+    writers.reconnect()
     out.print(f"{HOME} restarts. After {took:.1f} s, it has caught up and leads all shards again.")
 
 

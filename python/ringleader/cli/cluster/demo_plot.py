@@ -25,8 +25,11 @@ def draw(timeline: Timeline, killed_dc: str, title: str, path: str) -> None:
         axes.plot(ends, latencies, marker, markersize=size, color=colour, label=label)
 
     for dc, colour in datacenter_hues(write.dc for write in timeline.writes).items():
-        own = [write for write in timeline.acknowledged() if write.dc == dc]
-        plot(own, ".", 4, colour, f"acknowledged to a client in {dc}")
+        own = [write for write in timeline.acknowledged() if write.dc == dc and not write.via]
+        plot(own, ".", 4, colour, f"client in {dc}")
+        for via in sorted({write.via for write in timeline.moved(dc)}):
+            moved = [write for write in timeline.moved(dc) if write.via == via]
+            plot(moved, "^", 4, colour, f"client in {dc}, node in {via}")
     # A write that found no connection was never sent, so it has no latency.
     failed = [write for write in timeline.writes if write.failure not in ("", NO_CONNECTION)]
     plot(failed, "x", 4, _ALERT, "not acknowledged")
@@ -48,6 +51,6 @@ def draw(timeline: Timeline, killed_dc: str, title: str, path: str) -> None:
     axes.set_ylabel("latency of a write, ms")
     axes.grid(alpha=0.25)
     figure.suptitle(title, fontweight="bold")
-    figure.legend(loc="outside lower center", ncols=4, frameon=False, markerscale=2, fontsize=9)
+    figure.legend(loc="outside lower center", ncols=6, frameon=False, markerscale=2, fontsize=9)
     with replacing(path) as file:
         figure.savefig(file, format=Path(path).suffix[1:].lower(), dpi=110)
