@@ -13,6 +13,7 @@ import argparse
 import sys
 import tempfile
 from collections import defaultdict
+from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import product
 from pathlib import Path
@@ -31,6 +32,7 @@ from bench.support import cases, environment, servers
 from bench.support.report import ROOT
 
 PAGE = ROOT / "docs/performance.md"
+TRIES_MAX = 3
 
 
 def parse() -> argparse.Namespace:
@@ -63,6 +65,21 @@ def origin(options: argparse.Namespace) -> str:
     )
 
 
+def measure(folder: Path, system: str, fault: str, names: list[str]) -> dict[str, Outcome]:
+    """Run one trial, and again if it was disturbed."""
+    names = [name for name in names if system == table.OURS or CLIENTS[name].has_counterpart]
+    if not names:
+        return {}
+    for _ in range(TRIES_MAX):
+        print(f"{system}: {FAULTS[fault].title.lower()}", file=sys.stderr, flush=True)
+        directory = Path(tempfile.mkdtemp(prefix=f"{system}-{fault}-", dir=folder))
+        with suppress(trial.Disturbed):
+            return trial.run(directory, system, FAULTS[fault], names, is_measured=True)
+    sys.exit(
+        f"The machine is too busy: {TRIES_MAX} times, a client left its node before the fault."
+    )
+
+
 def main() -> int:
     options = parse()
     if reason := wan.missing() or clients.missing(options.client):
@@ -76,17 +93,7 @@ def main() -> int:
         folder = (options.keep or Path(temporary)).resolve()
         folder.mkdir(parents=True, exist_ok=True)
         for fault, system in product(options.fault * options.rounds, options.system):
-            names = [
-                name
-                for name in options.client
-                if system == table.OURS or CLIENTS[name].has_counterpart
-            ]
-            if not names:
-                continue
-            print(f"{system}: {FAULTS[fault].title.lower()}", file=sys.stderr, flush=True)
-            directory = Path(tempfile.mkdtemp(prefix=f"{system}-{fault}-", dir=folder))
-            outcomes = trial.run(directory, system, FAULTS[fault], names)
-            for client, outcome in outcomes.items():
+            for client, outcome in measure(folder, system, fault, options.client).items():
                 results[system, fault, client].append(outcome)
 
     print(text := table.text(results))

@@ -5,6 +5,7 @@ Both offer their sentinels at the manual's addresses, so the clients' files are 
 
 from __future__ import annotations
 
+import re
 import secrets
 import ssl
 import subprocess
@@ -63,6 +64,11 @@ class System(ExitStack):
     def is_led_as_planned(self) -> bool:
         """Return whether the first of `leaders` leads all that the clients use."""
         raise NotImplementedError
+
+    def has_distant_clients(self) -> bool:
+        """Return whether a client uses one of the databases 1 to 15 through another node than its
+        own. A client of Redis has no choice."""
+        return False
 
     def kill(self, dc: str) -> None:
         """Kill all servers of a datacenter."""
@@ -160,6 +166,11 @@ class Ringleader(System):
         store = statuses[0]
         groups = [store["locks"], *store["databases"], *(each["shards"][0] for each in statuses)]
         return {group["leader"] for group in groups} == {f"{self.leaders[0]}-1"}
+
+    def has_distant_clients(self) -> bool:
+        hosts = (self.wan.host(dc, 0) for dc in (NEAR, WITNESS))
+        listed = b"".join(self._call(host, manual.PORT, "CLIENT", "LIST") for host in hosts)
+        return any(int(db) for db in re.findall(rb" db=(\d+)", listed))
 
     def kill(self, dc: str) -> None:
         for cluster in self._clusters:

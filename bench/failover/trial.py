@@ -88,6 +88,10 @@ def outcome(
     return Outcome(pause if _works(done, ended) else None, len(acknowledged), lost)
 
 
+class Disturbed(Exception):
+    """A client has left its node before the fault, as it may on a busy machine."""
+
+
 def run(
     directory: Path,
     system_name: str,
@@ -95,13 +99,20 @@ def run(
     clients: Sequence[str],
     *,
     seconds_max: float = FAULT_SECONDS_MAX,
+    is_measured: bool = False,
 ) -> dict[str, Outcome]:
-    """Return the outcome for each client. All logs are below `directory`."""
+    """Return the outcome for each client. All logs are below `directory`.
+
+    Raises:
+        Disturbed: the trial `is_measured`, and its times would flatter the system.
+    """
 
     def idle(now: float) -> list[str]:
         return [each.name for each in applications if not _works(each.progress(), now)]
 
     def is_calm() -> bool:
+        for each in applications:
+            each.keep_worker()
         if logs := [log for each in applications for log in each.exited()]:
             raise RuntimeError(f"A client has exited: {Path(logs[0]).read_text('utf-8')}")
         if names := idle(time.time()):
@@ -123,6 +134,10 @@ def run(
             stack.enter_context(closing(each)).start(wan.namespace(MACHINE))
         wait_until(is_calm, "all clients work, and the leaders are in place", 120, step=0.25)
 
+        if is_measured and system.has_distant_clients():
+            raise Disturbed
+        for each in applications:
+            each.restarts = 0
         fault.strike(system)
         struck = time.time()
         (directory / "struck").write_text(f"{struck}\n", encoding="ascii")

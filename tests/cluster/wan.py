@@ -102,6 +102,7 @@ class Wan:
             self._router = subprocess.Popen(
                 [sys.executable, __file__, str(len(self.dcs)), str(self.mtu), str(self.seed)],
                 stdin=theirs.fileno(),
+                start_new_session=True,  # Linux shares the CPUs among sessions, whatever is nice
             )
         self._control = ours
         try:

@@ -121,7 +121,7 @@ def write_for_ever(name: str) -> None:
         try:
             write(token)
         except Exception as error:
-            print(time.time(), token, repr(error), flush=True)
+            print(time.time(), token, type(error).__name__, error, flush=True)
         else:
             note("acknowledged", token)
         time.sleep(max(0.0, began + interval - time.monotonic()))
