@@ -235,16 +235,20 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
         cluster.whole()
         (tmp_path / "node.key").unlink()
         command = ("backup", tmp_path / "backup", "--config", cluster.config, "--patience=0")
-        cluster.write_config(password_file="wrong")
+        cluster.write_config(password_file="wrong", locks={})
+        assert run(*command)["znodes"]  # it finds the admin key
+        cluster.write_config(password_file="wrong", data_dir="elsewhere")
         assert "eu-1 refuses" in run(*command, code=2)
+        assert run(*command, "--admin-key", cluster.nodes["eu-1"].directory / "admin.key")["znodes"]
+        assert "damaged" in run(*command, "--admin-key", tmp_path / "wrong", code=2)
         for locks in ({}, {"super_file": "wrong"}):
-            cluster.write_config(locks=locks)
+            cluster.write_config(locks=locks, data_dir="elsewhere")
             assert "locks.super_file" in run(*command, code=2)
         cluster.write_config(tls={**tls, "ca": str(Authority(tmp_path, "other").pem)})
         assert "not trusted" in run(*command, code=1)
         cluster.write_config(name="other")
         assert "another cluster" in run(*command, code=2)
-        cluster.write_config()
+        cluster.write_config(data_dir="elsewhere")
         assert run(*command)["znodes"]
 
 
@@ -254,6 +258,9 @@ def test_acls_hold_and_transfers_are_bounded(tmp_path: Path) -> None:
         cluster.client("eu-1").create("/secret", acl=[make_digest_acl("ann", "x", all=True)])
         cluster.end_clients()
         command = ("backup", tmp_path / "backup", "--config", cluster.config)
+        wait_until((cluster.nodes["eu-1"].directory / "admin.key").exists, "it has the admin key")
+        assert run(*command)["znodes"]
+        cluster.write_config(data_dir="elsewhere")
         assert "--no-locks" in run(*command, code=2)
         connections = [cluster.connect("eu-1") for _ in range(BACKUPS_MAX + 1)]
         assert "saved together" in str(connections[0].call("CLUSTER", "BACKUP", 0))

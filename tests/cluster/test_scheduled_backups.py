@@ -82,16 +82,18 @@ def test_the_error_of_the_command_is_reported_and_deletes_nothing(tmp_path: Path
         cluster.start()
         acl = [kazoo.security.make_digest_acl("ann", "secret", all=True)]
         cluster.client("eu-1").create("/private", acl=acl)
+        cluster.healthy("eu-1")
+        assert cluster.call("eu-1", "ACL", "SETUSER", "default", "off") == b"OK"
+        key_file = cluster.nodes["eu-1"].directory / "admin.key"
+        key = key_file.read_bytes()
+        key_file.write_bytes(b"damaged")
         (tmp_path / "later").symlink_to(tmp_path)
 
         def failure() -> str:
             return cluster.status("eu-1")["backups"]["failed"] or ""
 
         wait_until(lambda: failure().startswith("eu-1 refuses: "), "a refusal", step=0.3)
-        assert "locks.super_file" in failure()
-        cluster.end_clients()
-        cluster.stop()
+        assert "admin key" in failure()
         assert {*(tmp_path / "eu-1").glob("*.backup")} == older
-        cluster.write_config(backup=schedule | {"with_locks": False})
-        cluster.start()
+        key_file.write_bytes(key)  # with it, neither the ACL nor the user default matters
         wait_until(lambda: not any(map(Path.exists, older)), "a backup replaces them", step=0.3)

@@ -245,6 +245,30 @@ def test_a_user_in_the_store_the_locks_the_console_and_a_backup(
         wait_until(lambda: new.accepting("app", "app-secret"), "the user is restored")
 
 
+def test_no_change_of_users_stops_an_upgrade_or_a_backup(tmp_path: Path) -> None:
+    def backup() -> tuple[int, str]:
+        return cluster.run("backup", str(tmp_path / "file"))
+
+    with Guarded(tmp_path / "c") as cluster:
+        older = releases.release(releases.SIXTH, tmp_path / "older")
+        for node in cluster.nodes.values():
+            node.release = older
+        cluster.start()
+        cluster.healthy("eu-1")
+        assert backup()[0] == 0  # by the password
+        cluster.call("eu-1", "ACL", "SETUSER", "default", "off")
+        assert "older release" in backup()[1]
+        for name, node in cluster.nodes.items():
+            cluster.stop(name)
+            node.release = None
+            cluster.launch(name)
+            cluster.healthy(name)
+            assert (result := backup())[0] == 0, result
+        assert (result := cluster.run("cluster", "upgrade", "--finish"))[0] == 0, result
+        cluster.admin("eu-1", "rotate-key")
+        assert (result := backup())[0] == 0, result
+
+
 def test_the_status_shows_settings_that_are_not_in_effect(tmp_path: Path) -> None:
     with Guarded(tmp_path, 1) as cluster:
         cluster.start()

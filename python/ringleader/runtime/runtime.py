@@ -321,6 +321,7 @@ class Runtime:
             config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
         )
         self.peers.auth.credentials.set_key(map.head.key)
+        self.users.use_admin_key(map.head.key)
         self.user_sync.use_map(map)
         shards, table = config.layout.shards, config.layout.shard_of_slot
         opened = {it.database: it.number for it in shards if it.database and it.is_open}

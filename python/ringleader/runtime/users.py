@@ -2,7 +2,7 @@
 
 Users are part of the cluster map, so one change reaches all nodes. The users "default" and "super"
 exist without it: until a change puts one of them into the map, each node takes its passwords from
-its own files.
+its own files. The admin key is a login of its own, which no change of users affects.
 
 A node that is cut off may accept a password that the cluster has revoked meanwhile. So it remembers
 which passwords it has accepted while it could not know, and checks them again when the newer map
@@ -19,17 +19,17 @@ from dataclasses import dataclass
 from typing import Final
 
 from ringleader.limits import DENIAL_LINES_MAX, DENIALS_KEPT_MAX, DENIALS_PERIOD_S
-from ringleader.runtime.base.users import DEFAULT, SUPER, User, initial
+from ringleader.runtime.base.users import ADMIN, DEFAULT, SUPER, User, initial
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.config.password import hashed, hashes_of
+from ringleader.runtime.config.password import admin_password, hashed, hashes_of
 
 #: A password is compared with this if there is no other hash, so that all refusals take as long.
 _NO_HASH: Final = "-" * 64
 _SHOWN_CHARACTERS: Final = 128
 #: The file with each user's passwords, and who logs in with them.
 _FILES: Final = {
-    DEFAULT: ("password file", "backups and peers without the admin key"),
-    SUPER: ("super_file", "backups"),
+    DEFAULT: ("password file", "peers and backups without the admin key"),
+    SUPER: ("super_file", "backups without the admin key"),
 }
 
 
@@ -139,6 +139,7 @@ class Users:
         self.listeners: list[Callable[[Collection[str]], None]] = []
         self.file_hashes = {DEFAULT: hashes_of(*passwords), SUPER: hashes_of()}
         self._mapped: Mapping[str, User] = {}
+        self._admin = initial(ADMIN)
         self._clock_s = clock_s
         self.confirmed_until_s = math.inf
         self._waiting: dict[Callable[[], None], None] = {}
@@ -155,6 +156,17 @@ class Users:
             SUPER: hashes_of(config.super_password, config.second_super_password),
         }
         self._changed()
+
+    def use_admin_key(self, key: bytes) -> None:
+        """Accept the cluster's current admin key as a login, and end the logins of a former one."""
+        admin = initial(ADMIN, hashes_of(admin_password(key)) if key else ())
+        before, self._admin = self._admin, admin
+        if before.hashes and before != admin:
+            self._changed({ADMIN})
+
+    def get(self, name: str) -> User | None:
+        """Return the user as which a connection has logged in, which may also be `ADMIN`."""
+        return self._admin if name == ADMIN else self.all.get(name)
 
     def use_map(self, users: Mapping[str, User]) -> None:
         """Follow the users of a newer cluster map."""
@@ -209,7 +221,7 @@ class Users:
 
     def log_in(self, name: str, password: bytes, context: str, client: str) -> User | None:
         """Return the user if it is on and has this password. Otherwise record the refusal."""
-        user = self.all.get(name)
+        user = self.get(name)
         if self._admits(name, user, password):
             return user
         # A name that no user has may be a password in the wrong place.

@@ -14,11 +14,11 @@ import msgspec
 from rich.text import Text
 
 from ringleader.cli.cluster import screens
+from ringleader.cli.cluster.finding import local_cluster, newest_key_directory
 from ringleader.cli.progress import Bar, working
 from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
-from ringleader.node import local
-from ringleader.runtime.config.cluster import ClusterConfig, Tls
+from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.recovery import SESSIONS_MAY_LAST
@@ -54,28 +54,10 @@ class NotDoneError(Exception):
     """
 
 
-def local_cluster(directory: Path) -> ClusterConfig | None:
-    """Return the cluster's configuration if `ringleader up` made this directory, or else None."""
-    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
-        return None
-    return local.load(directory)
-
-
-def _key_directory(directory: Path) -> Path:
-    """Return the directory whose admin key file is to be used.
-
-    That is `directory` itself, unless `ringleader up` made it. Then it is the directory of the node
-    that has last written its key file, which has the newest key and addresses.
-    """
-    config = local_cluster(directory)
-    keys = list(Path(config.data_dir).glob(f"*/{admin.FILE_NAME}")) if config else []
-    return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
-
-
 def _await_key(directory: Path) -> None:
     """Wait for the admin key file if it is coming, because shards may serve before it exists."""
     until = time.monotonic() + COORDINATOR_S
-    while not (_key_directory(directory) / admin.FILE_NAME).exists():
+    while not (newest_key_directory(directory) / admin.FILE_NAME).exists():
         config = local_cluster(directory)
         folders = [config.directory(node.name) for node in config.nodes] if config else [directory]
         if not any(map(admin.is_coming, folders)):
@@ -120,7 +102,7 @@ class AdminClient:
 
     def tls(self) -> Tls:
         """Return the TLS settings with which the cluster's nodes run."""
-        return admin.tls_of(_key_directory(self.directory))
+        return admin.tls_of(newest_key_directory(self.directory))
 
     def _ask(self, envelope: AdminEnvelope, kind: type[_T]) -> _T:
         """Send one message to the cluster, and decode the reply as `kind`."""
@@ -133,7 +115,7 @@ class AdminClient:
                 f"{self.directory}: no such directory: give a node's data directory with --dir"
             )
         _await_key(self.directory)
-        addresses.check_in_place(_key_directory(self.directory))
+        addresses.check_in_place(newest_key_directory(self.directory))
         try:
             reply = self._send(data, is_watching=envelope.request is None and self._epoch > 0)
             return msgspec.msgpack.decode(reply, type=kind)
@@ -149,13 +131,13 @@ class AdminClient:
         """Send an encoded message to a node, and retry if a newer admin key appears
         after a refusal.
         """
-        found, purposes = _key_directory(self.directory), [admin.PURPOSE]
+        found, purposes = newest_key_directory(self.directory), [admin.PURPOSE]
         if is_watching:  # older releases do not know that purpose
             purposes.insert(0 if self.seen.level >= admin_key.LEVEL else 1, admin.WATCH)
         try:
             return admin.ask(found, data, new_key=self.new_key, purposes=purposes)
         except RefusedError:
-            if _key_directory(self.directory) == found:
+            if newest_key_directory(self.directory) == found:
                 raise
         return self._send(data, is_watching=is_watching)  # another node has written a newer key
 

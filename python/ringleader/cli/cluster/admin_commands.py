@@ -18,8 +18,8 @@ import msgspec
 from rich.text import Text
 
 from ringleader.cli.cluster import screens, set_database, settings, user
-from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError, local_cluster
-from ringleader.cli.cluster.finding import key_directory
+from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
+from ringleader.cli.cluster.finding import key_directory, local_cluster
 from ringleader.cli.cluster.options import cluster_directory, refusals
 from ringleader.cli.cluster.screens import counted, duration
 from ringleader.runtime.config import environment

@@ -50,6 +50,13 @@ _databases = click.option(
 @dir_option
 @config_option
 @click.option(
+    "--admin-key",
+    "key_file",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="A copy of a node's admin.key, for a machine that has no node.",
+)
+@click.option(
     "--verify", is_flag=True, help="Make no backup: check the existing FILE, and describe it."
 )
 @click.option(
@@ -113,6 +120,7 @@ def backup(
     path: Path,
     file: str | None,
     directory: str | None,
+    key_file: Path | None,
     verify: bool,
     prefer: tuple[str, ...],
     patience: int,
@@ -140,9 +148,10 @@ def backup(
     machine. To keep it out of other datacenters during a restore, give their nodes a copy that you
     make with --copy-of and --for-dc.
 
-    The cluster file gives the addresses, the password and tls.ca. Saving the lock service needs the
-    password in locks.super_file, unless there is none and no znode has an ACL. The original cluster
-    file still works after moves and splits, as long as one of its nodes serves.
+    The cluster file gives the addresses and tls.ca. The original file still works after moves and
+    splits, as long as one of its nodes serves. The admin key authorizes the backup, and is found on
+    a node's machine. Without that key, the command logs in with the cluster's password, and needs
+    the one in locks.super_file too, unless there is none and no znode has an ACL.
 
     To save replicated objects, give a member's own directory as --dir. The command does not need
     their class. To restore such a file, add `--restore FILE` to the members' `serve` command, or
@@ -164,10 +173,14 @@ def backup(
     directory = cluster_directory(directory, file, sources)
     from ringleader.cli.cluster.download import Download, GroupUnavailableError
     from ringleader.cli.cluster.finding import cluster_of
+    from ringleader.cli.cluster.login import find_key_file
     from ringleader.node.backup.file import Backup
     from ringleader.node.backup.salvage import salvage
     from ringleader.runtime.backup.file import BackupFile
+    from ringleader.runtime.peers.admin import read_key
 
+    if key_file is not None:
+        read_key(key_file)  # a damaged file must not go unnoticed while the password works
     if members := [*filter(_has_objects, directories)]:
         raise SettingError(
             f"{members[0]}: it has replicated objects, which can be saved only while their "
@@ -203,6 +216,7 @@ def backup(
                     prefer=prefer,
                     timeout_s=patience,
                     databases=databases,
+                    key_file=key_file or find_key_file(directory, file),
                     may_freeze=not no_freeze,
                 )
                 try:

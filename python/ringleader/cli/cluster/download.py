@@ -8,13 +8,15 @@ import time
 from collections.abc import Callable, Collection
 from contextlib import closing, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from ringleader.cli.cluster import client_hosts
 from ringleader.cli.cluster.held_shards import HeldShards, ShardError
-from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
+from ringleader.cli.cluster.login import Login
+from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error
 from ringleader.errors import FormatError, SettingError, StorageError
 from ringleader.limits import CELL_GROUP
 from ringleader.node.backup.file import check_selection, new_store
@@ -65,6 +67,7 @@ class Download:
         databases: the numbers of the databases to copy. If it is empty, all are copied.
         prefer: the nodes to read from where possible.
         timeout_s: how long to retry a group after all its replicas have failed once.
+        key_file: has the admin key. Without it, the backup needs the passwords in `config`.
         may_freeze: whether writes may be delayed, so that all groups are saved at one moment.
 
     Attributes:
@@ -82,6 +85,7 @@ class Download:
         prefer: tuple[str, ...],
         timeout_s: float,
         databases: Collection[int] = (),
+        key_file: Path | None = None,
         may_freeze: bool = True,
     ) -> None:
         self._config = config
@@ -93,7 +97,9 @@ class Download:
         self._databases = databases
         self._timeout_s = timeout_s
         self._may_freeze = may_freeze
-        self._tls = tls(config.tls.ca if config.tls.clients else None)
+        self._login = Login(config, key_file)
+        #: The nodes that have refused the login or the access.
+        self._refusing: set[str] = set()
         #: Nodes are tried in the order of their ranks, lowest first. A failure raises the rank.
         self._ranks = dict.fromkeys(prefer, -1)
         #: The time that each node took to describe the layout.
@@ -140,7 +146,7 @@ class Download:
         if any(self._databases) and not self._has_layout:
             raise GroupUnavailableError(
                 "no backup was made: no node tells which databases there are: check the addresses "
-                f"and the password in {self._config.path}"
+                f"and the password in {self._config.path}, or give --admin-key"
             )
         check_selection(self._databases, [0, *self._config.layout.databases], "the cluster")
 
@@ -196,9 +202,7 @@ class Download:
         """
 
         async def at(node: NodeConfig) -> RespConnection:
-            host, password = self._host_of(node), self._config.password
-            opening = RespConnection.open(host, node.port, password=password, tls=self._tls)
-            return await asyncio.wait_for(opening, seconds)
+            return await asyncio.wait_for(self._login.open(self._host_of(node), node.port), seconds)
 
         now = self._config.node(name)
         from_file = self._file_nodes.get(name, now)
@@ -223,7 +227,7 @@ class Download:
                 except StorageError:
                     raise
                 except (RespError, OSError) as error:
-                    failures[name] = _reason(name, error)
+                    failures[name] = self._reason(spec, name, error)
                 self._demote([name])
             if await self._refresh():
                 return None
@@ -258,7 +262,9 @@ class Download:
                 self.frozen_s = held.frozen_s if self._freezes else None
                 return
             except ShardError as error:
-                failures = {name: _reason(name, it) for name, it in error.errors.items()}
+                failures = {
+                    name: self._reason(error.spec, name, it) for name, it in error.errors.items()
+                }
                 unavailable = self._unavailable(error.spec, failures)
             finally:
                 self._demote(held.passed_over)
@@ -318,6 +324,29 @@ class Download:
         for name in names:
             self._ranks[name] = self._ranks.get(name, 0) + 2
 
+    def _reason(self, spec: ShardLayout, name: str, error: Exception) -> str:
+        """Return why a node has failed, if another replica of a group may still serve the backup.
+
+        Raises:
+            SettingError: the node refuses the login or the access, as all other replicas do. They
+                may differ only on the admin key, which a node of an older release does not accept.
+        """
+        if not isinstance(error, RespError):
+            return "no answer" if isinstance(error, TimeoutError) else describe_error(error)
+        kind, _, message = str(error).partition(" ")
+        if kind in ("NOAUTH", "WRONGPASS", "DENIED", "NOPERM"):
+            self._refusing.add(name)
+            if not self._login.key():
+                advice = "to use the admin key, give a node's --dir, or --admin-key"
+            elif self._refusing.issuperset(spec.replicas):
+                advice = f"{self._login.key_file} is out of date, or the nodes run an older release"
+            else:
+                return message
+            advice += ". --no-locks leaves out the lock service" * (spec.number == CELL_GROUP)
+            raise SettingError(f"{name} refuses: {message.rstrip('.')}: {advice}")
+        is_old = message.startswith("unknown subcommand")
+        return "its release does not support backups" if is_old else message
+
     def _unavailable(self, spec: ShardLayout, failures: dict[str, str]) -> GroupUnavailableError:
         """Return the error for a group that cannot be saved, with the reason of each node."""
         details = "; ".join(f"{name}: {why}" for name, why in sorted(failures.items()))
@@ -371,22 +400,3 @@ class Download:
 def _is_unopened(spec: ShardLayout) -> bool:
     """Return whether a group is a database that has no replicas to copy yet."""
     return bool(spec.database) and not spec.is_open
-
-
-def _reason(name: str, error: Exception) -> str:
-    """Return why a node has failed, if another replica may still serve the backup.
-
-    Raises:
-        SettingError: the node refuses the password or the access, as all others would.
-    """
-    if not isinstance(error, RespError):
-        return "no answer" if isinstance(error, TimeoutError) else describe_error(error)
-    kind, _, message = str(error).partition(" ")
-    if kind in ("NOAUTH", "WRONGPASS", "DENIED", "NOPERM"):
-        advice = ": set it on all nodes and here, or use --no-locks" if kind == "NOPERM" else ""
-        raise SettingError(f"{name} refuses: {message}{advice}")
-    return (
-        "its release does not support backups"
-        if message.startswith("unknown subcommand")
-        else message
-    )

@@ -170,6 +170,24 @@ def key_directory(directory: str | None, file: str | None) -> str:
     )
 
 
+def local_cluster(directory: Path) -> ClusterConfig | None:
+    """Return the cluster's configuration if `ringleader up` made this directory, or else None."""
+    if (directory / admin.FILE_NAME).exists() or not (directory / local.FILE_NAME).exists():
+        return None
+    return local.load(directory)
+
+
+def newest_key_directory(directory: Path) -> Path:
+    """Return the directory whose admin key file is to be used.
+
+    That is `directory` itself, unless `ringleader up` made it. Then it is the directory of the node
+    that has last written its key file, which has the newest key and addresses.
+    """
+    config = local_cluster(directory)
+    keys = list(Path(config.data_dir).glob(f"*/{admin.FILE_NAME}")) if config else []
+    return max(keys, key=lambda path: path.stat().st_mtime).parent if keys else directory
+
+
 def _check_same_addresses(config: ClusterConfig, directory: Path) -> None:
     """Refuse a directory that knows none of the addresses in this cluster file."""
     if (map := stored_map(directory)) is None:

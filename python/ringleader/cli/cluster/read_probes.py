@@ -6,7 +6,8 @@ import asyncio
 import time
 from statistics import median
 
-from ringleader.cli.cluster.resp import RespConnection, RespError, tls
+from ringleader.cli.cluster.login import Login, find_key_file
+from ringleader.cli.cluster.resp import RespConnection, RespError
 from ringleader.limits import PROBE_CLIENT_NAME
 from ringleader.runtime.config.cluster import ClusterConfig
 
@@ -25,7 +26,6 @@ class ReadProbes:
 
     def __init__(self, config: ClusterConfig) -> None:
         self.config = config
-        self._tls = tls(config.tls.ca if config.tls.clients else None)
         self._open: dict[tuple[str, bool], RespConnection] = {}
         self.times: dict[str, tuple[float | None, float | None]] = {}
 
@@ -72,15 +72,11 @@ class ReadProbes:
         `stale` is set.
         """
         last: OSError = OSError("no node")
+        login = Login(self.config, find_key_file(None, self.config.path))
         for node in self.config.nodes:
             if node.dc == dc:
                 try:
-                    made = await RespConnection.open(
-                        node.host,
-                        node.port,
-                        password=self.config.password,
-                        tls=self._tls,
-                    )
+                    made = await login.open(node.host, node.port)
                 except OSError as error:
                     last = error
                     continue

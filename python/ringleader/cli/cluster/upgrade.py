@@ -53,6 +53,7 @@ def upgrade(
     """
     finish = finish and not dry_run
     from ringleader.cli.cluster.finding import cluster_of, page_fetcher
+    from ringleader.cli.cluster.login import find_key_file
     from ringleader.cli.tables import console
     from ringleader.runtime.monitor.collect import collect_status
 
@@ -64,7 +65,9 @@ def upgrade(
         newest = max((node["knows"] or 0 for node in seen["nodes"]), default=0)
         reasons = missing(seen, newest)
         if not reasons and not is_active(seen, newest) and finish:
-            reasons = asyncio.run(_finish(config, newest, directory))
+            reasons = asyncio.run(
+                _finish(config, newest, directory, find_key_file(directory, file))
+            )
             seen = asyncio.run(collect_status(config, get=get))
     is_done = not reasons and is_active(seen, newest)
     if is_done:
@@ -135,7 +138,9 @@ def nodes_table(seen: dict[str, Any]) -> Any:
     return table
 
 
-async def _finish(config: ClusterConfig, level: int, directory: str | None = None) -> list[str]:
+async def _finish(
+    config: ClusterConfig, level: int, directory: str | None = None, key_file: Path | None = None
+) -> list[str]:
     """Ask a node to activate a feature level, and wait until all nodes report it.
 
     Returns the reasons why that has not happened yet, or [] when the level is active on all nodes.
@@ -154,7 +159,7 @@ async def _finish(config: ClusterConfig, level: int, directory: str | None = Non
             if config.service and directory is not None:
                 reasons = await _ask_with_key(Path(directory), node, level)
             else:
-                reasons = await _ask(config, node, level)
+                reasons = await _ask(config, key_file, node, level)
             if reasons:
                 return reasons
             break
@@ -186,16 +191,17 @@ async def _ask_with_key(directory: Path, node: NodeConfig, level: int) -> list[s
     return decoded(reply, list[str])
 
 
-async def _ask(config: ClusterConfig, node: NodeConfig, level: int) -> list[str]:
+async def _ask(
+    config: ClusterConfig, key_file: Path | None, node: NodeConfig, level: int
+) -> list[str]:
     """Send CLUSTER LEVEL to one node, and return its reasons for not activating the level yet."""
-    from ringleader.cli.cluster.resp import RespConnection, RespError, describe_error, tls
+    from ringleader.cli.cluster.login import Login
+    from ringleader.cli.cluster.resp import RespError, describe_error
 
-    context = tls(config.tls.ca if config.tls.clients else None)
+    login = Login(config, key_file)
     try:
         async with asyncio.timeout(SPREAD_SECONDS):
-            connection = await RespConnection.open(
-                node.host, node.port, password=config.password, tls=context
-            )
+            connection = await login.open(node.host, node.port)
             try:
                 await connection.call(b"CLUSTER", b"LEVEL", b"%d" % level)
             finally:

@@ -4,9 +4,10 @@
     CLUSTER BACKUP NEXT          ->  the snapshot's next piece; empty at its end
     CLUSTER BACKUP LAYOUT        ->  where the groups are (`config.outline`), and their policies
 
-For the lock service, the word is the password of "super". For any other group, it is the number of
-open databases that the client knows of. A client that knows too few is refused, so neither an
-earlier release nor an outdated layout leaves out a database unnoticed.
+For the lock service, the word is the password of "super", which a client that has logged in with
+the admin key does not need. For any other group, it is the number of open databases that the client
+knows of. A client that knows too few is refused, so neither an earlier release nor an outdated
+layout leaves out a database unnoticed.
 
 From feature level 5 on, the snapshots of database 0's shards must be taken together, with the
 commands of `held.py`. From level 6 on, those commands take the snapshots of all groups. The first
@@ -28,7 +29,7 @@ from ringleader.node.backup.held import FREEZE, THAW, BackupFreezes, BackupPause
 from ringleader.runtime.backup.policies import Policies
 from ringleader.runtime.backup.transfers import SnapshotTransfers
 from ringleader.runtime.base.replies import CommandError, Reply
-from ringleader.runtime.base.users import SUPER
+from ringleader.runtime.base.users import ADMIN, SUPER
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.level import FREEZES, TRANSACTIONS
@@ -43,7 +44,9 @@ if TYPE_CHECKING:  # `ringleader backup` imports this module, and needs no node
     from ringleader.runtime.runtime import Runtime
 
 _CALLS: Final = {b"FREEZE": FREEZE, b"THAW": THAW}
-_NO_PERMISSION: Final = "NOPERM a backup of the lock service needs the password in locks.super_file"
+_NO_PERMISSION: Final = (
+    "NOPERM a backup of the lock service needs the admin key, or the password in locks.super_file"
+)
 
 
 class BackupService(Worker, ClusterListener):
@@ -118,7 +121,9 @@ class BackupService(Worker, ClusterListener):
                 return self._pauses.resume(id, waiter)
         raise CommandError("ERR wrong number of arguments for 'cluster|backup' command")
 
-    def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
+    def begin(
+        self, origin: Origin, user: str, group: int, password: bytes, waiter: ReplyWaiter
+    ) -> Reply:
         """Start a backup of one group for a client, as `SnapshotTransfers.begin` does."""
         known = int(password) if password.isdigit() and len(password) < 3 else 0
         if group != CELL_GROUP and known < count_open_databases(self.runtime.config):
@@ -129,17 +134,17 @@ class BackupService(Worker, ClusterListener):
         self._transfers.check_room(origin)
         if held := self._held.take(origin, group):
             cut, description, is_public = held
-            if not (is_public or self._is_super(password)):
+            if not (is_public or self._may_read_all(user, password)):
                 cut.close()
                 raise CommandError(_NO_PERMISSION)
             self._transfers.adopt(origin, cut)
             self._log(group, description[3])
             return description
-        return self._transfers.begin(origin, group, waiter, partial(self._describe, password))
+        return self._transfers.begin(origin, group, waiter, partial(self._describe, user, password))
 
-    def _describe(self, password: bytes, replica: Replica) -> Reply:
+    def _describe(self, user: str, password: bytes, replica: Replica) -> Reply:
         """Describe the snapshot of a current replica, or refuse a client that may not read it."""
-        if not (self._is_public(replica) or self._is_super(password)):
+        if not (self._is_public(replica) or self._may_read_all(user, password)):
             raise CommandError(_NO_PERMISSION)
         if self._may_share_transactions(replica):
             raise CommandError(
@@ -152,8 +157,8 @@ class BackupService(Worker, ClusterListener):
     def _is_public(self, replica: Replica) -> bool:
         """Return whether any client may back up a replica's current state.
 
-        A snapshot of the lock service shows all znodes regardless of ACLs, so only the user "super"
-        may take one. If that user is not configured, any client may, while no znode has an ACL.
+        A snapshot of the lock service shows all znodes regardless of ACLs, so it needs the admin
+        key or the user "super". Without that user, any client may, while no znode has an ACL.
         """
         if replica.number != CELL_GROUP:
             return True
@@ -162,8 +167,10 @@ class BackupService(Worker, ClusterListener):
         nodes = cell.machine.tree.nodes
         return not any(node.acl and path != CONFIG for path, node in nodes.items())
 
-    def _is_super(self, password: bytes) -> bool:
-        """Return whether this is a password of the lock service's user "super"."""
+    def _may_read_all(self, user: str, password: bytes) -> bool:
+        """Return whether a client has the admin key, or gives a password of the user "super"."""
+        if user == ADMIN:
+            return True
         users = self.runtime.users
         may_log_in = self._locks.cell is not None and users.has_lock_login(SUPER)
         return may_log_in and users.log_in_to_locks(SUPER, password, "")

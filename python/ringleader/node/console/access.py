@@ -160,7 +160,7 @@ class Access:
     def _by_rights(self, name: str, request: HttpRequest) -> AccessDecision:
         """Decide on a request that is known to come from this user."""
         users = self._host.server.state.users
-        if users.all[name].has_console:
+        if name in users.all and users.all[name].has_console:
             return AccessDecision("open")
         users.denials.add(name, "command", "console", b"console", host_of(request.peer))
         return AccessDecision("password", f"The user {name} lacks the rule `console`.")

@@ -23,6 +23,8 @@ from ringleader.limits import DATABASES, USER_BYTES_MAX, USER_RULES_MAX, USERS_M
 DEFAULT: Final = "default"
 #: The user to whom no ACL of a znode applies.
 SUPER: Final = "super"
+#: The login of those who have the admin key. No user can have this name, so no rule changes it.
+ADMIN: Final = "admin:key"
 #: Until the cluster map has one of these users, each node takes its passwords from a file.
 FROM_FILES: Final = (DEFAULT, SUPER)
 
@@ -72,6 +74,9 @@ def initial(name: str, hashes: tuple[str, ...] = ()) -> User:
     """Return a user that no rule has changed yet. `hashes` are those of its password file."""
     if name == DEFAULT:
         return User(True, not hashes, hashes, ("+@all",), ("~*",), ("*",), None, ("/",), True)
+    if name == ADMIN:  # for backups, upgrades, and the reads whose latency `ringleader up` shows
+        commands = ("+cluster|backup", "+cluster|level", "+client|setname", "+readonly", "+get")
+        return User(True, False, hashes, commands, ("%R~*",))
     return User(True, hashes=hashes, subtrees=("/",)) if name == SUPER else User()
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import codecs
 import hashlib
+import hmac
 from collections.abc import Iterable
 
 from ringleader.limits import PASSWORD_BYTES_MAX
@@ -36,6 +37,11 @@ def hashes_of(*passwords: str) -> tuple[str, ...]:
     """Return the different hashes of those of these passwords that are not empty."""
     encoded = (each.encode(errors="surrogateescape") for each in passwords if each)
     return tuple(dict.fromkeys(map(hashed, encoded)))
+
+
+def admin_password(key: bytes) -> str:
+    """Return the password of the login `ADMIN`. It does not reveal the admin key."""
+    return hmac.digest(key, b"ringleader client port", "sha256").hex()
 
 
 def with_hashes(rules: Iterable[str]) -> tuple[str, ...]:

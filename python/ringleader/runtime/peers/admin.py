@@ -115,6 +115,11 @@ def replace_key(directory: Path, key: bytes) -> None:
     write_key(directory, key, file.nodes, file.tls)
 
 
+def read_key(path: Path) -> bytes:
+    """Return the admin key in a file. Raises RefusedError or OSError if it cannot be read."""
+    return _read(path).key
+
+
 def tls_of(directory: Path) -> Tls:
     """Return the TLS settings in a directory's `admin.key`, or raise RefusedError."""
     return _read(directory / FILE_NAME).tls

@@ -20,7 +20,7 @@ from support.ports import free_ports
 
 from ringleader.limits import DENIAL_LINES_MAX, DENIALS_KEPT_MAX, USER_RULES_MAX
 from ringleader.runtime.base import users
-from ringleader.runtime.config.password import hashed, hashes_of, with_hashes
+from ringleader.runtime.config.password import admin_password, hashed, hashes_of, with_hashes
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, MapHeader
 from ringleader.runtime.membership.planner.requests import (
     AdminReply,
@@ -56,7 +56,7 @@ class Server(FakeRouter):
         self.users.listeners.append(partial(follow_users, self.admin.state))
         self._changes: list[Callable[[], None]] = []
 
-    def change_users(self, request: Any, by, done: Callable[[AdminReply], None]) -> None:
+    def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         def decide() -> None:
             try:
                 self.map, notes = decided(self.map, request)
@@ -413,6 +413,23 @@ def test_a_bad_rule_changes_nothing(rule: bytes) -> None:
     assert reply.startswith("ERR ")
     assert "sesame" not in reply
     assert not server.map.users
+
+
+def test_the_admin_key_is_a_login_that_no_change_of_users_affects() -> None:
+    server = Server()
+    admin, login = server.connect(), f"AUTH admin:key {admin_password(b'first')}"
+    assert "WRONGPASS" in str(admin.line(login))
+    server.users.use_admin_key(b"first")
+    assert admin.line(login) == b"OK"
+    assert "colons" in str(server.admin.line("ACL SETUSER admin:key off"))
+    assert server.admin.line("ACL DELUSER admin:key") == 0
+    assert server.admin.line("ACL USERS") == [b"default"]
+    server.set("reset", "default")
+    assert admin.line("GET key") is None
+    assert "NOPERM" in str(admin.line("SET key value"))
+    server.users.use_admin_key(b"second")
+    assert admin.session.closing
+    assert "WRONGPASS" in str(server.connect().line(login))
 
 
 def test_other_refused_changes() -> None:

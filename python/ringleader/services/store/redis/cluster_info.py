@@ -65,7 +65,9 @@ class Topology:
 class Backups(Protocol):
     """Serves the CLUSTER BACKUP commands, with which a client downloads snapshots of groups."""
 
-    def begin(self, origin: Origin, group: int, password: bytes, waiter: ReplyWaiter) -> Reply:
+    def begin(
+        self, origin: Origin, user: str, group: int, password: bytes, waiter: ReplyWaiter
+    ) -> Reply:
         """Start sending a connection a consistent snapshot of one consensus group."""
 
     def coordinate(

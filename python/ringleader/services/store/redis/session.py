@@ -62,7 +62,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
-from ringleader.runtime.base.users import DEFAULT
+from ringleader.runtime.base.users import DEFAULT, User
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.groups.leased_reads import LeasedReader
@@ -588,9 +588,9 @@ class RedisSession:
 
     # --- the client's settings -------------------------------------------------------------------
 
-    def authenticated(self, user: str) -> None:
+    def authenticated(self, name: str, user: User) -> None:
         """Record that the client has given a user's password, and lift the parser's low limits."""
-        self.user, self.rights = user, rights_of(user, self.state.users.all[user])
+        self.user, self.rights = name, rights_of(name, user)
         self.is_authenticated = self._parser.trusted = True
         self.state.unauthenticated.pop(self.id, None)
         self.update_is_plain()

@@ -40,11 +40,11 @@ def follow_users(state: ServerState[RedisSession], revoked: Collection[str]) -> 
         if not session.is_authenticated:
             continue
         name = session.user
-        if name in revoked or name not in state.users.all:
+        if name in revoked or (user := state.users.get(name)) is None:
             _close(session)
             continue
         if name not in current:
-            current[name] = rights_of(name, state.users.all[name])
+            current[name] = rights_of(name, user)
         if (rights := current[name]) is not session.rights:
             session.rights = rights
             session.update_is_plain()

@@ -343,7 +343,9 @@ def backup(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     if args[2].upper() == b"LAYOUT":
         return session.state.cluster.backups.layout()
     group, password = integer(args[2]), b"".join(args[3:])
-    return session.state.cluster.backups.begin(session.origin, group, password, waiter)
+    return session.state.cluster.backups.begin(
+        session.origin, session.user, group, password, waiter
+    )
 
 
 _CLUSTER: Final = Subcommands(

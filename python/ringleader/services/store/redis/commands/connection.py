@@ -142,10 +142,10 @@ def wait_in_transaction(session: RedisSession, args: list[bytes], waiter: ReplyW
 
 def _authenticate(session: RedisSession, user: bytes, password: bytes) -> None:
     name = text_of(user)
-    if session.state.users.log_in(name, password, "toplevel", session.address) is None:
+    if (found := session.state.users.log_in(name, password, "toplevel", session.address)) is None:
         session.state.failed_authentications += 1
         raise CommandError(_WRONGPASS)
-    session.authenticated(name)
+    session.authenticated(name, found)
 
 
 def auth(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
