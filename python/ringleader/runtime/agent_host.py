@@ -18,6 +18,7 @@ from typing import Final
 from ringleader import __version__
 from ringleader.errors import FormatError
 from ringleader.runtime.admission import Admission
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, disks, identity, level, prior_cluster
 from ringleader.runtime.membership.agent import Agent
@@ -41,8 +42,10 @@ from ringleader.runtime.membership.planner.requests import (
     AdminReply,
     Describe,
     OpenDatabase,
+    Rebalance,
     SetNode,
 )
+from ringleader.runtime.monitor.hosts import fatal_hosts
 from ringleader.runtime.monitor.state import NodeState
 from ringleader.runtime.peers import admin
 from ringleader.runtime.registry import ReplicaRegistry
@@ -96,6 +99,9 @@ class AgentHost:
         #: The cluster map for which `_plans_change` was computed.
         self._checked_map: ClusterMap | None = None
         self._describe_due_s = 0.0
+        #: The admin key that this process has proposed for a new cluster, until it has checked
+        #: that cluster's hosts.
+        self._founded: bytes | None = None
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
         #: An epoch that a quorum has confirmed since --refetch; 0 if none, None while one is asked.
@@ -204,6 +210,7 @@ class AgentHost:
             self._describe(map)
             self._follow_refetch(map)
             self._resume(map)
+            self._spread_over_hosts(map)
         self.agent.tick()
 
     @property
@@ -317,6 +324,7 @@ class AgentHost:
             self._has_drafted = True
             seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
             key = self.make_admin_key()
+            self._founded = None if self._peers.level.is_old else key
             ids = seen | {self.name: own.id}
             map = bootstrap.initial_map(self._admission.written, ids, key, self.active_level())
             self.agent.bootstrap(self._admission.restored.added_to(map))
@@ -324,6 +332,25 @@ class AgentHost:
             # If one of two initial members lost its disk this early, the other bootstraps alone.
             for name in set(self._initial_members) - {self.name}:
                 self.send(name, messages.encode(messages.ReplicaLost(MAP_GROUP, 0)))
+
+    def _spread_over_hosts(self, map: ClusterMap) -> None:
+        """Have a new cluster rebalanced, if the loss of one host would stop some of its groups.
+
+        The layout of a cluster file ignores hosts, because it is part of the cluster's identity,
+        and a node may change its address.
+        """
+
+        def on_reply(reply: AdminReply) -> None:
+            if reply.outcome == "later":
+                self._founded = map.head.admin_key
+
+        is_complete = map.reserved_groups or not self._admission.written.locks
+        if self._founded != map.head.admin_key or not is_complete:
+            return
+        self._founded = None
+        groups = {number: group.nodes for number, group in map.groups.items()}
+        if not map.jobs and finish(fatal_hosts(map.nodes.values(), groups)):
+            self.agent.submit(Rebalance(), on_reply)
 
     def _describe(self, map: ClusterMap) -> None:
         """Ask to have the cluster map corrected where it differs from this node's settings."""

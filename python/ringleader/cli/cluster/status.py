@@ -121,6 +121,7 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
         lines.append((hint, "yellow"))
     for node in seen["nodes"]:
         lines += [(f"{node['name']}: warning: {message}", "yellow") for message in node["warnings"]]
+    lines += [(f"warning: {message}", "yellow") for message in seen["warnings"]]
     for message, style in lines:
         out.print(message, style=style, soft_wrap=True)
     if lines:

@@ -123,9 +123,10 @@ def summary(
         "has_map": bool(config.epoch),
         "problems": problems[:PROBLEMS_SHOWN],
         "problem_count": len(problems),
-        "warnings": [f"{format_shards(names)}: {text}" for text, names in warned.items()][
-            :PROBLEMS_SHOWN
-        ],
+        "warnings": [
+            *seen["warnings"],
+            *(f"{format_shards(names)}: {text}" for text, names in warned.items()),
+        ][:PROBLEMS_SHOWN],
         "nodes": nodes,
         "shards": shards,
         "databases": seen["databases"],

@@ -277,7 +277,7 @@ class ClusterConfig:
         needed="set it, for example to 12; shards can be split later, but not merged",
         env_default=12, serve="--shards", not_local="use `ringleader cluster split`")
     replicas: int | Mapping[str, int] = setting(MISSING, (),
-        "The replicas of each shard. A number spreads them over datacenters, and then over zones. "
+        "The replicas of each shard. A number spreads them over datacenters, zones and hosts. "
         "A table such as `{ eu = 2, us = 1 }` gives a number for each datacenter.",
         needed="set it, for example to 3 or { eu = 2, us = 2, ap = 1 }",
         env_shown="3, or the number of peers if that is less", serve="--replicas",

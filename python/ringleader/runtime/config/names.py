@@ -40,6 +40,11 @@ def is_loopback(host: str) -> bool:
     return (getattr(address, "ipv4_mapped", None) or address).is_loopback
 
 
+def machine_of(host: str) -> str:
+    """Return a text that is equal for the hosts of nodes that are known to share a machine."""
+    return "127.0.0.1" if host.lower() in ("localhost", "::1") else host.lower()
+
+
 def is_reachable_host(host: str) -> bool:
     """Return whether the text is a host that others can dial: no wildcard, and without a port."""
     is_valid = HOST.fullmatch(host) is not None and is_host(host)

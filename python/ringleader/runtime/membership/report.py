@@ -29,6 +29,7 @@ from ringleader.runtime.membership.planner.capacity import ProjectedUsage, curre
 from ringleader.runtime.membership.planner.forecast import seconds_after_copy
 from ringleader.runtime.monitor import causes, verdict
 from ringleader.runtime.monitor.databases import DatabaseStatus, database_status
+from ringleader.runtime.monitor.hosts import host_warnings
 from ringleader.runtime.monitor.state import DatabaseState
 from ringleader.runtime.monitor.verdict import ClusterHealth
 
@@ -280,6 +281,8 @@ def status(
         yield from yield_point(at)
     problems = yield from _problems(liveness, states, health, tally, progress is not None)
     rate = progress.rate(now_s) if progress else 0.0
+    warnings = [f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)]
+    warnings += yield from host_warnings(map.nodes.values(), health.groups, health.describe)
     return ClusterStatus(
         map.head.name,
         map.epoch,
@@ -305,7 +308,7 @@ def status(
             for move in (*tally.moves, *tally.waiting)
         ),
         tuple(sorted(map.invitations.keys() - map.nodes.keys())),
-        tuple(f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)),
+        tuple(warnings),
         tuple(health.stop_risks("")),
         tuple(health.unchecked),
         tuple(_databases(map, liveness, health)),

@@ -10,7 +10,8 @@
                     "memory_bytes", "faults", "survives"}],
      "locks": {"replicas", "hosts", "leader", "term", "zxid", "znodes", "bytes", "sessions",
                "troubles"},
-     "leaderless": [...], "group_problems": [...], "problems": [...], "serving": ...}
+     "leaderless": [...], "group_problems": [...], "problems": [...], "warnings": [...],
+     "serving": ...}
 
 `shards` has the shards of database 0, and only those count in a node's `shards`. `databases` has
 the others, as `databases.DatabaseStatus` describes them. A node's `leads` counts both.
@@ -50,6 +51,7 @@ from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.monitor import causes, verdict
 from ringleader.runtime.monitor.databases import database_status
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus, known_lag, node_state
+from ringleader.runtime.monitor.hosts import host_warnings
 from ringleader.runtime.monitor.state import MISSING, DatabaseState, Fault, NodeState
 from ringleader.runtime.monitor.verdict import ClusterHealth, States
 
@@ -259,6 +261,9 @@ def merge_statuses_in_steps(
         )
         yield
     locks = _locks(config, answers, health)
+    # Which nodes have the map is known only in part.
+    placed = {number: names for number, names in health.groups.items() if number != SHARDS_MAX}
+    warnings = yield from host_warnings(config.nodes, placed, health.describe)
     dcs = {node.name: node.dc for node in config.nodes}
     merged = yield from causes.problems(health, states, dcs, heard)
     is_explained = bool(merged)
@@ -278,6 +283,7 @@ def merge_statuses_in_steps(
         "leaderless": health.leaderless,
         "group_problems": health.group_problems(),
         "problems": merged,
+        "warnings": warnings,
         "serving": serving,
     }
 

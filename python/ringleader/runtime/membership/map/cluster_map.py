@@ -25,6 +25,7 @@ from ringleader import limits
 from ringleader.errors import FormatError
 from ringleader.runtime.base.reserved import RESERVED_GROUPS, TITLES
 from ringleader.runtime.base.users import User
+from ringleader.runtime.config.names import machine_of
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
@@ -208,6 +209,11 @@ class NodeDescriptor(Struct, frozen=True, omit_defaults=True):
         An older release may have recorded any text as `disk`.
         """
         return bytes.fromhex(self.disk) if is_disk_id(self.disk) else b""
+
+    @property
+    def machine(self) -> str:
+        """Return the host as a unit of failure. A node without an address counts as its own."""
+        return machine_of(self.host) or f"/{self.name}"
 
     @property
     def has_joined(self) -> bool:

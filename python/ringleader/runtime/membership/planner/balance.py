@@ -1,10 +1,10 @@
 """Spreads the replicas and the leaders of shards evenly over nodes, with the fewest changes.
 
 1. `quotas` computes how many replicas each node should hold. The rules are those of the initial
-   layout: first spread over datacenters and zones, then share by weight. A fractional share is
-   rounded up for the nodes that hold that many replicas already.
-2. A place (a node, a zone or a datacenter) with quota q holds q / shards replicas of each shard,
-   rounded up or down. Each shard keeps as many of its replicas as these bounds allow.
+   layout, with hosts added: first spread over datacenters, zones and hosts, then share by weight. A
+   fractional share is rounded up for the nodes that hold that many replicas already.
+2. A place (a node, a host, a zone or a datacenter) with quota q holds q / shards replicas of each
+   shard, rounded up or down. Each shard keeps as many of its replicas as these bounds allow.
 3. Replicas pass along the cheapest chain from a node with too many to one with too few. That is a
    minimum-cost flow by successive shortest paths: no other way to reach these quotas copies fewer
    replicas.
@@ -28,6 +28,7 @@ from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_
 _LEVELS: Final[tuple[Callable[[NodeDescriptor], str], ...]] = (
     lambda node: node.dc,
     lambda node: node.zone,
+    lambda node: node.machine,
     lambda node: node.name,
 )
 
@@ -68,10 +69,13 @@ def quotas(
 
 
 def _parts(nodes: Iterable[NodeDescriptor], level: int) -> list[list[NodeDescriptor]]:
-    """Group nodes by datacenter (level 0), zone (1) or name (2), in the order of those names."""
+    """Group nodes by datacenter (level 0), zone (1), host (2) or name (3), in the order of those
+    names. Hosts are in the order of their nodes' names, so that no address breaks a tie."""
     parts: dict[str, list[NodeDescriptor]] = {}
     for node in nodes:
         parts.setdefault(_LEVELS[level](node), []).append(node)
+    if level == 2:
+        return sorted(parts.values(), key=lambda part: min(node.name for node in part))
     return [parts[name] for name in sorted(parts)]
 
 
@@ -79,12 +83,20 @@ def _shares(parts: Sequence[Sequence[NodeDescriptor]], total: int, shards: int) 
     """Divide `total` replicas among groups of nodes, in proportion to their weights.
 
     Spreading comes first: no group gets a further replica of a shard while a group that still has a
-    free node holds fewer.
+    free node holds fewer. Further replicas go where the fewest of them share a host.
     """
     depth = 0
     while shards * sum(min(len(part), depth + 1) for part in parts) < total:
         depth += 1
-    bounds = [[shards * min(len(part), depth + more) for more in (0, 1)] for part in parts]
+    hosts = [Counter(node.machine for node in part).values() for part in parts]
+    for per_host in range(1, depth + 2):
+        rooms = (sum(min(count, per_host) for count in counts) for counts in hosts)
+        bounds = [
+            (shards * min(len(part), depth), shards * min(len(part), depth + (room > depth)))
+            for part, room in zip(parts, rooms, strict=True)
+        ]
+        if sum(high for _, high in bounds) >= total:
+            break
     free = {at: math.fsum(node.weight for node in part) for at, part in enumerate(parts)}
     shares, left = [0.0] * len(parts), float(total)
     while free:
@@ -167,7 +179,7 @@ def _bits(mask: int) -> Iterator[int]:
 
 @dataclass(slots=True, eq=False)
 class _Place:
-    """A node, a zone, a datacenter or the cluster, with its bounds on the replicas of one shard.
+    """A node, host, zone, datacenter or the cluster, with its bounds on the replicas of one shard.
 
     Attributes:
         mask: the nodes in the place.
@@ -220,8 +232,8 @@ class _Flow:
     def enter(self, names: Sequence[str]) -> None:
         """Choose the first nodes for one more shard, keeping as many of its current `names` as fit.
 
-        Each zone and datacenter has bounds on the replicas of one shard. The sets of nodes within
-        these bounds form a matroid, so the greedy choice keeps the most nodes.
+        Each place has bounds on the replicas of one shard. The sets of nodes within these bounds
+        form a matroid, so the greedy choice keeps the most nodes.
         """
         had = [self._index[name] for name in names if name in self._index]
         used: dict[_Place, int] = {}
@@ -243,8 +255,8 @@ class _Flow:
     def _admit(self, at: int, used: dict[_Place, int]) -> bool:
         """Count node `at` among a shard's nodes, if the rest can still be chosen within the bounds.
 
-        `used` has the shard's replicas so far in each node, zone and datacenter, each of which has
-        a lower and an upper bound. Returns whether the node was counted.
+        `used` has the shard's replicas so far in each place, each of which has a lower and an upper
+        bound. Returns whether the node was counted.
         """
         passed = {}
         for place in self._places[at]:
@@ -259,8 +271,8 @@ class _Flow:
     def _receivers(self, mask: int, donor: int) -> int:
         """Return the bit mask of the nodes that could take a shard's replica from the node `donor`.
 
-        `mask` has the shard's nodes. A node qualifies if every zone and datacenter would stay
-        within its bounds on the replicas of one shard.
+        `mask` has the shard's nodes. A node qualifies if every place would stay within its bounds
+        on the replicas of one shard.
         """
         receivers = self._receivers_of[donor].get(mask)
         if receivers is None:

@@ -250,7 +250,7 @@ def database_goals(
         others: new goals of any groups, which are not in the map yet.
         only: the numbers of the groups to place. The default is all databases.
         rebalance: replicas and leaders also move to nodes with less load. Otherwise they move only
-            to meet the policy, or to spread better over datacenters and zones.
+            to meet the policy, or to spread better over datacenters, zones and hosts.
     """
     numbers = [it.number for it in map.databases.values()] if only is None else only
     if not numbers:
@@ -348,8 +348,8 @@ def service_goal(
 ) -> tuple[str, ...]:
     """Choose the nodes for the cluster map's group or a reserved group, preferred leaders first.
 
-    These groups move only to spread better over datacenters and zones, never to balance the load,
-    because a reserved group's clients have a fixed list of hosts.
+    These groups move only to spread better over datacenters, zones and hosts, never to balance the
+    load, because a reserved group's clients have a fixed list of hosts.
     """
     candidates, replicas = service_candidates(map, group, observed)
     if not candidates or shortage(replicas, candidates):
@@ -367,18 +367,22 @@ def service_goal(
     )
     dcs: Counter[str] = Counter()
     zones: Counter[tuple[str, str]] = Counter()
+    hosts: Counter[str] = Counter()
+
+    def crowding(node: NodeDescriptor) -> tuple[int, int]:
+        return zones[node.dc, node.zone], hosts[node.machine]
+
     rank = {}
     for _ in range(count):
         if isinstance(replicas, dict):
             candidates = [node for node in candidates if dcs[node.dc] < replicas[node.dc]]
-        least = dict(
-            sorted(((node.dc, zones[node.dc, node.zone]) for node in candidates), reverse=True)
-        )
-        apart = (node for node in candidates if zones[node.dc, node.zone] == least[node.dc])
-        best = min(apart, key=lambda node: dcs[node.dc] or -(node.dc in wanted))
+        least = dict(sorted(((node.dc, crowding(node)) for node in candidates), reverse=True))
+        apart = (node for node in candidates if crowding(node) == least[node.dc])
+        best = min(apart, key=lambda n: (dcs[n.dc] or -(n.dc in wanted), hosts[n.machine]))
         candidates.remove(best)
         dcs[best.dc] += 1
         zones[best.dc, best.zone] += 1
+        hosts[best.machine] += 1
         rank[best.name] = [*leaders, best.dc].index(best.dc), order[best.name]
     return tuple(sorted(rank, key=rank.__getitem__))
 
@@ -464,12 +468,14 @@ def _best_replacement(
         load: the number of replicas of shards that each node is planned to hold.
     """
     dcs, zones = [node.dc for node in rest], [(node.dc, node.zone) for node in rest]
+    hosts = [node.machine for node in rest]
     return min(
         candidates,
         key=lambda node: (
             node.name in observed.down,
             dcs.count(node.dc),
             zones.count((node.dc, node.zone)),
+            hosts.count(node.machine),
             node.dc in dcs or node.dc not in leaders,
             node.name not in has,
             (load[node.name] + 1) / node.weight,

@@ -33,7 +33,7 @@ def shared_zone_pairs(map: ClusterMap, names: Iterable[str]) -> int:
 def _candidate_moves(
     map: ClusterMap, nodes: Sequence[str], goal: Sequence[str], observed: Observations | None = None
 ) -> list[tuple[str, str]]:
-    """Return the (source, target) replica moves towards the nodes `goal` with the best zone spread.
+    """Return the (source, target) replica moves towards the nodes `goal` with the best spread.
 
     An empty source adds a replica, and an empty target drops one. If `observed` is given, a group
     that only shrinks chooses among the moves that leave a majority of its nodes up.
@@ -52,11 +52,12 @@ def _candidate_moves(
     def doubles(names: Sequence[str]) -> int:
         return len(names) - len({(map.nodes[name].dc, map.nodes[name].zone) for name in names})
 
-    def cost(source: str, target: str) -> tuple[bool, int, int]:
+    def cost(source: str, target: str) -> tuple[bool, int, int, int]:
         after = with_swap(nodes, source, target)
         dcs = [map.nodes[name].dc for name in after]
         surplus = sum(max(0, dcs.count(dc) - due.count(dc)) for dc in set(dcs))
-        return doubles(after) > most, surplus, shared_zone_pairs(map, after)
+        sharing = len(after) - len({map.nodes[name].machine for name in after})
+        return doubles(after) > most, surplus, shared_zone_pairs(map, after), sharing
 
     # Some move always keeps within this bound, but maybe not one that evens out the datacenters.
     most = max(doubles(nodes), doubles(goal))

@@ -51,7 +51,7 @@ def chosen(
     avoided: Collection[str] = (),
     rebalance: bool = False,
 ) -> list[NodeDescriptor]:
-    """Choose the nodes of a group: spread over datacenters, then over zones, then by load.
+    """Choose the nodes of a group: spread over datacenters, zones and hosts, then by load.
 
     The result is shorter than `replicas` if there are too few candidates.
 
@@ -66,6 +66,7 @@ def chosen(
     """
     dcs: Counter[str] = Counter()
     zones: Counter[tuple[str, str]] = Counter()
+    hosts: Counter[str] = Counter()
 
     def rank(node: NodeDescriptor) -> tuple[float, ...]:
         preference = leaders.index(node.dc) if node.dc in leaders else len(leaders)
@@ -74,6 +75,7 @@ def chosen(
         return (
             dcs[node.dc],
             zones[node.dc, node.zone],
+            hosts[node.machine],
             0 if dcs[node.dc] else preference,
             is_new and node.name in avoided,
             *((cost, is_new, needs_copy) if rebalance else (is_new, needs_copy, cost)),
@@ -89,6 +91,7 @@ def chosen(
         left.remove(best)
         dcs[best.dc] += 1
         zones[best.dc, best.zone] += 1
+        hosts[best.machine] += 1
     return found
 
 
