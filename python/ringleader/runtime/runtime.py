@@ -206,7 +206,10 @@ class Runtime:
         #: The state of the replicas at the last inspection.
         self._inspected = ReplicaStates()
         self.user_sync = UserSync(
-            self.users, self.peers, lambda: admission.has_adopted_map, self.router.give_up_waiting
+            self.users,
+            self.peers,
+            lambda: self.admin_server.can_exchange,
+            self.router.give_up_waiting,
         )
         self.observer = NodeObserver(config, logger, self.router, self.peers)
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.

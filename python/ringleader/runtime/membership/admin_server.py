@@ -357,12 +357,17 @@ class AdminServer:
 
     # --- nodes with another map -----------------------------------------------------------------
 
+    @property
+    def can_exchange(self) -> bool:
+        """Whether this node has a map in use, whose first admin key lets it compare maps."""
+        return _MAP in self._peers.rpc_handlers
+
     async def exchange_maps(self) -> None:
         """Compare cluster maps with every node that answers, so that both sides have the newer one.
 
         This node only dials, so its own ports need not be open.
         """
-        if _MAP in self._peers.rpc_handlers:
+        if self.can_exchange:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
             await asyncio.gather(*(self._exchange(node, pause_s=0) for node in others))
 
