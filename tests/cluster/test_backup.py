@@ -236,10 +236,11 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
         (tmp_path / "node.key").unlink()
         command = ("backup", tmp_path / "backup", "--config", cluster.config, "--patience=0")
         cluster.write_config(password_file="wrong", locks={})
-        assert run(*command)["znodes"]  # it finds the admin key
+        wait_until((key := cluster.nodes["eu-1"].directory / "admin.key").exists, "it has a map")
+        assert run("backup", tmp_path / "by-found-key", *command[2:])["znodes"]
         cluster.write_config(password_file="wrong", data_dir="elsewhere")
         assert "eu-1 refuses" in run(*command, code=2)
-        assert run(*command, "--admin-key", cluster.nodes["eu-1"].directory / "admin.key")["znodes"]
+        assert run("backup", tmp_path / "by-given-key", *command[2:], "--admin-key", key)["znodes"]
         assert "damaged" in run(*command, "--admin-key", tmp_path / "wrong", code=2)
         for locks in ({}, {"super_file": "wrong"}):
             cluster.write_config(locks=locks, data_dir="elsewhere")
@@ -259,7 +260,7 @@ def test_acls_hold_and_transfers_are_bounded(tmp_path: Path) -> None:
         cluster.end_clients()
         command = ("backup", tmp_path / "backup", "--config", cluster.config)
         wait_until((cluster.nodes["eu-1"].directory / "admin.key").exists, "it has the admin key")
-        assert run(*command)["znodes"]
+        assert run("backup", tmp_path / "by-key", *command[2:])["znodes"]
         cluster.write_config(data_dir="elsewhere")
         assert "--no-locks" in run(*command, code=2)
         connections = [cluster.connect("eu-1") for _ in range(BACKUPS_MAX + 1)]

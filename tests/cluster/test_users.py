@@ -247,6 +247,7 @@ def test_a_user_in_the_store_the_locks_the_console_and_a_backup(
 
 def test_no_change_of_users_stops_an_upgrade_or_a_backup(tmp_path: Path) -> None:
     def backup() -> tuple[int, str]:
+        (tmp_path / "file").unlink(missing_ok=True)
         return cluster.run("backup", str(tmp_path / "file"))
 
     with Guarded(tmp_path / "c") as cluster:
