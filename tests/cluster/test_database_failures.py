@@ -64,7 +64,20 @@ def test_the_table_of_failures(tmp_path: Path, consensus: str) -> None:
         led_from(cluster, SPREAD, "us")
 
         # A datacenter is cut off. Each side serves the databases whose majority it has.
-        network.cut("eu")
+        with cluster.connect("eu-1") as kept, cluster.connect("eu-1", seconds=30) as closed:
+            kept.call("SELECT", IN_EU)
+            closed.call("SELECT", SPREAD)
+            network.cut("eu")
+            with pytest.raises(ConnectionError):
+                closed.reply()
+            assert kept.call("SET", "kept", "v") == b"OK"
+
+            def masters() -> dict[bytes, bool]:
+                found = kept.call("SENTINEL", "MASTERS")
+                return {it[1][-3:]: it[it.index(b"flags") + 1] == b"master" for it in found}
+
+            wait_until(lambda: sum(masters().values()) == 1, "eu-1 is the master of one database")
+            assert masters()[b"db%d" % IN_EU]
         serves(cluster, "eu-1", IN_EU, "cut")
         serves(cluster, "us-1", SPREAD, "cut")
         serves(cluster, "us-1", MOSTLY_US, "cut")
@@ -72,7 +85,11 @@ def test_the_table_of_failures(tmp_path: Path, consensus: str) -> None:
         is_stopped(cluster, "us-1", IN_EU)
 
         # The map has no majority anywhere. Open databases serve, but none is created.
-        network.cut("ap")
+        with cluster.connect("us-1", seconds=30) as closed:
+            closed.call("PING")
+            network.cut("ap")
+            with pytest.raises(ConnectionError):
+                closed.reply()
         with pytest.raises(hiredis.ReplyError, match=f"database {UNUSED} was not open"):
             cluster.call("us-1", "SET", "refused", "v", db=UNUSED, seconds=30)
         serves(cluster, "eu-2", IN_EU, "no map")

@@ -2,7 +2,7 @@
 
     GET /           the console, a page for people (`node.console`)
     GET /live       200 while the node's event loop runs
-    GET /ready      200 if the node works and reaches a leader, or 503 and the reasons, one per line
+    GET /ready      200 if the node works and is not cut off, or 503 and the reasons, one per line
     GET /health     the same, if also its replicas are up to date, and its shards have leaders
     GET /health/all the same, if also memory, disk space and certificate are in order
     GET /status     the node's `status()` as JSON, which `ringleader status` collects
