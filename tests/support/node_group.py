@@ -140,13 +140,18 @@ class Node:
     def connected(self, peer: str) -> bool:
         return self.up and self.group.nodes[peer].up and not self.group.is_cut(self.name, peer)
 
+    def carries(self, peer: str, group: int) -> bool:
+        return self.connected(peer)
+
     def silent(self, peer: str) -> bool:
         return not self.connected(peer)
 
     def rtt_ms(self, peer: str) -> float | None:
         return self.group.rtts_ms.get(peer)
 
-    def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
+    def call(
+        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None], group: int = -1
+    ) -> bool:
         self.group.request_count += 1
         request.id = self.group.request_count
         if peer in self.group.choked:

@@ -79,6 +79,26 @@ PEER_SILENT_SECONDS: Final = 3.0
 PEER_RETRY_SECONDS_MIN: Final = 0.01
 PEER_RETRY_SECONDS_MAX: Final = 1.0
 PEER_REFUSED_SECONDS: Final = 5.0
+#: Bytes on their way to a peer that it has not acknowledged: at least in another datacenter, at
+#: least in the same one, and at most. In between, the window lets a queue of PEER_QUEUE_SECONDS
+#: form on the link.
+PEER_FAR_WINDOW_BYTES_MIN: Final = 2**17
+PEER_WINDOW_BYTES_MIN: Final = 2**21
+PEER_WINDOW_BYTES_MAX: Final = 2**23
+PEER_QUEUE_SECONDS: Final = 0.05
+#: Bytes of one fragment of a long frame, and the frames that may be in fragments at once.
+PEER_FRAGMENT_BYTES_MAX: Final = 2**17
+PEER_FRAGMENTED_MAX: Final = 32
+#: Bytes of one detour that may wait in a node. If there are more, the detour is closed.
+PEER_RELAY_BYTES_MAX: Final = 2**24
+#: Nodes that a detour passes between its ends.
+PEER_RELAYS_MAX: Final = 8
+#: Connections to one peer that are being tried beside the one in use.
+PEER_SPARES_MAX: Final = 8
+#: For how long a direct link that has failed must be steady before it replaces a detour: at first,
+#: and at most if it fails again and again.
+PEER_STEADY_SECONDS_MIN: Final = 5.0
+PEER_STEADY_SECONDS_MAX: Final = 60.0
 #: If the clocks of two nodes differ by more, the node logs a warning. A clock that differs by
 #: more from the median of all is not used.
 CLOCK_SKEW_MS_MAX: Final = 500

@@ -26,6 +26,8 @@ from ringleader._internal.cgroup import machine_memory_bytes, read_limits
 from ringleader.consensus.driver import Driver
 from ringleader.limits import (
     PAXOS_WINDOW,
+    PEER_FAR_WINDOW_BYTES_MIN,
+    PEER_WINDOW_BYTES_MIN,
     SHARD_KEEP_ENTRIES,
     SHARD_SNAPSHOT_BYTES_MIN,
     WAL_SEGMENT_BYTES,
@@ -48,6 +50,8 @@ class LogSizes(NamedTuple):
     keep_entries_max: int = SHARD_KEEP_ENTRIES
     snapshot_chunk_bytes: int = 2**18
     paxos_window: int = PAXOS_WINDOW
+    window_bytes_min: int = PEER_WINDOW_BYTES_MIN
+    far_window_bytes_min: int = PEER_FAR_WINDOW_BYTES_MIN
 
 
 class Host:

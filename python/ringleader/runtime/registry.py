@@ -96,6 +96,7 @@ class ReplicaRegistry:
             peers.host.random_bits(62),
             peers.send_data,
             lambda: peers.level.active >= MAPPED and wal.failed is None,
+            peers.barred,
         )
         clock.drivers += [ElectionGrace(self.running, wal, config.tick_ms), self.quiescence]
 

@@ -172,6 +172,8 @@ class Runtime:
             on_peer=self._on_peer,
             on_call=self.wake,
             on_bulk_frame=self._allow_for_large_frame,
+            on_backlog=self._allow_for_backlog,
+            on_route=self._adapt_to_round_trips,
             scheduler=Scheduler(self.loop.call_soon, self.wake, host.budget_s),
             level=self.level,
             disks=admission.disks,
@@ -180,6 +182,7 @@ class Runtime:
             more_about=lambda: self.services.hello() | self.user_sync.about(),
             dials_back=True,
             has_own_timer=False,
+            check_seconds=min(config.heartbeat_ms / 1000, PEER_PING_SECONDS),
             queue_bytes_max=config.limits.peer_queue_bytes_max,
             server_ssl=self.contexts.peers,
             client_ssl=self.contexts.dial,
@@ -321,7 +324,12 @@ class Runtime:
         self.admission.use(map, config)
         ids = {name: node.disk_id for name, node in map.nodes.items()}
         self.peers.use(
-            config, epoch=map.epoch, disks=ids, removed=map.removed, admin_key=map.head.admin_key
+            config,
+            epoch=map.epoch,
+            disks=ids,
+            removed=map.removed,
+            admin_key=map.head.admin_key,
+            confined=map.confined(),
         )
         self.peers.auth.credentials.set_key(map.head.key)
         self.users.use_admin_key(map.head.key)
@@ -394,6 +402,7 @@ class Runtime:
         every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
         every(PEER_PING_SECONDS, self.user_sync.tick)
         every(PEER_PING_SECONDS, self.peers.tick)
+        every(self.peers.check_seconds, self.peers.check)
         self.turn.timer.set(1)
         self._raise_level_of_new_cluster()
         self.ready = True
@@ -614,6 +623,12 @@ class Runtime:
         self.registry.quiescence.quiescer.extend_timeout(sender, ticks)
         for replica in self.registry.running.values():
             replica.allow_for_large_frame(sender, ticks)
+
+    def _allow_for_backlog(self, peer: str, number: int) -> None:
+        """Keep a group's leader in place while its heartbeats wait behind its own entries."""
+        if (replica := self.registry.running.get(number)) is not None:
+            self.clock.catch_up()
+            replica.allow_for_backlog(peer)
 
     def _on_log_pressure(self, number: int) -> None:
         """Take a snapshot of a group whose old entries keep the write-ahead log from shrinking."""

@@ -99,7 +99,7 @@ class UserSync:
         """Close the connections to the peers that still lack a change of users."""
         for peer in self._connected():
             if peer.about.users_epoch < users_epoch and peer.about.map:
-                for link in filter(None, (peer.out, peer.incoming)):
+                for link in [it for it in self._peers.dialer.links if it.peer is peer]:
                     link.abort()
                     self._peers.dialer.end(link, "has not taken a change of users")
 

@@ -486,7 +486,7 @@ DATA_CRC = crc32c(b"data")
         (sealed(c.PING, pack(1), version=0), "version 0"),
         (sealed(c.PING, pack(1), zero=1), "flags 0x1"),
         (sealed(0, pack(1)), "unknown frame kind 0"),
-        (sealed(12, pack(1)), "unknown frame kind 12"),
+        (sealed(16, pack(1)), "unknown frame kind 16"),
         (sealed(c.PING, pack(1), b"tail"), "must have no tail"),
         (sealed(c.PING, b""), "malformed"),
         (sealed(c.PING, pack(-1)), "malformed"),

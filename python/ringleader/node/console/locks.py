@@ -13,6 +13,7 @@ from typing import Annotated, Final, TypeAlias
 
 import msgspec
 
+from ringleader.limits import CELL_GROUP
 from ringleader.node.console.interfaces import ConsoleHost
 from ringleader.node.console.tasks import CachedResult, TaskRunner, Unavailable
 from ringleader.services.locks.listing import LockListing, list_locks
@@ -118,7 +119,7 @@ class LockLister:
     def _send(self, peer: str, message: Message) -> None:
         """Send a message to `peer`, or drop it if that peer is not connected."""
         if self._host.peers.connected(peer):
-            self._host.peers.send_data(peer, PREFIX + msgspec.msgpack.encode(message))
+            self._host.peers.send_data(peer, PREFIX + msgspec.msgpack.encode(message), CELL_GROUP)
             self._host.wake()
 
     async def _list_local(self, part: bytes, subtrees: tuple[bytes, ...]) -> LockListing | str:

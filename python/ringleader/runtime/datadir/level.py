@@ -50,6 +50,8 @@ USERS: Final = 6
 RECOVERY: Final = 6
 #: From this level on, the map records the epoch of the last change of users.
 USERS_EPOCH: Final = 7
+#: From this level on, nodes take detours around broken links, and send long frames in fragments.
+LINKS: Final = 7
 
 
 class Level:

@@ -6,7 +6,7 @@ quiesced leader's state up to date, which READONLY reads depend on.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Annotated, Final, final
 
 import msgspec
@@ -73,6 +73,8 @@ class NodeQuiescence:
         send: sends peer data to a node.
         is_allowed: returns whether groups may quiesce: all nodes know coalesced heartbeats, and
             this node's disk works.
+        barred: returns the groups whose messages cannot take the route to a node. Its heartbeats do
+            not count for those.
     """
 
     def __init__(
@@ -83,13 +85,14 @@ class NodeQuiescence:
         boot: int,
         send: Callable[[str, bytes], object],
         is_allowed: Callable[[], bool],
+        barred: Callable[[str], Collection[int]] = lambda peer: (),
     ) -> None:
         self.quiescer = Quiescer(
             election_ticks, heartbeat_ticks, boot, node_of, self._send_message, self._mark_current
         )
         self._clock = clock
         self._send = send
-        self._is_allowed = is_allowed
+        self._is_allowed, self._barred = is_allowed, barred
         self._replicas: dict[int, Replica] = {}
         #: For each recent tick, a time before its heartbeats were sent.
         self._sent_s: dict[int, float] = {}
@@ -116,6 +119,8 @@ class NodeQuiescence:
             FormatError: the data is invalid.
         """
         message = unpack(data)
+        if barred := self._barred(peer):
+            message = message._replace(groups=message.groups & ~sum(1 << it for it in barred))
         self._clock.catch_up()
         self.quiescer.receive(peer, message)
 

@@ -911,6 +911,19 @@ class Replica:
         if self.leader == sender:
             core.deadline = max(core.deadline, core.now + ticks)
 
+    def allow_for_backlog(self, peer: str) -> None:
+        """Count the node `peer` as heard, because a long message of this group is getting through.
+
+        That only postpones an election or the leader's check of its quorum. No lease is extended.
+        """
+        core = self.core
+        if self.leads:
+            for member, progress in core.progress.items():
+                if node_of(member) == peer:
+                    progress.heard = core.now
+        elif self.leader == peer:
+            core.deadline = max(core.deadline, core.now + 2 * core.config.election_ticks)
+
     # --- disk and log --------------------------------------------------------------------------
 
     @property

@@ -64,6 +64,8 @@ _PEER_HELP = {
     "connects": "Connections made to the peer.",
     "failures": "Attempts to connect to the peer that failed.",
     "silent": "Connections closed because nothing arrived from the peer.",
+    "detours": "Detours that the node has begun to take to the peer.",
+    "bytes_relayed": "Bytes from the peer that the node has passed on to other nodes.",
 }
 _CLIENTS_HELP = {
     "accepted": "Connections of clients that the node has accepted.",

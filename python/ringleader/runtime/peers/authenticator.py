@@ -115,7 +115,7 @@ class Authenticator:
         That is a CHALLENGE if the nodes must authenticate first, and otherwise the HELLO that
         identifies this node.
         """
-        if self._begins_with_challenge(peer.name):
+        if not link.route and self._begins_with_challenge(peer.name):
             self._challenge(peer, link)
         else:
             self._send_hello(peer, link)
@@ -125,7 +125,7 @@ class Authenticator:
 
         The connection then stays open when a higher feature level makes authentication mandatory.
         """
-        can_answer = peer.about.knows >= auth.LEVEL
+        can_answer = peer.about.knows >= auth.LEVEL and not link.route
         if link.handshake is None and can_answer and self.credentials.generators:
             self._challenge(peer, link)
 

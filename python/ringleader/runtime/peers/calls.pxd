@@ -3,16 +3,23 @@ cimport cython
 from libc.stdint cimport int64_t
 
 
+# Once compiled, these constants are C variables and not module attributes.
+cdef int64_t _GROUP_BITS, _GROUP_MASK
+
+
 cdef class Calls
 
 cpdef mark(peer, list dirty)
 
 
 cdef class Responder:
-    cdef dict _refused
+    cdef dict _refused, _last_ids
+    cdef public int64_t resent_id
     cdef Calls _calls
     cdef object _peer, _incarnation
 
+    @cython.locals(last_ids=dict, found=list)
+    cpdef list unseen(self, list requests)
     cpdef bint refuses(self, shard, epoch) except -1
 
 
@@ -24,7 +31,7 @@ cdef class Calls:
     cdef int64_t _next_id
 
     @cython.locals(calls=dict, size=int64_t, id=object)
-    cpdef bint call(self, peer_name, request, done) except -1
+    cpdef bint call(self, peer_name, request, done, int64_t group=*) except -1
     @cython.locals(calls=dict, outcomes=list, call=tuple)
     cpdef on_responses(self, peer, list responses)
     @cython.locals(responses=list, queued=int64_t, size=int64_t)

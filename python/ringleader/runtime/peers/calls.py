@@ -5,12 +5,14 @@
     done ◄─ Calls.on_responses ◄─ RESPONSES frame ◄─ Responder
 
 Requests and responses wait in their `Peer` until `Peers.flush`, so those of one turn share a frame.
+If the link is busy, they wait in a flow of their group instead (`outbox.py`). The low bits of a
+request's id are that group, so both nodes know it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Any, Final
 
 from ringleader.limits import (
     PEER_CALLS_MAX,
@@ -23,6 +25,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
+from ringleader.runtime.datadir.level import LINKS
 from ringleader.runtime.peers import codec
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse, ResponseStatus
 from ringleader.runtime.peers.dial import Dialer
@@ -37,6 +40,9 @@ _TOO_LARGE: Final = replies.pack(
 )
 #: The approximate size of a request without its arguments, or of a response without its reply.
 _HEAD_BYTES: Final = 64
+#: The bits of a request's id that hold its group, which may be a reserved one.
+_GROUP_BITS: Final = 17
+_GROUP_MASK: Final = (1 << _GROUP_BITS) - 1
 #: The log event for something that is not sent.
 DROPPED: Final = "message dropped"
 
@@ -59,6 +65,10 @@ class Responder:
     def __init__(self, calls: Calls, peer: Peer, incarnation: int) -> None:
         #: For each shard, the last epoch with a refused request.
         self._refused: dict[int, int] = {}
+        #: For each group, the id of the last request that has arrived.
+        self._last_ids: dict[int, int] = {}
+        #: The `Switch.resent_id` of the peer's last switch.
+        self.resent_id = 0
         self._calls = calls
         self._peer = peer
         self._incarnation = incarnation
@@ -73,6 +83,16 @@ class Responder:
             self._calls._respond(self._peer, response)
         else:
             self._peer.counters.responses_dropped += 1
+
+    def unseen(self, requests: list[PeerRequest]) -> list[PeerRequest]:
+        """Return the requests except those that have arrived before the peer's last switch."""
+        last_ids, found = self._last_ids, []
+        for request in requests:
+            id = request.id
+            if id > self.resent_id or id > last_ids.get(id & _GROUP_MASK, 0):
+                last_ids[id & _GROUP_MASK] = id
+                found.append(request)
+        return found
 
     def refuse(self, id: int, shard: int, epoch: int, leader: str = "") -> None:
         """Queue the response that a forwarded command was not executed, naming the `leader`.
@@ -142,33 +162,69 @@ class Calls:
 
     # --- this node's requests -------------------------------------------------------------------
 
-    def call(self, peer_name: str, request: PeerRequest, done: Done) -> bool:
+    @property
+    def last_id(self) -> int:
+        """A number that no id of an earlier request exceeds, and that all later ones do."""
+        return (self._next_id << _GROUP_BITS) - 1
+
+    def call(self, peer_name: str, request: PeerRequest, done: Done, group: int = -1) -> bool:
         """Queue a request to a peer, and set `request.id`. Return False if it cannot be queued.
 
         `done` is called exactly once, in a later iteration of the event loop, with the peer's
         response. If the connection breaks or the request's timeout (`budget_ms`) passes, the status
         is "unsent" (certainly not executed) or "lost" (possibly executed).
 
+        `group` is the group whose data the request or its response holds, by default
+        `request.shard`. Only the requests of one group keep their order.
+
         Raises:
             NodeNotFound: there is no such peer.
         """
         peer = self._dialer.peers.get(peer_name) or self._find(peer_name)
-        id = request.id = self._next_id
+        group = (request.shard if group < 0 else group) & _GROUP_MASK
+        id = request.id = self._next_id << _GROUP_BITS | group
         self._next_id += 1
-        calls, size = peer.calls, peer.request_bytes
+        calls, size, outbox = peer.calls, peer.request_bytes, peer.outbox
         has_room = size < peer.room or peer.find_room(self._queue_bytes_max)
-        if not has_room or len(calls) >= PEER_CALLS_MAX:
+        has_room = has_room and len(calls) < PEER_CALLS_MAX
+        for arg in request.args:
+            size += len(arg)
+        size += _HEAD_BYTES
+        if has_room and size > outbox.room and outbox.diverts((codec.REQUESTS, group), size):
+            has_room = self._divert(peer, codec.REQUESTS, request)
+            peer.counters.requests_out += has_room
+        elif has_room:
+            peer.requests.append(request)
+            peer.request_bytes = size
+        if not has_room:
             peer.counters.requests_unsent += 1
             self._loop.call_soon(done, PeerResponse(id, "unsent"))
             return False
         calls[id] = done, self._now_s() + request.budget_ms / 1000
-        peer.requests.append(request)
-        for arg in request.args:
-            size += len(arg)
-        peer.request_bytes = size + _HEAD_BYTES
         mark(peer, self._dirty)
         self._on_call()
         return True
+
+    def _divert(self, peer: Peer, kind: int, value: PeerRequest | PeerResponse) -> bool:
+        """Put a request or response into the flow of its group. Return whether it found room."""
+        flow = kind, value.id & _GROUP_MASK
+        if not peer.outbox.has_room(flow, self._queue_bytes_max):
+            return False
+        if frames := self._encode(peer, kind, [value])[0]:
+            peer.outbox.put(flow, frames)
+        return bool(frames)
+
+    def _encode(self, peer: Peer, kind: int, values: list[Any]) -> tuple[list[bytes], list[Any]]:
+        """Act as `codec.frames`, but add an error in place of each response that is too large."""
+        frames, too_large = codec.frames(kind, values)
+        if too_large and kind == codec.RESPONSES:
+            peer.counters.responses_dropped += len(too_large)
+            why = "it is too large for any frame"
+            self._dialer.log_refusal(peer.name, "response", why, DROPPED)
+            # An error keeps the caller from waiting, and from trying again.
+            errors = [PeerResponse(each.id, "done", _TOO_LARGE) for each in too_large]
+            frames += codec.frames(kind, errors)[0]
+        return frames, too_large
 
     def take_requests(self, peer: Peer) -> list[bytes]:
         """Return the frames with a peer's queued requests, and empty that queue."""
@@ -241,12 +297,15 @@ class Calls:
         """Discard the responses for a peer's previous process, because the peer has restarted."""
         peer.respond = Responder(self, peer, peer.incarnation)
         peer.responses.clear()
-        peer.response_bytes = 0
+        peer.response_bytes = peer.switch_number = 0
+        peer.routes = None
 
     def on_requests(self, peer: Peer, requests: list[PeerRequest]) -> None:
         """Pass a peer's requests to the handler, in steps if they are many."""
         peer.counters.requests_in += len(requests)
         assert isinstance(peer.respond, Responder)
+        if peer.about.knows >= LINKS:
+            requests = peer.respond.unseen(requests)
         self._requests.add(self._serve(peer, peer.respond, requests, self._now_s()))
 
     def _serve(
@@ -260,12 +319,24 @@ class Calls:
                 for request in some:
                     request.budget_ms -= int(waited_s * 1000)
             if peer.answer_bytes() > PEER_RESPONSE_BYTES_MAX:
-                peer.counters.requests_refused += len(some)
-                for request in some:
-                    respond.refuse(request.id, request.shard, request.epoch)
-            else:
+                some = self._refuse_unread(peer, respond, some)
+            if some:
                 self._on_requests(peer.name, some, respond)
             yield None
+
+    def _refuse_unread(
+        self, peer: Peer, respond: Responder, requests: list[PeerRequest]
+    ) -> list[PeerRequest]:
+        """Refuse the requests whose responses would wait behind others, and return the rest."""
+        outbox, rest = peer.outbox, []
+        is_shared = peer.answer_bytes() - outbox.answer_bytes > PEER_RESPONSE_BYTES_MAX
+        for request in requests:
+            if is_shared or (codec.RESPONSES, request.id & _GROUP_MASK) in outbox.flows:
+                peer.counters.requests_refused += 1
+                respond.refuse(request.id, request.shard, request.epoch)
+            else:
+                rest.append(request)
+        return rest
 
     def _respond(self, peer: Peer, response: PeerResponse) -> None:
         """Queue a response, unless the peer is unreachable or has a full queue."""
@@ -281,8 +352,17 @@ class Calls:
             # Replies from the log come in bursts, long after `_serve` admitted their requests.
             peer.counters.responses_dropped += 1
             response, size = PeerResponse(response.id, "unknown"), 0
-        responses.append(response)
-        peer.response_bytes = queued + size + _HEAD_BYTES
+        size += queued + _HEAD_BYTES
+        outbox = peer.outbox
+        if size <= outbox.room or not outbox.diverts(
+            (codec.RESPONSES, response.id & _GROUP_MASK), size
+        ):
+            responses.append(response)
+            peer.response_bytes = size
+        elif self._divert(peer, codec.RESPONSES, response):
+            peer.counters.responses_out += 1
+        else:
+            peer.counters.responses_dropped += 1
         mark(peer, self._dirty)
 
     def flush_responses(self, peer: Peer) -> None:
@@ -293,17 +373,15 @@ class Calls:
         if link is None:
             counters.responses_dropped += len(responses)
             return
-        frames, too_large = codec.frames(codec.RESPONSES, responses)
-        if too_large:
-            counters.responses_dropped += len(too_large)
-            why = "it is too large for any frame"
-            self._dialer.log_refusal(peer.name, "response", why, DROPPED)
-            # An error keeps the caller from waiting, and from trying again.
-            errors = [PeerResponse(each.id, "done", _TOO_LARGE) for each in too_large]
-            frames += codec.frames(codec.RESPONSES, errors)[0]
+        if link.barred:
+            responses = [it for it in responses if it.id & _GROUP_MASK not in link.barred]
+        frames, too_large = self._encode(peer, codec.RESPONSES, responses)
         counters.responses_out += len(responses) - len(too_large)
         if frames:
-            counters.bytes_out += link.write(frames, peer.delay_seconds)
+            if link is peer.out:
+                peer.outbox.write(frames)
+            else:
+                counters.bytes_out += link.write(frames, peer.delay_seconds)
             size = sum(map(len, frames))
             peer.written_answers.append((link.written_bytes, size))
             peer.written_answer_bytes += size

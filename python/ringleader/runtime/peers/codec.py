@@ -4,7 +4,7 @@ A connection carries a sequence of frames (docs/formats/wire.md, "Frame between 
 
     head      20 bytes: magic, version, kind, bytes of both parts, CRC32C of head and control part
     control   msgpack
-    tail      only in MESSAGES: blocks and other byte strings, unchanged
+    tail      in MESSAGES, blocks and other byte strings; in FRAGMENT and RELAY, other frames
 
     HELLO                  the sender's identity; the first frame of each side
     MESSAGES               the consensus messages of all groups for one peer, and opaque node data
@@ -13,6 +13,10 @@ A connection carries a sequence of frames (docs/formats/wire.md, "Frame between 
     BYE                    why the sender closes
     KNOCK, SEALED          in place of all these: an encrypted request and its reply (`rpc.py`)
     CHALLENGE, PROOF       before all these: the two nodes authenticate each other (`auth.py`)
+    FRAGMENT               a part of long frames, between which others may pass (`outbox.py`)
+    RELAY                  bytes of a connection that other members carry (`tunnels.py`)
+    SWITCH                 the sender uses this connection from now on (`switching.py`)
+    ROUTES                 the peers that the sender does not reach directly (`detours.py`)
 
 Every byte is covered by exactly one checksum: the frame's, a block's own (`Block` checks it), or
 the one in the control part for each other byte string.
@@ -35,11 +39,15 @@ from ringleader.kernels import hashing
 from ringleader.limits import (
     CLUSTER_ID_BYTES,
     CLUSTER_NAME_BYTES_MAX,
+    CLUSTER_NODES_MAX,
+    GROUP_ID_MAX,
     INCARNATION_MAX,
     NODE_ID_BYTES_MAX,
     PEER_BULK_BYTES,
+    PEER_FRAGMENTED_MAX,
     PEER_FRAME_BYTES,
     PEER_FRAME_BYTES_MAX,
+    PEER_RELAYS_MAX,
     PEER_REQUESTS_MAX,
     PEER_SECRETS_MAX,
     REQUEST_ARGS_MAX,
@@ -62,6 +70,10 @@ KNOCK: Final = 8
 SEALED: Final = 9
 CHALLENGE: Final = 10
 PROOF: Final = 11
+FRAGMENT: Final = 12
+RELAY: Final = 13
+SWITCH: Final = 14
+ROUTES: Final = 15
 
 MAGIC: Final = b"RLPF"
 #: Magic, version, kind, 0, bytes of the control part, bytes of the tail; the CRC follows.
@@ -74,6 +86,7 @@ ResponseStatus = Literal["done", "refused", "unknown", "lost", "unsent"]
 _Name = Annotated[str, Meta(min_length=1, max_length=NODE_ID_BYTES_MAX)]
 Int64 = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 _Natural = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+_Relays = Annotated[tuple[_Name, ...], Meta(max_length=PEER_RELAYS_MAX)]
 
 
 class Hello(msgspec.Struct, array_like=True, frozen=True):
@@ -132,6 +145,56 @@ class Bye(msgspec.Struct, array_like=True, frozen=True):
     text: Annotated[str, Meta(max_length=1000)] = ""
 
 
+class Fragment(msgspec.Struct, array_like=True, frozen=True):
+    """Describes a part of one or more long frames, whose bytes are in the tail.
+
+    Attributes:
+        lane: tells apart the frames that are in fragments at the same time.
+        is_last: whether these frames are now complete, so that the lane is free.
+        group: the group if they hold its consensus messages, or else -1.
+    """
+
+    lane: Annotated[int, Meta(ge=0, lt=PEER_FRAGMENTED_MAX)]
+    is_last: bool
+    group: Annotated[int, Meta(ge=-1, le=GROUP_ID_MAX)]
+
+
+class Relay(msgspec.Struct, array_like=True, frozen=True):
+    """Describes a part of a connection that other members carry, whose bytes are in the tail.
+
+    Attributes:
+        path: the sender, the relays and the receiver.
+        id: the dialler's random number for the connection.
+        number: counts the frames in this direction, from 1 on.
+        is_authenticated: whether each hop so far was on a connection that has authenticated.
+    """
+
+    path: Annotated[tuple[_Name, ...], Meta(min_length=3, max_length=PEER_RELAYS_MAX + 2)]
+    id: _Natural
+    number: _Natural
+    action: Literal["open", "data", "close"]
+    is_authenticated: bool = True
+
+
+class Routes(msgspec.Struct, array_like=True, frozen=True):
+    """Offers the sender as a relay to all its peers, and lists those that it does not reach
+    directly. Each has the relays of the sender's detour to it, or () if there is none."""
+
+    indirect: Annotated[dict[_Name, _Relays], Meta(max_length=CLUSTER_NODES_MAX)]
+
+
+class Switch(msgspec.Struct, array_like=True, frozen=True):
+    """Says that the dialler sends on this connection from now on, and has given up the last one.
+
+    Attributes:
+        number: grows with each switch of the sender's process.
+        resent_id: requests up to this id may have arrived on an earlier connection already.
+    """
+
+    number: _Natural
+    resent_id: _Natural
+
+
 def printable(text: str) -> str:
     """Return a peer's text with unprintable characters replaced, cut to 300 characters."""
     return "".join(letter if letter.isprintable() else "?" for letter in text)[:300]
@@ -171,7 +234,7 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
     """A client's command that one node forwards to the leader of a shard.
 
     Attributes:
-        id: the caller's number for it; `Peers.call` sets it.
+        id: the caller's number for it, with its group in the low bits; `Peers.call` sets it.
         shard: the shard's number.
         mode: "write"; "read": linearizable; "ordered": a read that goes through the log.
         args: the command and its arguments.
@@ -221,8 +284,14 @@ def encode_head(kind: int, control: bytes, tail_bytes: int) -> bytes:
     total = HEAD_BYTES + len(control) + tail_bytes
     if total > PEER_FRAME_BYTES_MAX:
         raise FormatError(f"a frame of {total} bytes: at most {PEER_FRAME_BYTES_MAX}")
-    head = HEAD.pack(MAGIC, VERSION, kind, 0, len(control), tail_bytes)
-    return head + CRC.pack(hashing.crc32c(control, hashing.crc32c(head)))
+    fields = HEAD.pack(MAGIC, VERSION, kind, 0, len(control), tail_bytes)
+    return fields + CRC.pack(hashing.crc32c(control, hashing.crc32c(fields)))
+
+
+def head(kind: int, value: Fragment | Relay, tail_bytes: int) -> bytes:
+    """Encode all of a FRAGMENT or RELAY frame but its tail."""
+    control = _encoder.encode(value)
+    return encode_head(kind, control, tail_bytes) + control
 
 
 def frame(
@@ -231,12 +300,14 @@ def frame(
     | Ping
     | Pong
     | Bye
+    | Routes
+    | Switch
     | Knock
     | Challenge
     | bytes
     | Sequence[PeerRequest | PeerResponse],
 ) -> bytes:
-    """Encode a value as one frame of any kind except MESSAGES.
+    """Encode a value as one frame of any kind that has no tail.
 
     Raises:
         FormatError: the frame is too large, or msgpack cannot encode a field.

@@ -57,6 +57,8 @@ LASTING_REASONS = frozenset(
         *("record", "removed", "self", "unknown", "version"),
     }
 )
+#: The reasons for a refusal that no detour may evade.
+FINAL_REASONS = LASTING_REASONS | {"password"}
 #: The reasons for a refusal that are expected while a name still resolves to an old address.
 _STALE_NAME_REASONS = frozenset({"address", "misdirected", "self"})
 _REFUSED = "peer refused"
@@ -111,6 +113,7 @@ class Dialer:
         unidentified: the accepted ones without a HELLO, oldest first.
         refused: the number of refused connections, by reason.
         epoch: the version of the cluster map in use, or 0 while the cluster file defines the peers.
+        confined: the datacenters that the data of a group must not leave, for each such group.
         only_dials_back: whether this node dials a peer only to verify that peer's own call. Set it
             before `start`.
         cannot_dial_back: the peers that have refused this node because they do not reach it at its
@@ -151,6 +154,7 @@ class Dialer:
         self.loop = loop
         self.refused: Counter[str] = Counter()
         self.epoch = 0
+        self.confined: Mapping[int, Collection[str]] = {}
         self.only_dials_back = False
         self.dial_back = DialBack(lambda link, text: self.refuse(link, "address", text))
         #: Members inside programs start one by one, and their service says whom they wait for. So
@@ -213,7 +217,7 @@ class Dialer:
         for _ in range(_ACCEPT_TURNS):
             await asyncio.sleep(0)
         bye = c.frame(c.BYE, c.Bye("drain"))
-        links = list(self.links)
+        links = sorted(self.links, key=lambda link: not link.route)  # tunnels need the others
         for link in links:
             link.close(*([bye] if link.ready else []))
         if links:
@@ -255,6 +259,12 @@ class Dialer:
             round_trip_ms = self.config.wan.get(frozenset((dc, node.dc)), 0.0)
             peer.delay_seconds = round_trip_ms / 2000 if node.dc != dc else 0.0
 
+    def barred(self, route: Sequence[str]) -> frozenset[int]:
+        """Return the groups whose data must not pass the relays of a route to its last node."""
+        relays = [self.peers.get(name) for name in route[:-1]]
+        dcs = {relay and relay.node.dc for relay in relays}
+        return frozenset(number for number, own in self.confined.items() if dcs.difference(own))
+
     def drop(self, peer: Peer, bye: c.Bye, but: Link[Peer] | None = None) -> None:
         """Stop dialling a node that left the cluster, and close its connections except `but`."""
         if (task := self._dialling.pop(peer, None)) is not None:
@@ -287,6 +297,7 @@ class Dialer:
             link = await self._connect(peer)
             began = self.loop.time()
             await asyncio.wait([link.done])
+            peer.is_refused = link.is_refused
             if link.was_ready and self.loop.time() - began > PEER_RETRY_SECONDS_MAX:
                 wait_seconds = PEER_RETRY_SECONDS_MIN
             pause = PEER_REFUSED_SECONDS if link.slow else wait_seconds
@@ -364,7 +375,7 @@ class Dialer:
         if link.dialled and peer is not None and not (link.was_ready or link.ended):
             reason, text = self._report_tls_failure(peer.name, error)
             if reason:
-                link.slow = reason.endswith("certificate")
+                link.slow = link.is_refused = reason.endswith("certificate")
                 why = peer.trouble = f"{reason}: {text}"
         self.end(link, why)
 
@@ -402,7 +413,9 @@ class Dialer:
             peer.out = None
             self._log_unreachable(peer, why)
             self._on_disconnect(peer)
-        elif link.dialled:
+        elif link in peer.spares:
+            peer.spares.remove(link)
+        elif link.dialled and peer.out is None:
             self._log_unreachable(peer, why)
 
     def on_bytes(self, link: Link[Peer], count: int) -> None:
@@ -417,12 +430,15 @@ class Dialer:
     def _on_deadline(self, link: Link[Peer]) -> None:
         """Refuse a connection that has not identified itself in time."""
         link.deadline = None
-        self.refuse(link, "timeout", "sent no HELLO in time")
+        if link.peer is not None and link.peer.out is not None:  # a detour is in use meanwhile
+            link.abort()
+        else:
+            self.refuse(link, "timeout", "sent no HELLO in time")
 
     def refuse(self, link: Link[Peer], reason: str, text: str) -> None:
         """Close a connection with a BYE that gives the reason, and count and log the refusal."""
         self.refused[reason] += 1
-        link.slow = reason in LASTING_REASONS
+        link.slow, link.is_refused = reason in LASTING_REASONS, reason in FINAL_REASONS
         peer = link.peer
         where = peer.name if peer is not None else _address(link)
         self.log_refusal(where, reason, text)

@@ -27,7 +27,7 @@ from ringleader.runtime.net.handshake import certificate_names
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.authenticator import Authenticator
-from ringleader.runtime.peers.dial import LASTING_REASONS, Dialer
+from ringleader.runtime.peers.dial import FINAL_REASONS, LASTING_REASONS, Dialer
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer, PeerNode
 from ringleader.runtime.peers.seal import label
@@ -44,7 +44,7 @@ class HelloExchange:
 
     Args:
         on_incarnation: handles a new process that has connected under the name of a peer.
-        on_connect: handles an outgoing connection that has been verified, and is now in use.
+        on_connect: begins to use a verified outgoing connection to a peer that had none.
 
     Attributes:
         restored: identifies the restore that the cluster began with, as in `About.restored`.
@@ -175,6 +175,10 @@ class HelloExchange:
             reason, text = "disk", f"{hello.name!r} {OF_ANOTHER_CLUSTER}"
         if not reason:
             assert peer is not None
+            in_use = peer.out if link.dialled else peer.incoming
+            if in_use is not None and (link.route or in_use.route):
+                self._add_spare(peer, link)
+                return
             if self.dials_back and self._dialer.dial_back.holds(link, peer, hello):
                 self._send_hello(peer, link)  # the caller may be waiting to check this node
                 return
@@ -194,23 +198,41 @@ class HelloExchange:
         if hello.incarnation != peer.incarnation:
             peer.incarnation = hello.incarnation
             self._on_incarnation(peer)
+        self._introduce(peer, link)
+        peer.is_draining = False
+        if not link.dialled:
+            self.use_incoming(peer, link)
+            return
+        if peer.name not in self._dialer.cannot_dial_back:
+            clock_ms = hello.wall_ms - self.wall_ms()
+            self._dialer.log.info("connected", peer=peer.name, clock_ms=clock_ms)
+        self._on_connect(peer, link)
+
+    def _introduce(self, peer: Peer, link: Link[Peer]) -> None:
+        """Attach a connection to the peer that has identified itself on it."""
         self._dialer.unidentified.pop(link, None)
         link.was_ready = True
         link.introduce(peer, peer.name)
-        peer.is_draining = False
-        if link.dialled:
-            peer.forget_answers()
-            peer.out = link
-            peer.counters.connects += 1
-            peer.trouble = ""
-            self.announce()  # changes since our HELLO
-            self.auth.on_ready(peer, link)
-            clock_ms = hello.wall_ms - self.wall_ms()
-            if peer.name not in self._dialer.cannot_dial_back:
-                self._dialer.log.info("connected", peer=peer.name, clock_ms=clock_ms)
-            self._on_connect(peer, link)
-            return
-        if peer.incoming is not None:  # half open: the peer gave it up
+        if link.dialled and not link.route:
+            peer.is_refused = False
+
+    def _add_spare(self, peer: Peer, link: Link[Peer]) -> None:
+        """Accept a further connection with a process that is connected already.
+
+        Its HELLO may be older than that of the connection in use, and is not recorded. Both sides
+        send another one if the dialler switches to this connection.
+        """
+        self._introduce(peer, link)
+        if link.told is None:
+            self._send_hello(peer, link)
+        link.told = None
+        if link.dialled and link not in peer.spares:
+            peer.spares.append(link)
+
+    def use_incoming(self, peer: Peer, link: Link[Peer]) -> None:
+        """Make a connection that a peer has dialled the one on which that peer sends."""
+        if peer.incoming not in (None, link):  # half open: the peer gave it up
+            assert peer.incoming is not None
             old, peer.incoming = peer.incoming, None
             old.abort()
             self._dialer.end(old, "was dialled again")
@@ -348,7 +370,9 @@ class HelloExchange:
             return "misdirected", f"{hello.name!r} answers at the address of {link.peer.name!r}"
         if hello.to != self.name:
             return "misdirected", f"expects {hello.to!r} at this address"
-        if self._dialer.verify_names:
+        if link.route and hello.name != link.route[-1]:
+            return "misdirected", f"{hello.name!r} is at the end of a detour to {link.route[-1]!r}"
+        if self._dialer.verify_names and not link.route:  # each hop has checked its neighbor
             names = certificate_names(link.transport.get_extra_info("peercert"))
             if hello.name not in names:
                 listed = ", ".join(sorted(names)) or "no name"
@@ -378,6 +402,7 @@ class HelloExchange:
         else:
             why = f"refused us ({reason}): {text}"
             link.slow = is_trusted and reason in LASTING_REASONS
+            link.is_refused = reason in FINAL_REASONS
             if link.dialled and peer is not None:
                 self._dialer.refused["by peer"] += 1
                 if reason == "address":

@@ -1,4 +1,4 @@
-"""Implements one TCP or TLS connection to another node, with optional simulated latency.
+"""Implements one connection to another node, by TCP, TLS or a tunnel, with simulated latency.
 
 A `Link` decodes frames and passes them to its owner. It can delay outgoing bytes, in order, so that
 a cluster on one machine has the latencies of a real one.
@@ -17,6 +17,7 @@ from ringleader.errors import FormatError
 from ringleader.limits import PEER_BULK_BYTES
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.host import Host
+from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import Handshake
 from ringleader.runtime.peers.reader import FrameReader
 
@@ -31,6 +32,8 @@ _HIGH_WATER_BYTES = 2**20
 _CLOSE_SECONDS = 1.0
 #: A closing connection reads in pieces of this size, and discards them.
 _IGNORED_BYTES = 2**14
+#: The kinds of frames that may arrive in fragments.
+_LONG_KINDS = frozenset({c.MESSAGES, c.REQUESTS, c.RESPONSES, c.RELAY})
 
 #: The owner's record of a peer. A link only holds it.
 P = TypeVar("P")
@@ -75,8 +78,18 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         was_ready: whether the link was ever ready.
         ended: whether the owner has handled the disconnect.
         told: the state (`About`) that this node last reported on this connection.
+        told_routes: the `Routes.indirect` that it last reported there.
         slow: whether it was closed for a lasting reason, so that the next dial should wait.
         handshake: the authentication of the other end, once one has begun.
+        route: if other members carry the connection, their names and then that of the other end.
+        barred: the groups whose data must not take that route.
+        is_vouched_for: whether each hop of that route has authenticated.
+        is_refused: whether one end has refused the other, for a reason that no detour may evade.
+        is_heard, heard_s: whether bytes have arrived since the last check of `Detours`, and the
+            time of the last check that found so.
+        round_trip_s: the smoothed round trip, or None before the first pong.
+        answered_s: when the last ping was sent that has been answered, or 0.
+        steady_since_s: when the connection was begun, or last had an overdue ping as a spare.
     """
 
     def __init__(self, owner: LinkOwner[P], codec: Codec, dialled: P | None) -> None:
@@ -87,8 +100,15 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.was_ready = False
         self.ended = False
         self.told: About | None = None
+        self.told_routes: dict[str, tuple[str, ...]] | None = None
         self.slow = False
         self.handshake: Handshake | None = None
+        self.route: tuple[str, ...] = ()
+        self.barred: frozenset[int] = frozenset()
+        self.is_vouched_for = self.is_refused = self.is_heard = False
+        self.heard_s = self.answered_s = 0.0
+        self.round_trip_s: float | None = None
+        self.steady_since_s = owner.host.monotonic_s()
         self.paused = False
         self.quiet = 0
         #: Ping number -> when it was sent, by the host; oldest first.
@@ -97,7 +117,11 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.done: asyncio.Future[None] = self.loop.create_future()
         self.deadline: asyncio.TimerHandle | None = None
         self.transport: Any = None
+        self._codec = codec
         self._frames = FrameReader(codec)
+        #: The frames that are arriving in fragments, by lane.
+        self._lanes: dict[int, FrameReader] = {}
+        self._peer_name = ""
         self._closing = False
         #: Delayed writes: (due time, pieces, size).
         self._held: deque[tuple[float, list[bytes], int]] = deque()
@@ -108,7 +132,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
 
     # --- called by asyncio --------------------------------------------------------------------
 
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+    def connection_made(self, transport: Any) -> None:
         """Set the options of the new socket, and report the connection to the `LinkOwner`."""
         self.transport = transport
         if self.done.done():  # given up while it was being made
@@ -128,6 +152,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             return
         self._closing = True
         self._forget_held()
+        self._lanes.clear()
         if self.deadline is not None:
             self.deadline.cancel()
             self.deadline = None
@@ -142,13 +167,18 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         """Decode the frames that the received bytes complete, and pass each to the `LinkOwner`."""
         if self._closing:
             return
-        frames = self._frames
-        frames.wrote(nbytes)
-        self.quiet = 0
+        self._frames.wrote(nbytes)
+        self.quiet, self.is_heard = 0, True
         self.owner.on_bytes(self, nbytes)
+        self._decode(self._frames)
+
+    def _decode(self, frames: FrameReader) -> None:
+        """Pass each complete frame of the connection, or of one of its lanes, to the owner."""
         while not self._closing:
             try:
                 frame = frames.next()
+                if frames is not self._frames and frame and frame[0] not in _LONG_KINDS:
+                    raise FormatError(f"a frame of kind {frame[0]} has arrived in fragments")
             except FormatError as error:
                 self.owner.on_bad_bytes(self, error)
                 return
@@ -172,10 +202,28 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
 
     # --- called by the owner --------------------------------------------------------------------
 
+    def feed(self, data: bytes) -> None:
+        """Handle bytes that have arrived through a tunnel."""
+        if not self._closing:
+            self._frames.feed(data)
+            self.buffer_updated(0)
+            self.owner.on_bytes(self, len(data))
+
+    def add_fragment(self, fragment: c.Fragment, data: bytes) -> None:
+        """Add the bytes of a fragment to its lane, and pass on the frames that they complete."""
+        if (frames := self._lanes.get(fragment.lane)) is None:
+            frames = self._lanes[fragment.lane] = FrameReader(self._codec)
+            frames.introduce(self._peer_name, self.owner.name)
+        frames.feed(data)
+        if fragment.is_last:
+            del self._lanes[fragment.lane]
+        self._decode(frames)
+
     def introduce(self, peer: P, name: str) -> None:
         """Attach the connection to its peer and mark it as ready, once the peer is identified."""
         self.peer = peer
         self.ready = True
+        self._peer_name = name
         self._frames.introduce(name, self.owner.name)
         if self.deadline is not None:
             self.deadline.cancel()
@@ -190,8 +238,11 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
 
     @property
     def is_authenticated(self) -> bool:
-        """True if the other end of the connection has proved the password or the admin key."""
-        return self.handshake is not None and self.handshake.is_proven
+        """True if the other end of the connection has proved the password or the admin key.
+
+        On a tunnel, each node must have proved that to the next one.
+        """
+        return self.is_vouched_for or (self.handshake is not None and self.handshake.is_proven)
 
     @property
     def is_closing(self) -> bool:
@@ -215,7 +266,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.written_bytes += size
         if size > PEER_BULK_BYTES and (largest := max(map(len, pieces))) > PEER_BULK_BYTES:
             self.owner.on_bulk(None, largest)
-        if delay_seconds > 0 or self._held:
+        if (delay_seconds > 0 and not self.route) or self._held:  # each hop has its own latency
             self._held.append((self.owner.host.monotonic_s() + delay_seconds, pieces, size))
             self._held_bytes += size
             if self._timer is None:

@@ -31,6 +31,8 @@ cdef class MessagesWriter:
 
     @cython.locals(layout=MessageLayout, word=int64_t, bit=int64_t)
     cpdef add(self, group, message)
+    @cython.locals(layout=MessageLayout, size=int64_t)
+    cpdef int64_t size(self, message) except -1
     cdef _put(self, group, int64_t word, tuple numbers)
     @cython.locals(size=int64_t)
     cdef _add_with_block(self, group, int64_t word, MessageLayout layout, message)

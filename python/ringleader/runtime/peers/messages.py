@@ -184,6 +184,18 @@ class MessagesWriter:
         self.count += 1
         self.bytes += _MESSAGE_BYTES
 
+    def size(self, message: Any) -> int:
+        """Return by about how many bytes `add` would increase `bytes` for this message."""
+        layout = self._layouts.get(type(message))
+        size = _MESSAGE_BYTES
+        for name in layout.parts if layout is not None else ():
+            value = getattr(message, name)
+            if name == "payloads":
+                size += sum(map(len, value))
+            elif value is not None:
+                size += len(bytes(value))  # does not copy a Block
+        return size
+
     def add_data(self, data: bytes) -> None:
         """Queue a byte string for the peer node itself, which belongs to no consensus group.
 

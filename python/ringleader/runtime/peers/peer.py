@@ -7,18 +7,21 @@ import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Protocol
 
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter
+from ringleader.runtime.peers.outbox import Outbox
 
 #: Number of round trips kept for each peer.
 _ROUND_TRIPS = 32
 
 Done = Callable[[PeerResponse], None]
+#: Writes bytes to one of a peer's connections, and counts them.
+Write = Callable[["Peer", "Link[Peer]", list[Any]], None]
 
 
 class PeerNode(Protocol):
@@ -83,6 +86,10 @@ class PeerCounters:
     failures: int = 0
     #: Connections closed because nothing arrived.
     silent: int = 0
+    #: Detours that this node has begun to take to the peer.
+    detours: int = 0
+    #: Bytes that this node has passed on for the peer's detours.
+    bytes_relayed: int = 0
 
 
 class Peer:
@@ -100,6 +107,17 @@ class Peer:
         self.out: Link[Peer] | None = None
         #: The connection that the peer dialled.
         self.incoming: Link[Peer] | None = None
+        #: The other connections that this node has dialled, to which it could switch.
+        self.spares: list[Link[Peer]] = []
+        self.outbox = Outbox()
+        #: The `Routes.indirect` of the peer, or None if it relays nothing.
+        self.routes: dict[str, tuple[str, ...]] | None = None
+        #: Whether the last direct connection that this node dialled ended with a refusal.
+        self.is_refused = False
+        #: When more tunnels may be opened, and how long the direct link must be steady to be used.
+        self.tunnels_due_s = self.steady_s = 0.0
+        #: The number of the last SWITCH frame of the peer's present process.
+        self.switch_number = 0
         #: The incarnation in its last accepted HELLO; -1: none yet.
         self.incarnation = -1
         #: The `About` in its last HELLO.
@@ -137,7 +155,7 @@ class Peer:
         #: When the last ping that the peer has answered was sent.
         self.answered_s = -math.inf
         self.is_skewed = False
-        #: Why the peer was last unreachable; "" while it is connected or has not been tried.
+        #: Why the peer was last unreachable; "" while it is connected directly, or untried.
         self.trouble = ""
         self.trouble_at = 0.0
 
@@ -147,6 +165,11 @@ class Peer:
         up.
         """
         return self.out if self.out is not None else self.incoming
+
+    @property
+    def relays(self) -> tuple[str, ...]:
+        """The nodes through which this node reaches the peer, or () without a detour."""
+        return () if self.out is None else self.out.route[:-1]
 
     def find_room(self, queue_bytes_max: int) -> bool:
         """Recompute the free space in the send queue, and return whether more fits."""
@@ -167,7 +190,7 @@ class Peer:
         taken_bytes = link.written_bytes - link.queued_bytes()
         while answers and answers[0][0] <= taken_bytes:
             self.written_answer_bytes -= answers.popleft()[1]
-        return self.written_answer_bytes + self.response_bytes
+        return self.written_answer_bytes + self.response_bytes + self.outbox.answer_bytes
 
     def forget_answers(self) -> None:
         """Reset the count of unsent response bytes, because responses now use another

@@ -9,7 +9,8 @@ responses while the dialled one is down.
     call()      reports the outcome of a request exactly once
 
 `Peers` owns a `Dialer`, which opens the connections, and a `HelloExchange`, which checks them.
-`calls.py` handles requests and responses, and `peer.py` has the state of each peer. The memory for
+`calls.py` handles requests and responses, and `peer.py` has the state of each peer. `outbox.py`
+keeps bulk data from delaying the rest, and `detours.py` routes around broken links. The memory for
 a peer is bounded by `limits.PEER_*`.
 """
 
@@ -26,7 +27,6 @@ from ringleader.consensus.message import Message, SnapshotChunk
 from ringleader.errors import FormatError, NodeNotFound
 from ringleader.limits import (
     CLIENT_DRAIN_SECONDS,
-    CLOCK_SKEW_MS_MAX,
     PEER_BULK_BYTES_PER_MS,
     PEER_BULK_SECONDS,
     PEER_PING_SECONDS,
@@ -40,7 +40,7 @@ from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
-from ringleader.runtime.datadir.level import Level
+from ringleader.runtime.datadir.level import LINKS, Level
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.peers import codec as c
@@ -48,21 +48,24 @@ from ringleader.runtime.peers.auth import NOT_OFFERED, Credentials
 from ringleader.runtime.peers.authenticator import Authenticator
 from ringleader.runtime.peers.calls import DROPPED, Calls, Responder, mark
 from ringleader.runtime.peers.codec import PeerRequest
+from ringleader.runtime.peers.detours import Detours
 from ringleader.runtime.peers.dial import Dialer, PeerConfig
 from ringleader.runtime.peers.hello import HelloExchange
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter, replica_id_bits
+from ringleader.runtime.peers.outbox import Flow
 from ringleader.runtime.peers.peer import Peer, PeerCounters, PeerNode
+from ringleader.runtime.peers.pings import Pings
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
+from ringleader.runtime.peers.switching import Switching
+from ringleader.runtime.peers.tunnels import Tunnels
 
 __all__ = ["Peers"]
 
-#: Weight of a new round trip in the smoothed one (RFC 6298, section 2).
-_ALPHA = 0.125
-#: Number of unanswered pings kept for each link.
-_PINGS_MAX = 64
 #: A peer that has not dialled back for this many ticks may not know our address.
 _ONE_WAY_TICKS = 6
+#: Stands for the kind of frames in the flows of `send_data`.
+_DATA = -c.MESSAGES
 
 
 class Peers:
@@ -84,6 +87,9 @@ class Peers:
         on_call: called within `call`, when a request waits for `flush`.
         on_bulk_frame: called with the sender of a very large frame, or within `flush` with "" if
             this node sends one.
+        on_backlog: called with a peer's name and a group whose messages, on their way to or from
+            that peer, have made progress but are not complete.
+        on_route: called when the connection to a peer has taken another route.
         scheduler: processes bursts of requests and responses in steps, so that heartbeats overtake
             them.
         level: the cluster's feature level. It rises when a peer reports a higher one.
@@ -93,7 +99,8 @@ class Peers:
         clock: estimates the cluster's time, from the clocks of the peers.
         more_about: returns further fields of this node's `About`, such as those of its services.
         dials_back: whether a caller must answer at the address of its node.
-        has_own_timer: if False, the owner calls `tick`.
+        has_own_timer: if False, the owner calls `tick` and `check`.
+        check_seconds: the time between two calls of `check`.
         server_ssl, client_ssl: for mutual TLS; both or none.
         verify_names: with TLS, a peer's certificate must have its node's name as a DNS name in
             subjectAltName or, if there is none, as the common name.
@@ -119,6 +126,8 @@ class Peers:
         on_peer: Callable[[str, bool], None] = lambda name, connected: None,
         on_call: Callable[[], None] = lambda: None,
         on_bulk_frame: Callable[[str], None] = lambda sender: None,
+        on_backlog: Callable[[str, int], None] = lambda name, group: None,
+        on_route: Callable[[], None] = lambda: None,
         scheduler: Scheduler | None = None,
         level: Level | None = None,
         disks: Disks | None = None,
@@ -128,6 +137,7 @@ class Peers:
         more_about: Callable[[], dict[str, Any]] = dict,
         dials_back: bool = False,
         has_own_timer: bool = True,
+        check_seconds: float = PEER_PING_SECONDS,
         server_ssl: ssl.SSLContext | None = None,
         client_ssl: ssl.SSLContext | None = None,
         verify_names: bool = False,
@@ -180,10 +190,26 @@ class Peers:
             more_about=more_about,
             dials_back=dials_back,
             on_incarnation=self._calls.on_incarnation,
-            on_connect=self._on_connect,
+            on_connect=self._use,
         )
         self.auth: Authenticator = hello.auth
         self.announce, self.raise_level = hello.announce, hello.raise_level
+        self._pings = Pings(self.dialer, hello, self._write)
+        self._ping = self._pings.send
+        self._switching = Switching(self.dialer, hello, self._calls, self._pings, self._write)
+        self.tunnels = Tunnels(
+            self.dialer,
+            queue_bytes_max,
+            self._flush,
+            lambda peer: self._detours.on_tunnel(peer),
+        )
+        self._detours = Detours(
+            self.dialer, self.tunnels, check_seconds, self._write, self._ping, self._use
+        )
+        self._on_backlog, self._on_route = on_backlog, on_route
+        self.check_seconds = check_seconds
+        #: Encodes the messages that do not go into a peer's shared frame.
+        self._lone_writer = MessagesWriter(self.dialer.codec)
         self.refused = self.dialer.refused
         self._on_messages = on_messages
         self._on_data = on_data
@@ -199,10 +225,8 @@ class Peers:
         self._unknown_peer.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
-        self._next_ping = 1
         self._has_own_timer = has_own_timer
         self._ticking: asyncio.TimerHandle | None = None
-        self._is_draining = False
 
     # --- start and stop -------------------------------------------------------------------------
 
@@ -231,7 +255,7 @@ class Peers:
 
     def drain(self) -> None:
         """Tell the peers that this node is stopping, so that none transfers leadership to it."""
-        self._is_draining = True
+        self._pings.is_draining = True
         for peer in self.dialer.peers.values():
             if peer.out is not None:
                 self._ping(peer, peer.out)
@@ -246,6 +270,7 @@ class Peers:
         disks: Mapping[str, bytes],
         removed: Collection[str] = (),
         admin_key: bytes = b"",
+        confined: Mapping[int, Collection[str]] | None = None,
     ) -> None:
         """Replace the set of peers with the nodes of a new cluster map.
 
@@ -270,6 +295,8 @@ class Peers:
                 removed.
             admin_key: the cluster's first admin key, which identifies the cluster. A peer whose map
                 has a different first key is refused.
+            confined: the datacenters that a group's data must not leave on a detour, for each group
+                that has such a limit.
         """
         dialer, hello = self.dialer, self.hello
         nodes = {node.name: node for node in config.nodes}
@@ -282,6 +309,11 @@ class Peers:
             bye = c.Bye(*hello.non_member_refusal(peer.name)) if nodes else c.Bye("drain")
             dialer.drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
             self.loop.call_later(CLIENT_DRAIN_SECONDS, dialer.drop, peer, bye)
+        dialer.confined = confined or {}
+        for link in dialer.links:
+            link.barred = dialer.barred(link.route)
+        for peer in dialer.peers.values():
+            peer.outbox.confine(dialer.confined)
         hello.use_admin_key(admin_key)
         dialer.dial_all()
 
@@ -323,7 +355,12 @@ class Peers:
             if writer.bytes >= peer.room and not peer.find_room(self._queue_bytes_max):
                 peer.counters.messages_dropped += 1
                 continue
+            size, outbox = writer.bytes + writer.size(message), peer.outbox
             try:
+                if size > outbox.room and outbox.diverts((c.MESSAGES, group), size):
+                    self._lone_writer.add(number, message)
+                    self._divert(peer, (c.MESSAGES, group))
+                    continue
                 writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
@@ -335,9 +372,12 @@ class Peers:
             else:
                 mark(peer, self.dirty)
 
-    def send_data(self, peer_name: str, data: bytes) -> bool:
+    def send_data(self, peer_name: str, data: bytes, group: int | None = None) -> bool:
         """Queue a byte string for a peer, outside any consensus group. Return False if it was
-        dropped.
+        dropped. Only strings with the same first byte keep their order, and after a switch of the
+        connection they may arrive twice.
+
+        If the string holds the data of a group that may be confined, `group` must name it.
 
         Raises:
             FormatError: it is too large for any frame.
@@ -347,14 +387,30 @@ class Peers:
         if peer.writer.bytes >= peer.room and not peer.find_room(self._queue_bytes_max):
             peer.counters.messages_dropped += 1
             return False
+        size, outbox = peer.writer.bytes + len(data), peer.outbox
+        if size > outbox.room and outbox.diverts(flow := _data_flow(data, group), size):
+            self._lone_writer.add_data(data)
+            return self._divert(peer, flow)
         peer.writer.add_data(data)
         mark(peer, self.dirty)
         return True
 
-    def queued_bytes(self, peer_name: str) -> int:
-        """Return the bytes that wait to be sent to a peer."""
+    def _divert(self, peer: Peer, flow: Flow) -> bool:
+        """Move the message in `_lone_writer` to a flow. Return False if it was dropped."""
+        pieces = self._lone_writer.take()
+        if not peer.outbox.has_room(flow, self._queue_bytes_max):
+            peer.counters.messages_dropped += 1
+            return False
+        peer.counters.messages_out += 1
+        peer.outbox.put(flow, pieces)
+        mark(peer, self.dirty)
+        return True
+
+    def queued_bytes(self, peer_name: str, prefix: bytes) -> int:
+        """Return the bytes behind which a string with this first byte would wait for a peer."""
         peer = self._peer(peer_name)
-        return peer.writer.bytes + (0 if peer.out is None else peer.out.queued_bytes())
+        waiting = peer.writer.bytes + peer.outbox.waiting_bytes(_data_flow(prefix, None))
+        return waiting + (0 if peer.out is None else peer.out.queued_bytes())
 
     def flush(self) -> None:
         """Write all queued messages, requests and responses to their peers' connections.
@@ -393,9 +449,11 @@ class Peers:
                 pieces += self._calls.take_requests(peer)
             peer.request_bytes = 0
             if pieces:
-                self._write(peer, link, pieces)
+                peer.outbox.write(pieces)
         if peer.responses:
             self._calls.flush_responses(peer)
+        if peer.outbox.bytes:
+            peer.outbox.drain()
         if link is not None:
             peer.room = self._queue_bytes_max - link.queued_bytes()
 
@@ -423,6 +481,22 @@ class Peers:
         peer = self.dialer.peers.get(peer_name)
         return peer is not None and peer.out is not None
 
+    def carries(self, peer_name: str, group: int) -> bool:
+        """Return whether a peer is connected on a route that a group's data may take."""
+        peer = self.dialer.peers.get(peer_name)
+        return peer is not None and peer.out is not None and group not in peer.out.barred
+
+    def barred(self, peer_name: str) -> frozenset[int]:
+        """Return the groups that a detour to or from this peer leaves out."""
+        peer = self._peer(peer_name)
+        there = peer.out.barred if peer.out else frozenset()
+        return there | peer.incoming.barred if peer.incoming else there
+
+    def relays(self, peer_name: str) -> tuple[str, ...]:
+        """Return the nodes through which this node reaches a peer, or () without a detour."""
+        peer = self.dialer.peers.get(peer_name)
+        return () if peer is None else peer.relays
+
     def silent(self, peer_name: str) -> bool:
         """Return whether nothing has arrived from this peer for `PEER_QUIET_TICKS` ping intervals.
 
@@ -439,6 +513,10 @@ class Peers:
     def is_up(self, peer_name: str) -> bool:
         """Return whether a node is a peer that answers, and is not stopping."""
         return self.answers(peer_name) and not self.draining(peer_name)
+
+    def incarnation(self, peer_name: str) -> int:
+        """Return a number that is new at each start of a peer, or -1 before it has connected."""
+        return self._peer(peer_name).incarnation
 
     def draining(self, peer_name: str) -> bool:
         """Return whether the peer has said that it is stopping, and has not reconnected since."""
@@ -499,10 +577,12 @@ class Peers:
                 "dc": peer.node.dc,
                 "connected": peer.out is not None,
                 "accepted": peer.incoming is not None,
+                "relays": [*peer.relays],
+                "barred": sorted(peer.out.barred) if peer.out is not None else [],
                 "draining": peer.is_draining,
                 "paused": peer.out is not None and peer.out.paused,
                 "incarnation": peer.incarnation if peer.incarnation >= 0 else None,
-                "queued_bytes": peer.out.queued_bytes() if peer.out is not None else 0,
+                "queued_bytes": peer.outbox.bytes + (peer.out.queued_bytes() if peer.out else 0),
                 "waiting_calls": len(peer.calls),
                 "rtt_ms": peer.smoothed_ms,
                 "rtt_max_ms": self.rtt_max_ms(peer.name),
@@ -540,13 +620,19 @@ class Peers:
         elif kind == c.RESPONSES:
             self._calls.on_responses(peer, value)
         elif kind == c.PING:
-            peer.is_draining = value.draining
-            clock = self.hello.clock
-            if clock and link.told and link.told.ahead_ms != clock.advertised_ahead_ms():
-                self.announce()  # first, so that the peer reads the pong's clock correctly
-            self._write(peer, link, [c.frame(c.PONG, c.Pong(value.number, self.hello.wall_ms()))])
+            self._pings.on_ping(peer, link, value)
         elif kind == c.PONG:
             self._on_pong(peer, link, value)
+        elif kind == c.FRAGMENT:
+            if value[0].group >= 0:
+                self._on_backlog(peer.name, value[0].group)
+            link.add_fragment(*value)
+        elif kind == c.RELAY:
+            self.tunnels.receive(link, *value)
+        elif kind == c.ROUTES:
+            peer.routes = value.indirect
+        elif kind == c.SWITCH and not link.dialled:
+            self._switching.on_switch(peer, link, value)
         elif kind == c.BYE:
             self.hello.on_bye(link, value)
         elif kind == c.HELLO:
@@ -602,17 +688,26 @@ class Peers:
             self._bulk_until_s = self.loop.time() + PEER_BULK_SECONDS + bulk_ms / 1000
         self.on_bulk_frame(source.peer.name if source and source.peer else "")
 
-    def _on_connect(self, peer: Peer, link: Link[Peer]) -> None:
-        """Open the peer's send queue, ping the peer, and report that it is reachable."""
-        peer.room = self._queue_bytes_max
-        self._ping(peer, link)
-        self._on_peer(peer.name, True)
+    def _use(self, peer: Peer, link: Link[Peer]) -> None:
+        """Send to a peer on this connection from now on, and report if it was unreachable."""
+        old = peer.out
+        self._switching.use(peer, link)
+        if old is None:
+            peer.room = self._queue_bytes_max
+            peer.counters.connects += 1
+            self._on_peer(peer.name, True)
+        else:
+            self.tunnels.drop_through(peer)
+            self._flush(peer)
+            self._on_route()
 
     def _on_disconnect(self, peer: Peer) -> None:
         """Drop the peer's queued messages, fail the requests to it, and report it unreachable."""
         peer.room = 0
         peer.counters.messages_dropped += peer.writer.count
         peer.writer.take()
+        peer.outbox.detach()
+        self.tunnels.drop_through(peer)
         self._calls.lose(peer)
         self._on_peer(peer.name, False)
 
@@ -621,6 +716,13 @@ class Peers:
     def _on_timer(self) -> None:
         self._ticking = self.loop.call_later(PEER_PING_SECONDS, self._on_timer)
         self.tick()
+        self.check()
+
+    def check(self) -> None:
+        """Look for broken links, and begin or end detours. This runs every `check_seconds`."""
+        is_passive = self.dialer.is_stopping or self.dialer.only_dials_back
+        if self.level.active >= LINKS and not is_passive:
+            self._detours.check()
 
     def tick(self) -> None:
         """Ping the peers, close silent connections, and time out unanswered requests.
@@ -643,7 +745,11 @@ class Peers:
                 peer.counters.silent += 1
                 link.abort()
                 self.dialer.end(link, "stopped responding")
+            elif link in peer.spares:
+                self._ping(peer, link)
             elif peer.out is link:
+                if peer.outbox.window is None and self.level.active >= LINKS:
+                    self._switching.attach(peer, link)
                 self._ping(peer, link)
                 peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:
@@ -652,31 +758,17 @@ class Peers:
             if peer.calls:
                 self._calls.expire(peer, now)
 
-    def _ping(self, peer: Peer, link: Link[Peer]) -> None:
-        number, self._next_ping = self._next_ping, self._next_ping + 1
-        link.pings[number] = self.host.monotonic_s()
-        if len(link.pings) > _PINGS_MAX:
-            del link.pings[next(iter(link.pings))]
-        self._write(peer, link, [c.frame(c.PING, c.Ping(number, self._is_draining))])
-
     def _on_pong(self, peer: Peer, link: Link[Peer], pong: c.Pong) -> None:
-        """Update the peer's round trip time and clock skew, and log if the clocks differ."""
-        sent = link.pings.pop(pong.number, None)
-        if sent is None:
-            return
-        peer.answered_s = sent
-        rtt_ms = (self.host.monotonic_s() - sent) * 1000
-        skew_ms = pong.wall_ms - (self.hello.wall_ms() - rtt_ms / 2)
-        peer.round_trips.append((rtt_ms, skew_ms))
-        if self.hello.clock is not None:
-            self.hello.clock.record_peer_clock(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
-        before = peer.smoothed_ms
-        peer.smoothed_ms = rtt_ms if before is None else before + _ALPHA * (rtt_ms - before)
-        skew = peer.skew_ms
-        assert skew is not None
-        if abs(skew) > CLOCK_SKEW_MS_MAX and not peer.is_skewed:
-            peer.is_skewed = True
-            self.dialer.log.warning("clocks differ", peer=peer.name, ahead_ms=round(skew))
-        elif abs(skew) < 0.8 * CLOCK_SKEW_MS_MAX and peer.is_skewed:
-            peer.is_skewed = False
-            self.dialer.log.info("clocks agree again", peer=peer.name, ahead_ms=round(skew))
+        """Handle a pong, which may prove a spare, or make room for frames that wait."""
+        self._pings.on_pong(peer, link, pong)
+        if link is not peer.out:
+            self.loop.call_soon(self._detours.choose, peer)  # after the input of other connections
+        elif peer.outbox.bytes:
+            for group in peer.outbox.groups_in_fragments():
+                self._on_backlog(peer.name, group)
+            self._flush(peer)
+
+
+def _data_flow(data: bytes, group: int | None) -> Flow:
+    """Return the flow of a byte string for a node: that of its group, or else of its first byte."""
+    return _DATA, -1 - int.from_bytes(data[:1]) if group is None else group

@@ -26,6 +26,7 @@ from ringleader.runtime.peers.codec import (
     BYE,
     CHALLENGE,
     CRC,
+    FRAGMENT,
     HEAD,
     HEAD_BYTES,
     HELLO,
@@ -35,18 +36,25 @@ from ringleader.runtime.peers.codec import (
     PING,
     PONG,
     PROOF,
+    RELAY,
     REQUESTS,
     RESPONSES,
+    ROUTES,
     SEALED,
+    SWITCH,
     VERSION,
     Bye,
     Challenge,
+    Fragment,
     Hello,
     Knock,
     PeerRequest,
     PeerResponse,
     Ping,
     Pong,
+    Relay,
+    Routes,
+    Switch,
     Tag,
 )
 from ringleader.runtime.peers.messages import message_layouts, read_messages
@@ -73,6 +81,10 @@ _DECODE: dict[int, Callable[[Any], Any]] = {
     SEALED: msgspec.msgpack.Decoder(bytes).decode,
     CHALLENGE: msgspec.msgpack.Decoder(Challenge).decode,
     PROOF: msgspec.msgpack.Decoder(Tag).decode,
+    FRAGMENT: msgspec.msgpack.Decoder(Fragment).decode,
+    RELAY: msgspec.msgpack.Decoder(Relay).decode,
+    SWITCH: msgspec.msgpack.Decoder(Switch).decode,
+    ROUTES: msgspec.msgpack.Decoder(Routes).decode,
 }
 
 
@@ -156,7 +168,7 @@ class FrameReader:
         """Decode and return the next frame's kind and value, or None if the frame is incomplete.
 
         The value of MESSAGES is a list of (group, message) and a list of node data. REQUESTS and
-        RESPONSES give a list, and other kinds one object.
+        RESPONSES give a list, FRAGMENT and RELAY an object and the tail, and others one object.
 
         Raises:
             VersionError: the frame has a newer format.
@@ -207,6 +219,8 @@ class FrameReader:
             decode = _DECODE.get(kind)
             if decode is None:
                 raise FormatError(f"unknown frame kind {kind}")
+            if kind in (FRAGMENT, RELAY):
+                return kind, (decode(control), self._view[after : start + total].tobytes())
             if tail_bytes:
                 raise FormatError(f"a frame of kind {kind} must have no tail")
             value = decode(control)

@@ -76,7 +76,7 @@ class Forwarder:
         after, replica = origin.pending.get(number), leaders.local_replicas[number]
         if after and replica is not None and replica.has_unanswered(after):
             return None
-        return leader if self._peers.connected(leader) else None
+        return leader if self._peers.carries(leader, number) else None
 
     def send(self, pending: PendingCommand, leader: str, args: Args) -> None:
         """Send the request for a command or a pipeline, with the arguments `args`, to `leader`."""
@@ -118,7 +118,8 @@ class Forwarder:
         if (commands := self.in_flight.get(peer)) is None:
             commands = self.in_flight[peer] = {}
         commands[pending.order] = pending
-        return self._peers.call(peer, request, partial(pending.answered, pending.attempt))
+        answered = partial(pending.answered, pending.attempt)
+        return self._peers.call(peer, request, answered, pending.number)
 
     def end_epoch(self, peer: str, number: int, epoch: int) -> None:
         """Let `peer` accept commands for a shard again, after it has refused one of this epoch."""

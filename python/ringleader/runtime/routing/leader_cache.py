@@ -16,8 +16,10 @@ from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 class PeerCalls(Protocol):
     """Sends the router's requests to other nodes, and reports the state of the connections."""
 
-    def call(self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None]) -> bool:
-        """Send a request to a node, and call `done` later with its response.
+    def call(
+        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None], group: int = -1
+    ) -> bool:
+        """Send a request about a group to a node, and call `done` later with its response.
 
         Returns False if the request cannot be sent. `done` then gets the status "unsent".
         """
@@ -25,6 +27,10 @@ class PeerCalls(Protocol):
 
     def connected(self, peer: str) -> bool:
         """Return whether this node has a connection to `peer`."""
+        ...
+
+    def carries(self, peer: str, group: int) -> bool:
+        """Return whether this node has a connection to `peer` that a group's data may take."""
         ...
 
     def silent(self, peer: str) -> bool:
@@ -95,7 +101,8 @@ class LeaderCache:
         leader = self.known_leader(number) if number < len(self.local_replicas) else None
         if leader is None or leader == self.name:
             return leader
-        return leader if self.peers.connected(leader) and not self.peers.silent(leader) else None
+        is_reached = self.peers.carries(leader, number) and not self.peers.silent(leader)
+        return leader if is_reached else None
 
     def _is_unaware(self, replica: Replica) -> bool:
         """Return whether a peer has announced that it leads a shard, and the local `replica` of
@@ -131,7 +138,7 @@ class LeaderCache:
     def _claimant(self, number: int) -> str | None:
         """Return the node that last announced leading a shard, if connected and still leading."""
         _, name = self._claims.get(number, (0, ""))
-        leads = number in self._led.get(name, ()) and self.peers.connected(name)
+        leads = number in self._led.get(name, ()) and self.peers.carries(name, number)
         return name if leads else None
 
     def leader_of(self, number: int) -> str | None:

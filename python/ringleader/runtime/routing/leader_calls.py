@@ -52,14 +52,14 @@ class LeaderCalls:
             leader = leaders.leader_of(number)
         else:
             leader = None if replica is None or replica.leader is None else str(replica.leader)
-        if leader is None or leader == leaders.name or not leaders.peers.connected(leader):
+        if leader is None or leader == leaders.name or not leaders.peers.carries(leader, number):
             if is_shard:
                 leaders.learn_refusal(number, "")
             answer(None)
             return
         budget_ms = int(timeout_s * 1000)
         request = PeerRequest(0, NO_SHARD, "read", [name, b"%d" % number, *args], budget_ms)
-        leaders.peers.call(leader, request, partial(self._answered, number, answer))
+        leaders.peers.call(leader, request, partial(self._answered, number, answer), number)
 
     def _answered(self, number: int, answer: Answer, response: PeerResponse) -> None:
         """Pass another node's reply on, or choose the node to try next if there is none."""

@@ -84,7 +84,7 @@ class NearestReads:
             needs_leader = position.index == _UNKNOWN or now_s < position.leader_until_s
             peer = None if needs_leader else self._nearest_to(number, now_s)
             peer = peer or self._leaders.leader_of(number)
-        if peer is None or not self._leaders.peers.connected(peer):
+        if peer is None or not self._leaders.peers.carries(peer, number):
             return None
         # Only a leader with a lease has a state of age 0, which is at least as new as any other.
         lag_ms = 0 if position.index == _UNKNOWN else min(int(origin.lag_max_s * 1000), 2**63)
@@ -99,13 +99,13 @@ class NearestReads:
                 (rtt_ms, name)
                 for name in self._leaders.nodes_of_shard[number]
                 if name != self._leaders.name
-                and peers.connected(name)
+                and peers.carries(name, number)
                 and not peers.silent(name)
                 and (rtt_ms := peers.rtt_ms(name)) is not None
             ]
             name = min(measured)[1] if measured else None
             self._nearest[number] = name, now_s + READONLY_CHOICE_S
-        return name if name and self._leaders.peers.connected(name) else None
+        return name if name and self._leaders.peers.carries(name, number) else None
 
     def note_linearizable(self, origin: Origin, number: int) -> None:
         """Note that a connection's READONLY read is forwarded as a linearizable one."""

@@ -154,7 +154,8 @@ class PendingCommand:
         has failed, because it is slower and few replies have such parts.
         """
         try:
-            return replies.unpack(packed, partial(self.router.relay.open_remote, peer, self.args))
+            open_remote = partial(self.router.relay.open_remote, peer, self.number, self.args)
+            return replies.unpack(packed, open_remote)
         except FormatError:
             self.router.uncertain += 1
             return UNCERTAIN

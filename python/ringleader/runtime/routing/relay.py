@@ -160,19 +160,19 @@ class _Array(ReplyStream):
 class _RemoteStream(ReplyStream):
     """Reads a long reply that another node holds, by pulling its pieces from that node."""
 
-    def __init__(self, relay: StreamRelay, peer: str, handle: bytes) -> None:
+    def __init__(self, relay: StreamRelay, peer: str, shard: int, handle: bytes) -> None:
         if len(handle) != _HANDLE.size or handle[-1:] not in _KINDS:
             raise FormatError("not the handle of a stream")
         self.id, count, kind = _HANDLE.unpack(handle)
         super().__init__(count if count >= 0 else None, kind)
-        self.peer = peer
+        self.peer, self.shard = peer, shard
         self.pulls: deque[DeferredReply] = deque()
         self._relay = relay
 
     def counted(self) -> Steps[int]:
         """Ask the other node for the number of items until it has counted them, and return it."""
         while self.count is None:
-            count = yield from self._answer(self._relay.ask(self.peer, _COUNT, self.id))
+            count = yield from self._answer(self._relay.ask(self.peer, self.shard, _COUNT, self.id))
             if count is not None and (count.__class__ is not int or count < 0):
                 raise CommandError(_LOST)
             self.count = count
@@ -187,7 +187,7 @@ class _RemoteStream(ReplyStream):
             may_be_all = not offset and pulls and pulls[0].is_done
             ahead = 0 if may_be_all else STREAM_PULLS_AHEAD
             while not pulls or max(len(pulls), relay.asked[peer]) < ahead:
-                pulls.append(relay.ask(peer, _NEXT, self.id))
+                pulls.append(relay.ask(peer, self.shard, _NEXT, self.id))
             match (yield from self._answer(pulls.popleft())):
                 case [int(at), bytes(piece), bool(is_last)] if at == offset:
                     offset += len(piece)
@@ -228,7 +228,7 @@ class StreamRelay:
 
     def __init__(
         self,
-        call: Callable[[str, PeerRequest, Done], bool],
+        call: Callable[[str, PeerRequest, Done, int], bool],
         connected: Callable[[str], bool],
         now_s: Callable[[], float],
         scheduler: Scheduler,
@@ -305,7 +305,7 @@ class StreamRelay:
             FormatError: the stream's bytes are invalid.
         """
         assert isinstance(stream, _RemoteStream)
-        open_remote = partial(self.open_remote, stream.peer, stream.args)
+        open_remote = partial(self.open_remote, stream.peer, stream.shard, stream.args)
         items: list[Reply] = []
         for part in unpacked_parts(stream, open_remote):
             if isinstance(part, list):
@@ -315,15 +315,15 @@ class StreamRelay:
                 yield part
         return items
 
-    def open_remote(self, peer: str, args: list[bytes], handle: bytes) -> ReplyStream:
+    def open_remote(self, peer: str, shard: int, args: list[bytes], handle: bytes) -> ReplyStream:
         """Return a stream that pulls a long reply from `peer`, which sent `handle` in its place.
 
-        `args` is the command that the reply answers.
+        `args` is the command for `shard` that the reply answers.
 
         Raises:
             FormatError: the handle is invalid.
         """
-        stream = _RemoteStream(self, peer, handle)
+        stream = _RemoteStream(self, peer, shard, handle)
         stream.args = args
         self._remote_streams.add(stream)
         if stream.count is not None:
@@ -347,9 +347,9 @@ class StreamRelay:
                 return
             del self._awaiting_prefetch[stream.id]
             self._prefetched.add(stream)
-            stream.pulls.append(self.ask(stream.peer, _NEXT, stream.id))
+            stream.pulls.append(self.ask(stream.peer, stream.shard, _NEXT, stream.id))
 
-    def ask(self, peer: str, *args: bytes) -> DeferredReply:
+    def ask(self, peer: str, shard: int, *args: bytes) -> DeferredReply:
         """Send a request about a streamed Redis reply to the peer that is streaming it.
 
         `args` is the request: STREAM.COUNT for the number of items, STREAM.NEXT for the next bytes,
@@ -362,9 +362,8 @@ class StreamRelay:
             deferred.resolve(response)
 
         self.asked[peer] += 1
-        self._call(
-            peer, PeerRequest(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000), done
-        )
+        request = PeerRequest(0, NO_SHARD, "read", [*args], STREAM_IDLE_SECONDS * 1000)
+        self._call(peer, request, done, shard)
         return deferred
 
     def serve(self, request: PeerRequest, respond: Responder) -> None:
@@ -412,4 +411,4 @@ class StreamRelay:
         for stream in self._remote_streams:
             wanted.setdefault(stream.peer, []).append(stream.id)
         for peer, ids in wanted.items():
-            self.ask(peer, _KEEP, *ids)
+            self.ask(peer, NO_SHARD, _KEEP, *ids)

@@ -536,7 +536,7 @@ class Router:
             is_known = (
                 replica.leads and replica.core.transferee is None
                 if replica is not None and leader == self.name
-                else leader is not None and self.peers.connected(leader)
+                else leader is not None and self.peers.carries(leader, number)
             )
             if not is_known and replica is None:
                 self.leaders.try_next(number, leader)

@@ -136,7 +136,8 @@ class SharedGets:
 
     def _send(self, block: _Block) -> None:
         request = PeerRequest(0, NO_SHARD, "read", block.args, SHARED_GETS_TIMEOUT_MS, block.epoch)
-        self._leaders.peers.call(block.leader, request, partial(self._answered, block))
+        answered = partial(self._answered, block)
+        self._leaders.peers.call(block.leader, request, answered, block.number)
 
     def _answered(self, block: _Block, response: PeerResponse) -> None:
         """Deliver the values in a response, and forward each of the other GETs by itself."""

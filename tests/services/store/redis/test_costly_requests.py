@@ -233,7 +233,7 @@ def collected(pieces: list[bytes], count: int) -> Any:
     reader = relay.StreamRelay(
         lambda *_: True, lambda _: True, lambda: 0.0, Scheduler(), None, bytes
     )
-    stream = reader.open_remote("a", [], bytes(16) + count.to_bytes(8, "little") + b"a")
+    stream = reader.open_remote("a", 0, [], bytes(16) + count.to_bytes(8, "little") + b"a")
     stream.pieces = lambda: iter(pieces)
     return finished(reader.collected(stream))[1]
 

@@ -216,7 +216,7 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
                 time.pass_s(0.1)  # the steps of a hundred other jobs
                 yield [bytes(500)]
 
-    stream = reader.open_remote("a", [], exporter.export(ListingStream(Sparse(), Sparse)))
+    stream = reader.open_remote("a", 0, [], exporter.export(ListingStream(Sparse(), Sparse)))
     pieces = []
     for piece in bytes_of(stream, 2):
         pieces += [piece] if isinstance(piece, bytes) else []
@@ -250,11 +250,11 @@ def test_a_client_that_has_quit_may_read_for_long(paused: Client) -> None:
 def test_handles_keep_their_format_and_bad_ones_are_refused() -> None:
     relay = NodeGroup()["a"].router.relay
     packed = b"\xc7\x19\x040123456789abcdef\x06\0\0\0\0\0\0\0%"
-    stream = replies.unpack(packed, lambda handle: relay.open_remote("b", [], handle))
+    stream = replies.unpack(packed, lambda handle: relay.open_remote("b", 0, [], handle))
     assert (stream.id, stream.count, stream.kind) == (b"0123456789abcdef", 6, b"%")
     for size in range(40):
         with pytest.raises(FormatError):
-            relay.open_remote("b", [], Random(size).randbytes(size) + b"+")
+            relay.open_remote("b", 0, [], Random(size).randbytes(size) + b"+")
 
 
 @pytest.fixture

@@ -240,10 +240,13 @@ class Link:
         self.near, self.far = Talk().state.pubsub, Talk()
         self.subscriber = subscriber_of(self.far)
         self.near.links = self
-        self.queued = 0
+        self.queued = self.started = 0
         self.sent: list[bytes] = []
 
-    def queued_bytes(self, peer_name: str) -> int:
+    def incarnation(self, peer_name: str) -> int:
+        return self.started
+
+    def queued_bytes(self, peer_name: str, prefix: bytes) -> int:
         return self.queued
 
     def send_data(self, peer_name: str, data: bytes) -> bool:

@@ -471,6 +471,17 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
         count = total_replicas(replicas)
         return replicas if isinstance(replicas, dict) and count >= 3 and count % 2 else 0
 
+    def confined(self) -> dict[int, frozenset[str]]:
+        """Return the datacenters of each group whose policy keeps it out of some datacenter."""
+        dcs = {node.dc for node in self.nodes.values()}
+        policies = ((number, self.replicas_of(number)) for number in self.groups)
+        return {
+            number: own
+            for number, replicas in policies
+            if isinstance(replicas, dict)
+            and not dcs <= (own := frozenset(dc for dc, count in replicas.items() if count))
+        }
+
     def leaders_of(self, number: int) -> tuple[str, ...]:
         """Return the datacenters that should lead a group, most preferred first."""
         own = self.own_policy(number).leaders

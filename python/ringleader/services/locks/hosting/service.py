@@ -314,7 +314,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
 
     def _send_data(self, peer: str, data: bytes) -> None:
         """Send a message of the ZooKeeper server to the server on another node."""
-        self.peers.send_data(peer, self.prefix + data)
+        self.peers.send_data(peer, self.prefix + data, CELL_GROUP)
 
     def receive(self, peer: str, data: bytes) -> None:
         """Pass a message from the ZooKeeper server on another node to the one on this node."""

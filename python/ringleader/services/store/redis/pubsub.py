@@ -65,8 +65,11 @@ class Links(Protocol):
     def names(self) -> tuple[str, ...]:
         """The names of all other nodes."""
 
-    def queued_bytes(self, peer_name: str) -> int:
-        """Return the bytes that wait to be sent to a node."""
+    def incarnation(self, peer_name: str) -> int:
+        """Return a number that is new at each start of a node."""
+
+    def queued_bytes(self, peer_name: str, prefix: bytes) -> int:
+        """Return the bytes behind which data with this first byte would wait for a node."""
 
     def send_data(self, peer_name: str, data: bytes) -> bool:
         """Queue bytes for a node, and return False if they were dropped."""
@@ -134,8 +137,8 @@ class PubSub:
         #: How many messages this node has published, and the count that each node was last sent.
         self._count = 0
         self._told: dict[str, int] = {}
-        #: The last count that each node has sent.
-        self._heard: dict[str, int] = {}
+        #: The incarnation of each node, and the last count that it has sent.
+        self._heard: dict[str, tuple[int, int]] = {}
 
     # --- subscriptions --------------------------------------------------------------------------
 
@@ -206,7 +209,8 @@ class PubSub:
             data = b"".join((_HEAD.pack(PREFIX, self._count, len(channel)), channel, message))
             for name in names:
                 # The rest of the queue is left to consensus. The count tells of what was dropped.
-                if links.queued_bytes(name) < PUBSUB_PEER_BYTES_MAX and links.send_data(name, data):
+                has_room = links.queued_bytes(name, PREFIX) < PUBSUB_PEER_BYTES_MAX
+                if has_room and links.send_data(name, data):
                     self._told[name] = self._count
             self.wake()
         patterns = [pattern for pattern, matches in self._matchers.items() if matches(channel)]
@@ -338,8 +342,12 @@ class PubSub:
             if length > PUBSUB_CHANNEL_BYTES_MAX or end > len(data):
                 return
         count = _COUNT.unpack_from(data)[1]
-        expected, self._heard[peer] = self._heard.get(peer, 0) + is_message, count
-        if count != expected:
+        incarnation = 0 if self.links is None else self.links.incarnation(peer)
+        sender, heard = self._heard.get(peer, (incarnation, 0))
+        if count <= heard and sender == incarnation:
+            return  # it was sent again after a switch of the connection
+        self._heard[peer] = incarnation, count
+        if count != heard + is_message:
             self.interrupt(f"messages from {peer} were lost")
         if is_message and self.subscribers:
             channel = data[_HEAD.size : end]

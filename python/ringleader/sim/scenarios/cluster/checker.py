@@ -55,6 +55,9 @@ INVARIANTS: Final = {
     18: "transactions are strictly serializable, and each takes effect on all its shards or none",
     19: "the lock service never repeats or lowers a fencing token, and ends each abandoned session",
     20: "a cluster is bootstrapped once, and a forced recovery leaves one working group of each",
+    21: "a node with a path to the others serves everything, and a broken link delays a command by "
+    "at most two election timeouts",
+    22: "no detour takes the data of a confined database out of its datacenters",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16

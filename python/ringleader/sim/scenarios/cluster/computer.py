@@ -93,6 +93,8 @@ class Site:
             keep_entries_max=random.choice((0, 5, 50)),
             snapshot_chunk_bytes=random.choice((64, 256, 2**18)),
             paxos_window=max(16, getattr(drawn, "window", 0)),
+            far_window_bytes_min=(window_bytes := random.choice((2000, 2**17, 2**17))),
+            window_bytes_min=window_bytes,
         )
 
     def running(self) -> list[Computer]:

@@ -72,10 +72,11 @@ class LockClients:
             return
         if nodes := [it for it in self.site.running() if CELL_GROUP in it.process.drivers]:
             node = self.random.choice(nodes)
-            node.run(self._connect, node)
+            node.run(self.connect, node)
         self.site.clock.after(self.random.randrange(THINK_US), self.start)
 
-    def _connect(self, node: Computer) -> None:
+    def connect(self, node: Computer) -> None:
+        """Let one client ask this node for a token. Run this as input of the node."""
         if (port := node.process.runtime.own.locks_port) in node.host.ports:
             node.host.accept(port, _Client(self))
 

@@ -1,0 +1,316 @@
+"""Holds what a node sends to one peer until the link has room, and until the peer has it.
+
+While the window (`window.py`) has room, all groups share one frame of each kind, which `write`
+sends. Whatever does not fit waits in its *flow*, such as the requests for one shard, or the
+consensus messages of one group. These rules hold:
+
+1. The frames of one flow arrive in order.
+2. The flows take turns, and a long frame leaves in fragments. So a flow waits for at most one
+   fragment of each other flow. A flow with only a few bytes may overdraw the window.
+3. A frame is kept until it is acknowledged. When the node switches to another connection
+   (`detours.py`), it first sends those frames again, in their order.
+4. The frames of a confined group are never shared with others, so that a detour can leave them out.
+
+Below the feature level `LINKS`, every frame is written at once, and none is kept.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterator
+from typing import Any, Final, NamedTuple, TypeAlias, final
+
+from ringleader.limits import (
+    PEER_BULK_BYTES,
+    PEER_FRAGMENT_BYTES_MAX,
+    PEER_FRAGMENTED_MAX,
+)
+from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.link import Link
+from ringleader.runtime.peers.window import Window
+
+#: The kind of a flow's frames, and their group. Frames of no group have a negative number.
+Flow: TypeAlias = tuple[int, int]
+#: The flow of the frames that several groups share.
+_SHARED: Final[Flow] = (0, -1)
+#: The `room` of an outbox that keeps nothing back.
+_UNLIMITED: Final = 2**62
+#: The fragments in one window.
+_FRAGMENTS: Final = 8
+#: A flow with at most one such part of a window may overdraw it, by up to half a window.
+_SMALL_PARTS: Final = 16
+
+
+class _Frames(NamedTuple):
+    """One or more whole frames of a flow, in pieces, and their total size."""
+
+    flow: Flow
+    pieces: list[bytes]
+    size: int
+
+
+@final
+class _Queue:
+    """Frames that wait for the link, oldest first.
+
+    Attributes:
+        lane: the number under which the first frames are leaving in fragments, or None.
+        rest: the part of those frames that has not left yet.
+    """
+
+    __slots__ = ("bytes", "frames", "lane", "rest")
+
+    def __init__(self) -> None:
+        self.frames: deque[_Frames] = deque()
+        self.bytes = 0
+        self.lane: int | None = None
+        self.rest: deque[memoryview] = deque()
+
+    def add(self, frames: _Frames) -> None:
+        """Append frames."""
+        self.frames.append(frames)
+        self.bytes += frames.size
+
+    def cut(self, size: int) -> Iterator[memoryview]:
+        """Yield up to `size` bytes of `rest`, and remove them there."""
+        while self.rest and size:
+            piece = self.rest.popleft()
+            if len(piece) > size:
+                self.rest.appendleft(piece[size:])
+                piece = piece[:size]
+            size -= len(piece)
+            yield piece
+
+
+@final
+class Outbox:
+    """Schedules the frames that a node sends on its outgoing connection to one peer.
+
+    Attributes:
+        room: this many bytes may share frames without a call of `diverts`.
+        flows: the flows that wait, with the one whose turn is next first.
+        bytes: the size of all frames that wait, and `answer_bytes` that of the responses.
+        window: the window of the connection, or None while nothing is kept back.
+    """
+
+    def __init__(self) -> None:
+        self.room = _UNLIMITED
+        self.flows: dict[Flow, _Queue] = {}
+        self.bytes = self.answer_bytes = 0
+        self.window: Window | None = None
+        self._link: Link[Any] | None = None
+        self._send: Callable[[list[Any]], None] = lambda pieces: None
+        self._ping: Callable[[], None] = lambda: None
+        self._confined: Collection[int] = ()
+        #: The flows that have begun to wait since the last `drain`.
+        self._fresh: list[Flow] = []
+        #: The frames that an earlier connection may not have delivered. They precede all flows.
+        self._resent = _Queue()
+        #: The frames that are on their way, each with the `Window.sent` at its end.
+        self._unacknowledged: deque[tuple[int, Flow, list[bytes], int]] = deque()
+        #: The queues whose first frames are leaving in fragments, by lane.
+        self._lanes: dict[int, _Queue] = {}
+
+    # --- connections ----------------------------------------------------------------------------
+
+    def attach(
+        self,
+        link: Link[Any],
+        window: Window | None,
+        send: Callable[[list[Any]], None],
+        ping: Callable[[], None],
+    ) -> None:
+        """Send on `link` from now on, beginning with all that the last connection may have lost.
+
+        Args:
+            send: writes bytes to the link.
+            ping: writes a ping to the link, and tells the window.
+        """
+        self._link, self.window, self._send, self._ping = link, window, send, ping
+        waiting = [*self._resent.frames, *(it for q in self.flows.values() for it in q.frames)]
+        resent_count = len(self._unacknowledged) + len(self._resent.frames)
+        waiting[:0] = (_Frames(*each[1:]) for each in self._unacknowledged)
+        self._clear()
+        for at, frames in enumerate(waiting):
+            if self._may_carry(frames.flow):
+                self._add(frames, self._resent if at < resent_count else None)
+        self._set_room()
+
+    def detach(self) -> None:
+        """Discard all frames, because the peer is no longer connected."""
+        self._link = self.window = None
+        self._clear()
+        self._set_room()
+
+    def _clear(self) -> None:
+        self.flows, self._resent = {}, _Queue()
+        self.bytes = self.answer_bytes = 0
+        self._unacknowledged.clear()
+        self._fresh.clear()
+        self._lanes.clear()
+
+    def confine(self, groups: Collection[int]) -> None:
+        """Keep the frames of these groups apart from all others."""
+        self._confined = groups
+        self._set_room()
+
+    def _may_carry(self, flow: Flow) -> bool:
+        """Return whether the connection may carry a flow. A detour carries no other detour."""
+        link = self._link
+        assert link is not None
+        return not link.route or (flow[0] != c.RELAY and flow[1] not in link.barred)
+
+    def _set_room(self) -> None:
+        if self.window is None:
+            self.room = _UNLIMITED
+        else:
+            self.room = -1 if self.bytes or self._confined else self.window.free_bytes
+
+    # --- frames come in -------------------------------------------------------------------------
+
+    def diverts(self, flow: Flow, size: int) -> bool:
+        """Return whether an item must go to `put`, if the shared frame would have `size` bytes."""
+        return self.window is not None and (
+            size > self.window.free_bytes
+            or flow in self.flows
+            or flow[1] in self._confined
+            or bool(self._resent.frames)
+        )
+
+    def has_room(self, flow: Flow, bytes_max: int) -> bool:
+        """Return whether a flow may take more. The flows that wait already get three quarters of
+        `bytes_max`, so that they cannot keep the others out."""
+        is_waiting = flow in self.flows
+        return self._may_carry(flow) and self.bytes < bytes_max - is_waiting * (bytes_max // 4)
+
+    def waiting_bytes(self, flow: Flow) -> int:
+        """Return the size of the frames that wait in a flow."""
+        return queue.bytes if (queue := self.flows.get(flow)) else 0
+
+    def groups_in_fragments(self) -> Iterator[int]:
+        """Yield the groups whose consensus messages are leaving in fragments."""
+        for queue in self._lanes.values():
+            kind, group = queue.frames[0].flow
+            if kind == c.MESSAGES:
+                yield group
+
+    def put(self, flow: Flow, pieces: list[bytes]) -> None:
+        """Append whole frames to a flow that has room. They leave with the next `drain` or later,
+        which must follow the `write` of all shared frames that were begun before."""
+        self._add(_Frames(flow, pieces, sum(map(len, pieces))), None)
+        self.room = -1
+
+    def _add(self, frames: _Frames, queue: _Queue | None) -> None:
+        """Append frames to `queue`, or by default to their flow."""
+        if queue is None and (queue := self.flows.get(frames.flow)) is None:
+            queue = self.flows[frames.flow] = _Queue()
+            self._fresh.append(frames.flow)
+        queue.add(frames)
+        self.bytes += frames.size
+        if frames.flow[0] == c.RESPONSES:
+            self.answer_bytes += frames.size
+
+    # --- frames go out --------------------------------------------------------------------------
+
+    def write(self, pieces: list[bytes]) -> None:
+        """Send frames that several groups share."""
+        window = self.window
+        if window is None:
+            self._send(pieces)
+            return
+        size = len(pieces[0]) if len(pieces) == 1 else sum(map(len, pieces))
+        if self._resent.frames:
+            self._add(_Frames(_SHARED, pieces, size), self._resent)
+            return
+        self._send(pieces)
+        window.sent += size
+        self._unacknowledged.append((window.sent, _SHARED, pieces, size))
+        if self.room >= 0:
+            self.room = max(0, self.room - size)
+        if window.needs_ping:
+            self._ping()
+
+    def drain(self) -> None:
+        """Send as much of the waiting frames as the window allows."""
+        window, flows = self.window, self.flows
+        assert window is not None
+        while self._resent.frames and window.free_bytes > 0:
+            self._take_turn(self._resent, window)
+        if self._resent.frames:
+            return
+        fresh, self._fresh = self._fresh, []
+        for flow in fresh:
+            queue = flows[flow]
+            if queue.bytes <= min(
+                window.bytes // _SMALL_PARTS, window.free_bytes + window.bytes // 2
+            ):
+                self._send_whole(queue, queue.bytes, window)
+                del flows[flow]
+        while flows and window.free_bytes > 0:
+            queue = flows.pop(flow := next(iter(flows)))
+            self._take_turn(queue, window)
+            if queue.frames:
+                flows[flow] = queue
+        self._set_room()
+
+    def _take_turn(self, queue: _Queue, window: Window) -> None:
+        """Send about one fragment's worth of a queue, unless it needs a lane and none is free."""
+        size = min(PEER_FRAGMENT_BYTES_MAX, max(1, window.bytes // _FRAGMENTS))
+        first = queue.frames[0]
+        if queue.lane is None:
+            if first.size <= size:
+                self._send_whole(queue, size, window)
+                return
+            if len(self._lanes) == PEER_FRAGMENTED_MAX:
+                return
+            queue.lane = next(it for it in range(PEER_FRAGMENTED_MAX) if it not in self._lanes)
+            self._lanes[queue.lane] = queue
+            queue.rest.extend(memoryview(piece) for piece in first.pieces if piece)
+            if first.size > PEER_BULK_BYTES and self._link is not None:
+                self._link.owner.on_bulk(None, first.size)
+        tail = [*queue.cut(size)]
+        size = sum(map(len, tail))
+        group = first.flow[1] if first.flow[0] == c.MESSAGES else -1
+        head = c.head(c.FRAGMENT, c.Fragment(queue.lane, not queue.rest, group), size)
+        window.sent += len(head) + size
+        if not queue.rest:
+            del self._lanes[queue.lane]
+            queue.lane = None
+            self._pop(queue, window)
+        self._send_and_ping([head, *tail], window)
+
+    def _send_whole(self, queue: _Queue, size: int, window: Window) -> None:
+        """Send the first frames of a queue that have at most `size` bytes together."""
+        pieces: list[bytes] = []
+        while queue.frames and (first := queue.frames[0]).size <= size:
+            size -= first.size
+            pieces += first.pieces
+            window.sent += first.size
+            self._pop(queue, window)
+        self._send_and_ping(pieces, window)
+
+    def _pop(self, queue: _Queue, window: Window) -> None:
+        """Move the first frames of a queue to those that are on their way."""
+        frames = queue.frames.popleft()
+        queue.bytes -= frames.size
+        self.bytes -= frames.size
+        if frames.flow[0] == c.RESPONSES:
+            self.answer_bytes -= frames.size
+        self._unacknowledged.append((window.sent, *frames))
+
+    def _send_and_ping(self, pieces: list[Any], window: Window) -> None:
+        self._send(pieces)
+        if window.needs_ping:
+            self._ping()
+
+    def on_pong(self, number: int, now_s: float) -> None:
+        """Forget the frames that a pong acknowledges. If frames wait, `drain` must follow."""
+        if (window := self.window) is None:
+            return
+        window.on_pong(number, now_s)
+        kept = self._unacknowledged
+        while kept and kept[0][0] <= window.acknowledged:
+            kept.popleft()
+        self._set_room()
+        if window.needs_ping:  # the window has shrunk
+            self._ping()
