@@ -1,7 +1,5 @@
 #include "bounded.h"
 
-#include <assert.h>
-
 /* --- round 1 -------------------------------------------------------------------------------- */
 
 rl_bounded_sizes rl_bounded_count(const uint32_t *owners, size_t count, const uint64_t *room,
@@ -200,24 +198,29 @@ RL_INLINE wide multiply(uint64_t a, uint64_t b) {
     return product;
 }
 
-int rl_bounded_has_room(uint64_t load, uint64_t total, uint64_t share, uint64_t whole) {
-    wide held = multiply(load, whole), bound = multiply(total, share);
+/* load < ceil(x) + margin is the same as load - margin < x, which is compared exactly. */
+RL_INLINE int is_within_bound(const rl_loads *state, uint32_t position) {
+    const uint64_t load = state->loads[position];
+    if (load < state->margin) return 1;
+    const wide held = multiply(load - state->margin, state->whole);
+    const wide bound = multiply(state->total + 1, state->shares[position]);
     return held.high != bound.high ? held.high < bound.high : held.low < bound.low;
 }
 
 uint32_t rl_bounded_find(const rl_ring *ring, uint64_t hash, const uint32_t *ranks,
-                         const uint64_t *loads, uint64_t total, const uint64_t *shares,
-                         uint64_t whole) {
-    uint32_t id = rl_ring_owner(ring, hash);
-    uint32_t position = ranks == NULL ? id : ranks[id];
-    if (rl_bounded_has_room(loads[position], total, shares[position], whole)) return id;
+                         const rl_loads *state, uint32_t *owner) {
+    uint32_t id = rl_ring_owner(ring, hash), below_limit = RL_BOUNDED_FULL;
+    uint32_t position = *owner = ranks == NULL ? id : ranks[id];
+    if (state->loads[position] < state->limits[position] && is_within_bound(state, position))
+        return position;
     size_t point = rl_ring_find(ring, hash);
     for (size_t step = 0; step < ring->count; step++) {
         if (point >= ring->count) point = 0;
         id = ring->owners[point++];
         position = ranks == NULL ? id : ranks[id];
-        if (rl_bounded_has_room(loads[position], total, shares[position], whole)) return id;
+        if (state->loads[position] >= state->limits[position]) continue;
+        if (is_within_bound(state, position)) return position;
+        if (below_limit == RL_BOUNDED_FULL) below_limit = position;
     }
-    assert(!"some node has room: the bounds add up to more than the loads");
-    return id;
+    return below_limit;
 }

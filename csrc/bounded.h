@@ -49,14 +49,23 @@ void rl_bounded_surplus(const uint64_t *hashes, const uint32_t *owners, size_t c
 void rl_bounded_divert(const rl_ring *ring, const uint64_t *hashes, const rl_ranked *surplus,
                        size_t surplus_count, uint64_t *room, uint32_t *next, uint32_t *owners);
 
-/* Whether a node that holds `load` of `total` keys has room for one of them more, itself counted
- * in `total`: load < total * share / whole, exactly; that is load + 1 <= ceil(of the right). */
-int rl_bounded_has_room(uint64_t load, uint64_t total, uint64_t share, uint64_t whole);
+/* What decides whether a node has room for one more key. The arrays are by position. */
+typedef struct rl_loads {
+    const uint64_t *loads;
+    const uint64_t *shares;
+    const uint64_t *limits; /* no load is raised above its limit */
+    uint64_t whole;
+    uint64_t margin;
+    uint64_t total; /* the sum of the loads */
+} rl_loads;
 
-/* The first id with room from `hash` on, clockwise.  loads and shares by position, of which
- * ranks[id] is one, or the id itself where ranks is NULL.  One has room. */
+#define RL_BOUNDED_FULL UINT32_MAX
+
+/* The first position from `hash` on, clockwise, whose load is below its limit and below
+ * ceil((total + 1) * share / whole) + margin. If there is none, the first that is below its limit,
+ * or else RL_BOUNDED_FULL. *owner = the first position of all.
+ * ranks: the position of each id, or NULL where ids are positions. */
 uint32_t rl_bounded_find(const rl_ring *ring, uint64_t hash, const uint32_t *ranks,
-                         const uint64_t *loads, uint64_t total, const uint64_t *shares,
-                         uint64_t whole);
+                         const rl_loads *state, uint32_t *owner);
 
 #endif

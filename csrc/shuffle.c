@@ -115,27 +115,50 @@ void rl_shuffle_subsets(const rl_shuffle *state, const uint64_t *tenants, size_t
     }
 }
 
+void rl_shuffle_entries(const rl_shuffle *state, uint64_t tenant, size_t size, uint32_t *entries,
+                        void *room) {
+    const workspace work = workspace_in(room, state, size, 1);
+    choose(state, &work, tenant, entries);
+}
+
+RL_INLINE uint64_t tenants_hash(uint64_t tenant, uint64_t key) {
+    return key ^ rl_placer_rehash(tenant, 1);
+}
+
+uint64_t rl_shuffle_draw(const rl_shuffle *state, uint64_t tenant, uint64_t key, uint32_t entry) {
+    return rl_mix(tenants_hash(tenant, key), state->salts[entry]);
+}
+
+RL_INLINE uint32_t owner_among(const rl_shuffle *state, uint64_t hash, const uint32_t *entries,
+                               size_t size, const uint8_t *excluded) {
+    uint64_t least = UINT64_MAX;
+    uint32_t owner = RL_SHUFFLE_NO_NODE;
+    for (size_t r = 0; r < size; r++) {
+        const uint32_t position = state->positions[entries[r]];
+        if (excluded != NULL && excluded[position]) continue;
+        const uint64_t draw = rl_mix(hash, state->salts[entries[r]]);
+        if (RL_UNLIKELY(draw == least)) {
+            if (owner == RL_SHUFFLE_NO_NODE || position > owner) owner = position;
+            continue;
+        }
+        owner = draw < least ? position : owner;
+        least = draw < least ? draw : least;
+    }
+    return owner;
+}
+
+uint32_t rl_shuffle_owner(const rl_shuffle *state, uint64_t tenant, uint64_t key,
+                          const uint32_t *entries, size_t size) {
+    return owner_among(state, tenants_hash(tenant, key), entries, size, NULL);
+}
+
 void rl_shuffle_owners(const rl_shuffle *state, const uint64_t *tenants, const uint64_t *keys,
                        size_t count, size_t size, const uint8_t *excluded, uint32_t *out,
                        void *room) {
     const workspace work = workspace_in(room, state, size, count);
     for (size_t i = 0; i < count; i++) {
         const uint32_t *entries = subset_of(state, &work, tenants[i]);
-        const uint64_t hash = keys[i] ^ rl_placer_rehash(tenants[i], 1);
-        uint64_t least = UINT64_MAX;
-        uint32_t owner = RL_SHUFFLE_NO_NODE;
-        for (size_t r = 0; r < size; r++) {
-            const uint32_t position = state->positions[entries[r]];
-            if (excluded != NULL && excluded[position]) continue;
-            const uint64_t draw = rl_mix(hash, state->salts[entries[r]]);
-            if (RL_UNLIKELY(draw == least)) {
-                if (owner == RL_SHUFFLE_NO_NODE || position > owner) owner = position;
-                continue;
-            }
-            owner = draw < least ? position : owner;
-            least = draw < least ? draw : least;
-        }
-        out[i] = owner;
+        out[i] = owner_among(state, tenants_hash(tenants[i], keys[i]), entries, size, excluded);
     }
 }
 

@@ -33,6 +33,17 @@ size_t rl_shuffle_room_bytes(const rl_shuffle *state, size_t size, size_t count)
 void rl_shuffle_subsets(const rl_shuffle *state, const uint64_t *tenants, size_t count, size_t size,
                         uint32_t *out, void *room);
 
+/* entries[0..size) = the entries of one tenant's subset. room: as for one tenant. */
+void rl_shuffle_entries(const rl_shuffle *state, uint64_t tenant, size_t size, uint32_t *entries,
+                        void *room);
+
+/* The position of the owner of the hash `key` among `size` >= 1 entries of the tenant's subset. */
+uint32_t rl_shuffle_owner(const rl_shuffle *state, uint64_t tenant, uint64_t key,
+                          const uint32_t *entries, size_t size);
+
+/* What a key's nodes are ordered by: the least draw first, and of equal ones the later position. */
+uint64_t rl_shuffle_draw(const rl_shuffle *state, uint64_t tenant, uint64_t key, uint32_t entry);
+
 /* out[i] = the position of the owner of the hash keys[i] in the subset of tenants[i].
  * excluded: NULL, or a flag for each position. A subset of excluded nodes gives NO_NODE. */
 void rl_shuffle_owners(const rl_shuffle *state, const uint64_t *tenants, const uint64_t *keys,

@@ -11,11 +11,11 @@ RL_INLINE uint32_t digit_value(uint8_t character) {
     return is_digit * digit + is_letter * (letter + 10) + 256 * (1 - is_digit - is_letter);
 }
 
-static int parse(rl_span span, uint8_t *bytes) {
+static int parse(rl_span span, int is_text, uint8_t *bytes) {
     const uint8_t *text = span.data;
     const int has_hyphens = span.size == RL_UUID_CHARACTERS;
     uint32_t all = 0;
-    if (span.size == RL_UUID_BYTES) {
+    if (span.size == RL_UUID_BYTES && !is_text) {
         memcpy(bytes, text, RL_UUID_BYTES);
         return 1;
     }
@@ -31,12 +31,12 @@ static int parse(rl_span span, uint8_t *bytes) {
     return all < 256;
 }
 
-size_t rl_uuids_convert(const rl_span *spans, const uint8_t *skipped, size_t count, int as_text,
-                        uint8_t *out) {
+size_t rl_uuids_convert(const rl_span *spans, const uint8_t *skipped, size_t count, int from_text,
+                        int as_text, uint8_t *out) {
     static const char DIGITS[] = "0123456789abcdef";
     for (size_t i = 0; i < count; i++) {
         uint8_t bytes[RL_UUID_BYTES] = {0};
-        if ((skipped == NULL || !skipped[i]) && !parse(spans[i], bytes)) return i;
+        if ((skipped == NULL || !skipped[i]) && !parse(spans[i], from_text, bytes)) return i;
         if (!as_text) {
             memcpy(out + i * RL_UUID_BYTES, bytes, RL_UUID_BYTES);
             continue;

@@ -6,8 +6,8 @@ from cpython.pycapsule cimport PyCapsule_GetPointer
 from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t
 
 from csrc.bounded cimport (
-    rl_bounded_count, rl_bounded_divert, rl_bounded_find, rl_bounded_has_room, rl_bounded_sizes,
-    rl_bounded_surplus, rl_ranked,
+    RL_BOUNDED_FULL, rl_bounded_count, rl_bounded_divert, rl_bounded_find, rl_bounded_sizes,
+    rl_bounded_surplus, rl_loads, rl_ranked,
 )
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
@@ -25,6 +25,7 @@ from ringleader.errors import (
     MisuseError,
     NodeNotFound,
     NodeTypeError,
+    NodesFull,
 )
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
@@ -209,34 +210,43 @@ cdef class _State:
     cdef const uint32_t *ranks
     cdef tuple names
     cdef dict slots
+    cdef tuple nodes  # what `_nodes` returns
     cdef uint64_t[::1] loads
     cdef uint64_t[::1] shares
+    cdef uint64_t[::1] limits
+    cdef rl_loads bounds  # points into these three; Invariant: total is the sum of loads[:present]
     cdef Py_ssize_t present
-    cdef uint64_t whole
-    cdef uint64_t total  # Invariant: the sum of loads[:present]
     cdef uint64_t departed  # Invariant: the sum of loads[present:]
+    cdef Py_ssize_t open_count  # Invariant: the slots below `present` that are below their limits
+
+
+cdef inline bint _is_nothing(exclude) except -1:
+    """Whether `exclude` surely has no name, as in the first attempt of a request."""
+    if exclude is None:
+        return True
+    return isinstance(exclude, (set, frozenset, list, tuple)) and not exclude
 
 
 cdef class LoadsBase:
     """Base class of `BoundedLoads`: counters that change atomically.
 
     No Python code runs between reading and changing a counter. Without a GIL, the object is locked
-    meanwhile. The subclass provides `_source()`, an object that changes with the locator, and
-    `_follow(source)`, which calls `_bind` with the locator's current nodes.
+    meanwhile. The subclass provides `_source()`, an object that changes with the locator,
+    `_follow(source)`, which calls `_bind` with the locator's current nodes, and `_acquire_slowly`
+    for every call but that of a whole ring.
     """
 
     cdef object _locator
     cdef list _cell  # holds the current state; read without a lock (tablecell.h)
     cdef bint _has_table
     cdef object _int_key
+    cdef uint64_t _acquired, _diverted
 
     def __cinit__(self, *args, **kwargs):
         cdef _State state = _State.__new__(_State)
         state.names = ()
         state.slots = {}
         state.loads = np.zeros(1, dtype=np.uint64)
-        state.shares = np.zeros(1, dtype=np.uint64)
-        state.whole = 1
         state.view = NULL
         self._cell = [state]
 
@@ -258,7 +268,7 @@ cdef class LoadsBase:
 
     def _bind(
         self, before, source, table, tuple names not None, Py_ssize_t present, mapping not None,
-        shares not None, uint64_t whole,
+        shares not None, uint64_t whole, uint64_t margin, limits not None,
     ):
         """Switch to other nodes. mapping[i] is the new slot of the old slot i.
 
@@ -281,10 +291,14 @@ cdef class LoadsBase:
         state.slots = {name: slot for slot, name in enumerate(names)}
         state.loads = np.zeros(len(names) + 1, dtype=np.uint64)
         state.shares = np.zeros(len(names) + 1, dtype=np.uint64)
+        state.limits = np.zeros(len(names) + 1, dtype=np.uint64)
         for i in range(present):
-            state.shares[i] = shares[i]
+            state.shares[i], state.limits[i] = shares[i], limits[i]
         state.present = present
-        state.whole = whole
+        state.bounds = rl_loads(
+            &state.loads[0], &state.shares[0], &state.limits[0], whole, margin, 0
+        )
+        state.nodes = (source, state.slots, tuple(shares), sum(shares), whole)
         with cython.critical_section(self):
             old = self._now()
             if old.source is not before or len(old.names) != places.shape[0]:
@@ -293,9 +307,11 @@ cdef class LoadsBase:
                 if places[i] != UINT32_MAX:
                     state.loads[places[i]] = old.loads[i]
                     if places[i] < present:
-                        state.total += old.loads[i]
+                        state.bounds.total += old.loads[i]
                     else:
                         state.departed += old.loads[i]
+            for i in range(present):
+                state.open_count += state.loads[i] < state.limits[i]
             self._cell[0] = state
         return True
 
@@ -309,55 +325,105 @@ cdef class LoadsBase:
                 return state
             self._follow(source)
 
-    def acquire(self, key):
+    cdef inline void _add(self, _State state, Py_ssize_t slot, bint is_diverted) noexcept:
+        """Count a key on a slot that is below its limit. The caller has locked the object."""
+        cdef uint64_t *load = <uint64_t *>state.bounds.loads + slot
+        load[0] += 1
+        state.bounds.total += 1
+        state.open_count -= load[0] == state.bounds.limits[slot]
+        self._acquired += 1
+        self._diverted += is_diverted
+
+    def acquire(self, key, *, exclude=None, tenant=None, size=None):
         """Assign `key` to the first node on its walk that has room. Returns the node's name.
 
-        With equal weights, a node has room while its load is below c times the average, rounded up.
-        The average includes the new key. Call `release` when the key is done.
+        With equal weights, a node has room while its load is below c times the average, rounded up,
+        plus the margin. The average includes the new key. Call `release` when the key is done.
+
+        Args:
+            exclude: names of nodes to pass over, such as those that a request has tried. Unknown
+                names are ignored.
+            tenant, size: as in `ShuffleShards.get_node`. The key stays within the tenant's subset.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key; nothing was taken.
-            EmptyRingError: no node has a positive weight.
+            EmptyRingError: no node has a positive weight, or all that the key may use are excluded.
+            NodesFull: every node that the key may use is at its limit.
+            NodeTypeError: `exclude` is not a collection of names.
+            MisuseError: there is a tenant but no `ShuffleShards`, or the other way round.
 
-        Cost: expected O(1) for a fixed c. For c near 1 it visits O(1 / (c - 1)**2) nodes.
+        Cost: expected O(1) for a fixed c, plus O(1) for each excluded name. For c near 1 it visits
+        O(1 / (c - 1)**2) nodes.
         """
         cdef _State state = self._now()
         cdef uint64_t value
-        cdef uint32_t slot
-        if self._int_key is not None and PyIndex_Check(key):
-            key = self._int_key(key)
+        cdef uint32_t slot, owner
         if state.view == NULL:
             state = self._current()
-            if state.view == NULL:
-                return self._acquire_slowly(key)
+        if state.view == NULL or tenant is not None or size is not None or not _is_nothing(exclude):
+            return self._acquire_slowly(key, exclude, tenant, size)
+        if self._int_key is not None and PyIndex_Check(key):
+            key = self._int_key(key)
         value = _hash(state.view.hasher, key)  # the same for every table of a ring
         while True:
             state = self._current()
             with cython.critical_section(self):
-                if self._now() is state:
+                if self._now() is not state:
+                    continue
+                if state.open_count:
                     slot = rl_bounded_find(
-                        state.view.ring, value, state.ranks, &state.loads[0], state.total + 1,
-                        &state.shares[0], state.whole,
+                        state.view.ring, value, state.ranks, &state.bounds, &owner
                     )
-                    if state.ranks != NULL:
-                        slot = state.ranks[slot]
-                    state.loads[slot] += 1
-                    state.total += 1
-                    return state.names[slot]
+                    if slot != RL_BOUNDED_FULL:
+                        self._add(state, slot, slot != owner)
+                        return state.names[slot]
+            raise NodesFull()
 
-    def _take(self, source, Py_ssize_t slot):
-        """Add 1 to the slot's load, if it has room and `source` is still current."""
+    def _nodes(self):
+        """(source, slots by name, shares by slot, their sum, whole) of the locator as it is now."""
+        return self._current().nodes
+
+    def _sums(self, source, list slots not None):
+        """(`acquired`, the slots below their limits, the total load, the load of these slots).
+
+        The slots are present ones. Returns None if `source` is no longer current.
+        """
+        cdef _State state = self._now()
+        cdef uint64_t load = 0
+        cdef Py_ssize_t slot
+        with cython.critical_section(self):
+            if self._now() is not state or state.source is not source:
+                return None
+            for slot in slots:
+                if 0 <= slot < state.present:
+                    load += state.loads[slot]
+            return self._acquired, state.open_count, state.bounds.total, load
+
+    def _take(self, source, Py_ssize_t slot, uint64_t capacity, bint is_diverted):
+        """Add 1 to the slot's load, if that is below `capacity` and its limit, and `source` is
+        still current."""
         cdef _State state = self._now()
         with cython.critical_section(self):
             if self._now() is not state or state.source is not source:
                 return False
-            if not 0 <= slot < state.present or not rl_bounded_has_room(
-                state.loads[slot], state.total + 1, state.shares[slot], state.whole
-            ):
+            if not 0 <= slot < state.present:
                 return False
-            state.loads[slot] += 1
-            state.total += 1
+            if state.loads[slot] >= min(capacity, state.limits[slot]):
+                return False
+            self._add(state, slot, is_diverted)
             return True
+
+    @property
+    def acquired(self):
+        """The number of calls of `acquire` that have returned a node."""
+        with cython.critical_section(self):
+            return self._acquired
+
+    @property
+    def diverted(self):
+        """How many of these went past a node without room. Excluded nodes do not count as such."""
+        with cython.critical_section(self):
+            return self._diverted
 
     def release(self, name):
         """Undo one `acquire` on the node of this name.
@@ -387,7 +453,8 @@ cdef class LoadsBase:
                 if left != 0:
                     state.loads[slot] = left - 1
                     if slot < state.present:
-                        state.total -= 1
+                        state.bounds.total -= 1
+                        state.open_count += left == state.bounds.limits[slot]
                     else:
                         state.departed -= 1
             break
@@ -399,14 +466,15 @@ cdef class LoadsBase:
         raise NodeNotFound(f"there is no node {name!r} to release")
 
     def _counts(self):
-        """A consistent copy of (names, number present, loads, shares, whole), by slot."""
+        """A consistent copy of (names, number present, loads, shares, whole, limits), by slot."""
         cdef _State state = self._current()
         count = len(state.names)
         loads = np.array(state.loads)[:count].tolist()
         shares = np.asarray(state.shares)[:count].tolist()
-        return state.names, state.present, loads, shares, state.whole
+        limits = np.asarray(state.limits)[:count].tolist()
+        return state.names, state.present, loads, shares, state.bounds.whole, limits
 
     def __len__(self):
         """The total load of all nodes."""
         cdef _State state = self._now()
-        return state.total + state.departed
+        return state.bounds.total + state.departed

@@ -137,6 +137,7 @@ cdef class Column:
     cdef object _owner  # keeps alive what the C structs point into
     cdef Py_ssize_t _first
     cdef readonly bint can_fail
+    cdef readonly bint is_text
 
     def __cinit__(self, object keys, Py_ssize_t first=0):
         self._first = first
@@ -361,6 +362,7 @@ cdef class Column:
         stride = cnp.PyArray_STRIDE(keys, 0)
         count = <size_t>cnp.PyArray_DIM(keys, 0)
         self._owner = keys
+        self.is_text = kind == cnp.NPY_UNICODE or kind == cnp.NPY_VSTRING
         if cnp.PyTypeNum_ISINTEGER(kind):
             rl_cells_init_ints(
                 &self._cells, data, count, stride, width, cnp.PyTypeNum_ISSIGNED(kind), swapped
@@ -413,6 +415,11 @@ cdef class Column:
         if refusal == RL_ARROW_OK:
             rl_arrow_init(&self._arrow, &type_)
             self._keys = &self._arrow.keys
+            if type_.is_table:
+                schema = schema.children[0]
+            if schema.dictionary != NULL:
+                schema = schema.dictionary
+            self.is_text = <bytes>schema.format in (b"u", b"U", b"vu")
             return 0
         if refusal == RL_ARROW_COLUMNS:
             raise KeyTypeError(

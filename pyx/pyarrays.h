@@ -6,9 +6,21 @@
 #include <Python.h>
 #include <numpy/arrayobject.h>
 
+/* The package's own way to import, which a fork waits for. */
+static int rl_import_numpy(void) {
+    PyObject *lazy = PyImport_ImportModule("ringleader._internal.lazy");
+    PyObject *numpy = lazy == NULL ? NULL : PyObject_CallMethod(lazy, "import_module", "s", "numpy");
+    const int result = numpy == NULL ? -1 : PyArray_ImportNumPyAPI();
+    Py_XDECREF(numpy);
+    Py_XDECREF(lazy);
+    return result;
+}
+
+static inline int rl_need_numpy(void) { return PyArray_API != NULL ? 0 : rl_import_numpy(); }
+
 /* Is this exactly an ndarray? -1 with an exception if NumPy cannot be imported. */
 static inline int rl_is_array(PyObject *object) {
-    return PyArray_ImportNumPyAPI() < 0 ? -1 : PyArray_CheckExact(object);
+    return rl_need_numpy() < 0 ? -1 : PyArray_CheckExact(object);
 }
 
 /* Is this exactly an ndarray, with `count` adjacent uint32 that may be written? -1 as above. */
@@ -23,7 +35,7 @@ static inline int rl_takes_positions(PyObject *object, size_t count) {
 /* A new array. The caller fills it. */
 static inline PyObject *rl_array_new(size_t count, int type) {
     npy_intp length = (npy_intp)count;
-    return PyArray_ImportNumPyAPI() < 0 ? NULL : PyArray_SimpleNew(1, &length, type);
+    return rl_need_numpy() < 0 ? NULL : PyArray_SimpleNew(1, &length, type);
 }
 
 static inline void *rl_array_data(PyObject *array) { return PyArray_DATA((PyArrayObject *)array); }

@@ -28,12 +28,14 @@ from csrc.ring cimport (
 )
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport (
-    rl_cell_new, rl_cell_pin, rl_cell_put, rl_cell_take, rl_pinned, rl_sole_owner, rl_table_name,
-    rl_table_names,
+    RL_FREE_THREADED, rl_cell_new, rl_cell_pin, rl_cell_put, rl_cell_take, rl_pinned, rl_sole_owner,
+    rl_table_name, rl_table_names,
 )
 
 from itertools import count as _counter
 
+from ringleader import limits
+from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     EmptyRingError,
     KeyEncodingError,
@@ -68,6 +70,7 @@ cdef extern from *:
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
+cdef object np = LazyModule("numpy")
 cdef object _serials = _counter(1)
 
 
@@ -221,7 +224,6 @@ cdef class Table:
         if tokens is None:
             self._build()
         else:
-            import numpy as np
             self.has_given_tokens = True
             given = np.array(tokens, dtype=np.uint64)
             if given.ndim != 1 or len(given) != int(np.sum(self._counts, dtype=np.uint64)):
@@ -448,7 +450,6 @@ cdef class Table:
     ):
         """The successor that `RingBase._patch` describes, or None if it has to be built."""
         cdef size_t gone_count = <size_t>gone.shape[0], added_count = <size_t>tokens.shape[0], i, at
-        import numpy as np
         cdef uint32_t[::1] counts = _copied(self._counts), ids = _copied(owners)
         cdef Py_ssize_t most = max(len(nodes), len(self.nodes))
         cdef bint fits = (
@@ -548,19 +549,16 @@ cdef class Table:
 
     def counts(self):
         """A copy of the points of each node, uint32, by position."""
-        import numpy as np
         return np.array(self._counts) if self.nodes else np.empty(0, dtype=np.uint32)
 
     def tokens(self):
         """A copy of the tokens, ascending, uint64."""
-        import numpy as np
         if self._ring.count == 0:
             return np.empty(0, dtype=np.uint64)
         return np.array(self._tokens[: <Py_ssize_t>self._ring.count])
 
     def owners(self):
         """The position of each token's node, uint32."""
-        import numpy as np
         if self._ring.count == 0:
             return np.empty(0, dtype=np.uint32)
         cdef uint32_t[::1] owners = np.array(self._owners[: <Py_ssize_t>self._ring.count])
@@ -793,8 +791,9 @@ cdef class RingBase:
     """The base class of `HashRing`: the table's cell, scalar lookups, and the changes.
 
     Readers take the table once and use nothing else. The caller serialises writers. A writer puts
-    a new table into the cell and keeps the old one as a spare. The next table reuses the spare's
-    buffers if no reader holds it. `HashRing` checks the arguments of the underscored methods.
+    a new table into the cell and keeps the old one as a spare, unless it is large. The next table
+    reuses the spare's buffers if no reader holds it. `HashRing` checks the arguments of the
+    underscored methods.
     """
 
     cdef list _cell
@@ -811,13 +810,11 @@ cdef class RingBase:
 
         `tokens`, if given, replace the tokens derived from the names. They are grouped by node.
         """
-        rl_cell_put(self._cell, Table(kind, seed, seed_hi, nodes, counts, tokens))
-        self._spare = None
+        self._publish(None, Table(kind, seed, seed_hi, nodes, counts, tokens))
 
     def _share(self, RingBase other not None):
         """Share another ring's table. Neither ring modifies it afterwards."""
-        rl_cell_put(self._cell, rl_cell_take(other._cell))
-        self._spare = None
+        self._publish(None, other._table())
 
     def _add(self, Py_ssize_t position, node, uint32_t count):
         self._replace(position, position, (node,), count)
@@ -859,8 +856,15 @@ cdef class RingBase:
 
     cdef int _publish(self, Table old, Table new) except -1:
         rl_cell_put(self._cell, new)
+        # Without a GIL, a spare could never be reused.
+        if RL_FREE_THREADED or old is None or old.nbytes > limits.SPARE_BYTES_MAX:
+            old = None
         self._spare = old
+        self._table_replaced()
         return 0
+
+    def _table_replaced(self):
+        """A subclass drops here what it has derived from the old table."""
 
     cdef inline Table _table(self):
         cdef PyObject *cell = <PyObject *>self._cell  # so that Cython counts no reference to it

@@ -10,17 +10,35 @@ from csrc.hash cimport rl_hash_bytes, rl_hasher, rl_hasher_init, rl_span
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.rendezvous cimport rl_rendezvous_bound
 from csrc.shuffle cimport (
-    rl_shuffle, rl_shuffle_overlaps, rl_shuffle_owners, rl_shuffle_room_bytes, rl_shuffle_subsets,
+    rl_shuffle, rl_shuffle_draw, rl_shuffle_entries, rl_shuffle_overlaps, rl_shuffle_owner,
+    rl_shuffle_owners, rl_shuffle_room_bytes, rl_shuffle_subsets,
 )
 
 import numpy as np
 
 from ringleader.errors import KeyEncodingError, KeyRangeError, KeyTypeError
+from ringleader.limits import SUBSETS_CACHED_MAX
 
 cdef enum:
     TENANTS_PER_RUN = 1024  # between two looks for Ctrl-C
+    FEW_NODES = 8
 
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
+
+
+@cython.final
+@cython.freelist(4)
+cdef class _Chosen:
+    """The subset of one tenant. Immutable once a reader can see it."""
+
+    cdef uint64_t tenant
+    cdef size_t size
+    cdef uint32_t *entries
+    cdef uint32_t few[FEW_NODES]
+
+    def __dealloc__(self):
+        if self.entries != self.few:
+            free(self.entries)
 
 
 @cython.final
@@ -38,6 +56,8 @@ cdef class State:
     cdef const uint32_t[::1] _positions
     cdef const uint32_t[::1] _starts
     cdef Py_ssize_t _position_max
+    # Recent subsets, by their tenant's hash. A retry finds its own here, whatever the fleet's size.
+    cdef list _recent
 
     def __cinit__(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, salts, weights, positions, starts
@@ -59,6 +79,7 @@ cdef class State:
         ):
             raise ValueError("the zones do not partition the nodes")
         self._position_max = max(positions)
+        self._recent = [None] * SUBSETS_CACHED_MAX
         self._bounds = np.empty(len(weights), np.float64)
         for at in range(self._bounds.shape[0]):
             self._bounds[at] = rl_rendezvous_bound(self._weights[at])
@@ -85,16 +106,42 @@ cdef class State:
             raise MemoryError()
         return room
 
+    cdef _Chosen _subset(self, uint64_t tenant, Py_ssize_t size):
+        cdef Py_ssize_t slot = <Py_ssize_t>(<uint32_t>tenant % <uint32_t>len(self._recent))
+        cdef _Chosen chosen = <_Chosen>self._recent[slot]
+        if chosen is not None and chosen.tenant == tenant and chosen.size == <size_t>size:
+            return chosen
+        chosen = _Chosen.__new__(_Chosen)
+        cdef void *room = self._room(size, 1)
+        chosen.tenant, chosen.size, chosen.entries = tenant, <size_t>size, chosen.few
+        if size > FEW_NODES:
+            chosen.entries = <uint32_t *>malloc(chosen.size * sizeof(uint32_t))
+        if chosen.entries == NULL:
+            free(room)
+            raise MemoryError()
+        rl_shuffle_entries(&self._shuffle, tenant, chosen.size, chosen.entries, room)
+        free(room)
+        self._recent[slot] = chosen
+        return chosen
+
     def owner(self, tenant, key, Py_ssize_t size):
         """The position of the owner of one key in the tenant's subset."""
         cdef uint64_t of_tenant = self.hash(tenant), of_key = self.hash(key)
-        cdef uint32_t position
-        cdef void *room = self._room(size, 1)
-        rl_shuffle_owners(
-            &self._shuffle, &of_tenant, &of_key, 1, <size_t>size, NULL, &position, room
-        )
-        free(room)
-        return position
+        cdef _Chosen chosen = self._subset(of_tenant, size)
+        return rl_shuffle_owner(&self._shuffle, of_tenant, of_key, chosen.entries, chosen.size)
+
+    def order(self, tenant, key, Py_ssize_t size):
+        """The positions in the tenant's subset, in the order of the key's replicas."""
+        cdef uint64_t of_tenant = self.hash(tenant), of_key = self.hash(key)
+        cdef _Chosen chosen = self._subset(of_tenant, size)
+        cdef uint32_t entry
+        cdef uint64_t draw
+        cdef list ranked = []
+        for entry in chosen.entries[: chosen.size]:
+            draw = rl_shuffle_draw(&self._shuffle, of_tenant, of_key, entry)
+            ranked.append((~draw, self._positions[entry]))
+        ranked.sort(reverse=True)
+        return [position for _, position in ranked]
 
     def subsets(self, const uint64_t[::1] tenants not None, uint32_t[:, ::1] out not None):
         """out[i] = the positions in the subset of the tenant whose hash is tenants[i]."""

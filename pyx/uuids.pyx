@@ -8,11 +8,13 @@ from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_s
 from csrc.uuids cimport RL_UUID_BYTES, RL_UUID_CHARACTERS, rl_uuids_convert
 
 
-def convert(column not None, const uint8_t[::1] skipped, uint8_t[:, ::1] out not None):
+def convert(
+    column not None, const uint8_t[::1] skipped, uint8_t[:, ::1] out not None, bint is_text=False
+):
     """Write the UUIDs of a column of bytes or text to `out`, whose rows have 16 or 36 cells.
 
     Rows whose flag in `skipped` is set get the nil UUID. Returns the number of keys, or the index
-    of the first that is no UUID.
+    of the first that is no UUID. If the keys are text, 16 bytes are none.
     """
     cdef const rl_keys *keys = <rl_keys *>PyCapsule_GetPointer(column.capsule, RL_KEYS_CAPSULE)
     cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
@@ -27,10 +29,10 @@ def convert(column not None, const uint8_t[::1] skipped, uint8_t[:, ::1] out not
     if skipped is not None:
         flags = &skipped[0]
     if keys.needs_gil:
-        done = _blocks(keys, flags, width, &out[0, 0], &scratch)
+        done = _blocks(keys, flags, is_text, width, &out[0, 0], &scratch)
     else:
         with nogil:
-            done = _blocks(keys, flags, width, &out[0, 0], &scratch)
+            done = _blocks(keys, flags, is_text, width, &out[0, 0], &scratch)
     rl_scratch_free(&scratch)
     if scratch.error:
         column.raise_error(scratch.error, scratch.error_index)
@@ -38,13 +40,16 @@ def convert(column not None, const uint8_t[::1] skipped, uint8_t[:, ::1] out not
 
 
 cdef size_t _blocks(
-    const rl_keys *keys, const uint8_t *skipped, size_t width, uint8_t *out, rl_scratch *scratch
+    const rl_keys *keys, const uint8_t *skipped, bint is_text, size_t width, uint8_t *out,
+    rl_scratch *scratch,
 ) noexcept nogil:
     cdef rl_span spans[RL_BLOCK_KEYS]
     cdef size_t at = 0, size, done
     while at < keys.count:
         size = keys.spans(keys, at, min(keys.count - at, <size_t>RL_BLOCK_KEYS), spans, scratch)
-        done = rl_uuids_convert(spans, skipped, size, width == RL_UUID_CHARACTERS, out + at * width)
+        done = rl_uuids_convert(
+            spans, skipped, size, is_text, width == RL_UUID_CHARACTERS, out + at * width
+        )
         if skipped != NULL:
             skipped += done
         at += done

@@ -404,4 +404,4 @@ def test_the_border_names_no_sibling(path: Path) -> None:
             named = set(re.findall(r"[A-Za-z_]+", line))
             assert not named & siblings, line
         elif match := re.match(r"\s*(?:from|import)\s+ringleader\.(\w+)", line):
-            assert match[1] in {"errors", "limits"}, line
+            assert match[1] in {"errors", "limits"} or "._internal.lazy " in line, line

@@ -6,6 +6,7 @@ Each stands beside the plain lookup of the same keys.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -91,8 +92,59 @@ def test_exclude_array(compare: Compare, kind: str, replicas: int) -> None:
     compare(beside_plain(title, "key", lambda: find(exclude=DOWN), find, len(keys), 1.5))
 
 
-def zoned() -> list[Node]:
-    return [Node(name, zone="abc"[at % 3]) for at, name in enumerate(names(NODES))]
+def zoned(count: int = NODES) -> list[Node]:
+    return [Node(name, zone="abc"[at % 3]) for at, name in enumerate(names(count))]
+
+
+FLEETS = (scaled(10_000, 200), NODES)
+EVEN, BY_DC = Replicas(3, spread="even-zone"), Replicas({"": 3}, spread="zone")
+#: From a fleet, the function that retries a key without the node that has failed.
+RETRIES: dict[str, Callable[[Any], Callable[[str, str], Any]]] = {
+    "get_node": lambda on: lambda key, down: on.get_node(key, exclude={down}),
+    "get_nodes": lambda on: lambda key, down: on.get_nodes(key, 3, exclude={down}),
+    "policy": lambda on: lambda key, down: on.get_nodes(key, EVEN, exclude={down}),
+    "allow_fewer": lambda on: partial(with_fewer, on),
+    "new_exclusion": lambda on: lambda key, down: on.get_node(key, exclude=Exclusion([down])),
+    "acquire": lambda on: partial(acquired, placement.BoundedLoads(on), None),
+    "subset": lambda on: partial(in_subset, placement.ShuffleShards(on, 4)),
+    "acquire_in_subset": lambda on: partial(
+        acquired, placement.BoundedLoads(placement.ShuffleShards(on, 4)), "acme"
+    ),
+}
+
+
+def with_fewer(on: Any, key: str, down: str) -> Any:
+    return on.get_nodes(key, BY_DC, exclude={down}, allow_fewer=True)
+
+
+def in_subset(shards: Any, key: str, down: str) -> Any:
+    return shards.get_node("acme", key, exclude={down})
+
+
+def acquired(loads: Any, tenant: str | None, key: str, down: str) -> Any:
+    name = loads.acquire(key, exclude={down}, tenant=tenant)
+    loads.release(name)
+    return name
+
+
+@pytest.mark.parametrize("way", RETRIES)
+def test_retry(compare: Compare, way: str) -> None:
+    """Each retry excludes its key's owner, so nearly every set is a new one."""
+    keys, small = user_keys(CALLS // 10), f"the same on {NODES} nodes"
+
+    def lap_on(count: int) -> Callable[[], Any]:
+        on = HashRing(zoned(count))
+        owner = partial(placement.ShuffleShards(on, 4).get_node, "acme")
+        retry, failed = RETRIES[way](on), list(map(owner if "subset" in way else on.get_node, keys))
+        return lambda: list(map(retry, keys, failed))
+
+    large, few = map(lap_on, FLEETS)
+    contestants = [
+        Contestant("ringleader", large, len(keys), "ours"),
+        Contestant(small, few, len(keys), "floor"),
+    ]
+    title = f"A retry on a ring of {FLEETS[0]:,} nodes: {way.replace('_', ' ')}"
+    compare(Case(title, "call", contestants, [Within(3, small)]))
 
 
 def test_subsets(compare: Compare) -> None:

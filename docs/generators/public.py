@@ -89,6 +89,7 @@ PAGES = (
                     Entry("ringleader.placement.load_locator"),
                     Entry("ringleader.placement.locator_from_bytes"),
                     Entry("ringleader.placement.Locator", ALL),
+                    Entry("ringleader.placement.BasicLocator", ALL),
                     Entry("ringleader.placement.Ranges", ALL),
                     Entry("ringleader.placement.Space"),
                     Entry("ringleader.placement.owners.NO_NODE"),
@@ -164,7 +165,8 @@ PAGES = (
                     Entry("ringleader.placement.bounded.capacities"),
                     Entry(
                         "ringleader.placement.BoundedLoads",
-                        "c locator acquire release loads capacities excess",
+                        "c margin locator acquire release acquired diverted loads capacities "
+                        "excess",
                     ),
                     Entry("ringleader.placement.bounded_keys"),
                     Entry("ringleader.placement.BoundedKeys", ALL),
@@ -177,6 +179,7 @@ PAGES = (
                     Entry("ringleader.placement.ShuffleShards", ALL),
                     Entry("ringleader.placement.Subset", constructor=False),
                     Entry("ringleader.placement.Overlap", "share most_shared", constructor=False),
+                    Entry("ringleader.placement.SmallZoneWarning", constructor=False),
                 ),
                 "See [how to give each tenant its own "
                 "servers](../../howto/router.md#give-each-tenant-its-own-servers).",

@@ -13,19 +13,21 @@ import argparse
 import asyncio
 import json
 import logging
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import aiohttp
 from aiohttp import web
 
 from ringleader import HashRing
-from ringleader.errors import EmptyRingError
+from ringleader.errors import EmptyRingError, NodesFull
 from ringleader.placement import BoundedLoads
 
 log = logging.getLogger("router")
 
+#: A server gets at most BOUND times the average load, plus MARGIN requests.
+BOUND, MARGIN = 1.25, 2
 PREFIX_CHARACTERS = 256
 REQUEST_BYTES_MAX = 32 * 2**20
 #: The headers that are passed on, in either direction.
@@ -56,41 +58,23 @@ def affinity(session: str | None, body: bytes) -> str:
         raise ValueError('The body must be a JSON object with "messages" or "prompt".') from None
 
 
-class Balancer:
-    """Chooses servers and counts their requests in flight. It knows nothing of HTTP."""
-
-    def __init__(self, bound: float) -> None:
-        self.ring = HashRing()
-        self.loads = BoundedLoads(self.ring, c=bound)
-
-    def set_up(self, server: str, is_up: bool) -> None:
-        """Add or remove a server. The requests that a removed server has go on to their end."""
-        if is_up and server not in self.ring:
-            self.ring.add_node(server)
-            log.info("%s gets requests.", server)
-        elif not is_up and server in self.ring:
-            self.ring.remove_node(server)
-            log.warning("%s gets no more requests.", server)
-
-    @contextmanager
-    def server_for(self, key: str) -> Iterator[str]:
-        """Count a request on its server until the block ends, also by an error or cancellation."""
-        server = self.loads.acquire(key)
-        try:
-            yield server
-        finally:
-            self.loads.release(server)
-
-
 class Router:
     """Passes requests on to those servers of a file that are healthy."""
 
     http: aiohttp.ClientSession
 
-    def __init__(self, servers_file: Path, bound: float = 1.5, every_s: float = 2.0) -> None:
+    def __init__(
+        self,
+        servers_file: Path,
+        bound: float = BOUND,
+        margin: int = MARGIN,
+        limit: int | None = None,
+        every_s: float = 2.0,
+    ) -> None:
         self.servers_file, self.every_s = servers_file, every_s
         self.listed = self.read_servers()
-        self.balancer = Balancer(bound)
+        self.ring = HashRing()
+        self.loads = BoundedLoads(self.ring, bound, margin=margin, limit=limit)
 
     def application(self) -> web.Application:
         """Run it with `handler_cancellation=True`, so that a client that leaves ends its work."""
@@ -98,6 +82,7 @@ class Router:
         app.router.add_post("/v1/completions", self.complete)
         app.router.add_post("/v1/chat/completions", self.complete)
         app.router.add_get("/status", self.status)
+        app.router.add_get("/counts", self.counts)
         app.cleanup_ctx.append(self.running)
         return app
 
@@ -133,18 +118,24 @@ class Router:
             await self.check_servers()
 
     async def check_servers(self) -> None:
-        for server in set(self.balancer.ring.names) - self.listed:
-            self.balancer.set_up(server, False)
-        await asyncio.gather(*map(self.check_health, self.listed))
+        listed = list(self.listed)
+        answers = await asyncio.gather(*map(self.is_healthy, listed))
+        self.use({server for server, is_healthy in zip(listed, answers, strict=True) if is_healthy})
 
-    async def check_health(self, server: str) -> None:
+    async def is_healthy(self, server: str) -> bool:
         try:
             async with self.http.get(
                 f"{server}/health", timeout=HEALTH_TIMEOUT, allow_redirects=False
             ) as answer:
-                self.balancer.set_up(server, answer.status == 200)
+                return answer.status == 200
         except (aiohttp.ClientError, TimeoutError, ValueError):
-            self.balancer.set_up(server, False)
+            return False
+
+    def use(self, servers: set[str]) -> None:
+        """Send new requests to these servers. The requests in flight go on to their end."""
+        for server in servers.symmetric_difference(self.ring):
+            log.info("%s gets %s.", server, "requests" if server in servers else "no more requests")
+        self.ring.set_nodes(servers)
 
     # --- requests ---
 
@@ -154,18 +145,24 @@ class Router:
             key = affinity(request.headers.get("X-Session-Id"), body)
         except ValueError as error:
             return failure(400, str(error))
-        with suppress(EmptyRingError):
-            for _ in range(len(self.balancer.ring)):
-                with self.balancer.server_for(key) as server:
-                    try:
-                        return await self.relay(request, body, server)
-                    except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
-                        # The server has seen nothing of the request, so another one may take it.
-                        self.balancer.set_up(server, False)
-                    except (aiohttp.ClientError, TimeoutError) as error:
-                        log.warning("%s did not answer: %r", server, error)
-                        return failure(502, "The server did not answer.")
-        return failure(503, "No server is available.")
+        tried: set[str] = set()
+        while True:
+            try:
+                server = self.loads.acquire(key, exclude=tried)
+            except EmptyRingError:
+                return failure(503, "No server is available.")
+            except NodesFull:
+                return failure(429, "All servers are busy.")
+            try:
+                return await self.relay(request, body, server)
+            except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+                # The server has seen nothing of the request, so another one may take it.
+                tried.add(server)
+            except (aiohttp.ClientError, TimeoutError) as error:
+                log.warning("%s did not answer: %r", server, error)
+                return failure(502, "The server did not answer.")
+            finally:  # also if the client has left
+                self.loads.release(server)
 
     async def relay(self, request: web.Request, body: bytes, server: str) -> web.StreamResponse:
         """Stream the server's answer to the client. It returns after the last token."""
@@ -191,9 +188,13 @@ class Router:
     async def status(self, request: web.Request) -> web.Response:
         """Answer with the requests in flight on each server, also on those that have left."""
         try:
-            return web.json_response(self.balancer.loads.loads())
+            return web.json_response(self.loads.loads())
         except EmptyRingError:
             return failure(503, "No server is available.")
+
+    async def counts(self, request: web.Request) -> web.Response:
+        """Answer with the attempts so far, and those that found their usual server too busy."""
+        return web.json_response({"attempts": self.loads.acquired, "diverted": self.loads.diverted})
 
 
 def passed_on(headers: Mapping[str, str]) -> dict[str, str]:
@@ -209,11 +210,13 @@ def main() -> None:
     parser.add_argument("servers", type=Path, help="a file with the URL of one server on each line")
     parser.add_argument("--host", default="127.0.0.1")
     parser.add_argument("--port", type=int, default=8000)
-    parser.add_argument("--bound", type=float, default=1.5, help="a multiple of the average load")
+    parser.add_argument("--bound", type=float, default=BOUND, help="times the average load")
+    parser.add_argument("--margin", type=int, default=MARGIN, help="requests beyond the bound")
+    parser.add_argument("--limit", type=int, help="the most requests of one server")
     given = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(message)s")
     try:
-        app = Router(given.servers, given.bound).application()
+        app = Router(given.servers, given.bound, given.margin, given.limit).application()
     except (OSError, ValueError) as error:
         parser.error(str(error))
     web.run_app(app, host=given.host, port=given.port, handler_cancellation=True, access_log=None)

@@ -11,19 +11,21 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache, partial
-from importlib import import_module
 from typing import Any, ClassVar
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import kernels
+from ringleader._internal.lazy import LazyModule, import_module
 from ringleader.errors import KeyTypeError, MissingExtra
 
 Column = kernels.keys.Column
+ma = LazyModule("numpy.ma")  # `np.ma` would import it too, but no fork would wait for that
 
 #: The types of Arrow that have offsets, and the size of one.
 _OFFSET_BYTES = {"string": 4, "binary": 4, "large_string": 8, "large_binary": 8}
+_WITHOUT_VIEWS = {"string_view": "large_string", "binary_view": "large_binary"}
 _SINGLE = (str, bytes, bytearray, memoryview, int, np.generic)
 
 
@@ -215,7 +217,7 @@ class _Array(Container):
         keys = self.keys
         if keys.dtype.kind in "OT":
             return _Objects(keys.tolist()).nulls()
-        masked = np.ma.getmaskarray(keys)
+        masked: NDArray[np.bool_] = ma.getmaskarray(keys)
         return masked | np.isnan(np.asarray(keys)) if keys.dtype.kind == "f" else masked
 
 
@@ -272,8 +274,17 @@ class _Pandas(_Exporter):
         # pandas exports the index of a filtered frame as one more column.
         return self.keys.reset_index(drop=True) if self._is_one_column_frame() else self.keys
 
+    def _views(self) -> Any:
+        """The keys as Arrow's views, if they are such. pandas can neither convert nor take them."""
+        column = self.keys.iloc[:, 0] if self._is_one_column_frame() else self.keys
+        if str(getattr(getattr(column, "dtype", None), "pyarrow_dtype", "")) not in _WITHOUT_VIEWS:
+            return None
+        return sys.modules["pyarrow"].array(getattr(column, "array", column))
+
     def _second_choice(self) -> Any:
         keys = self.keys
+        if (views := self._views()) is not None:
+            return views
         if self._is_one_column_frame():
             return keys.iloc[:, 0].to_numpy(object)
         if keys.ndim == 1 and not isinstance(keys.dtype, np.dtype):
@@ -282,6 +293,19 @@ class _Pandas(_Exporter):
 
     def nulls(self) -> NDArray[np.bool_]:
         return np.asarray(self.keys.isna(), dtype=bool).reshape(len(self.keys))
+
+    def take(self, rows: NDArray[np.intp]) -> Container:
+        keys, views, pandas = self.keys, self._views(), sys.modules["pandas"]
+        if views is None:
+            return _Pandas(keys.take(rows))
+        cells = pandas.arrays.ArrowExtensionArray(_no_views(sys.modules["pyarrow"], views))
+        if keys.ndim == 2:
+            cells = pandas.DataFrame({0: cells}, keys.index).set_axis(keys.columns, axis=1)
+        elif isinstance(keys, pandas.Series):
+            cells = pandas.Series(cells, keys.index, name=keys.name)
+        elif isinstance(keys, pandas.Index):
+            cells = pandas.Index(cells, name=keys.name)
+        return _Pandas(cells.take(rows))
 
     def part(self, lo: int, hi: int) -> Any:
         return getattr(self.keys, "iloc", self.keys)[lo:hi]
@@ -395,8 +419,8 @@ def _exports_arrow(keys: Any) -> bool:
 
 def _no_views(pa: Any, column: Any) -> Any:
     """pyarrow cannot take rows of views."""
-    kind = {"string_view": pa.large_string, "binary_view": pa.large_binary}.get(str(column.type))
-    return column if kind is None else column.cast(kind())
+    kind = _WITHOUT_VIEWS.get(str(column.type))
+    return column if kind is None else column.cast(getattr(pa, kind)())
 
 
 def library(name: str, purpose: str) -> Any:

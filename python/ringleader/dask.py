@@ -11,7 +11,7 @@ from functools import partial
 
 from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingTypeError
-from ringleader.placement import Locator
+from ringleader.placement import BasicLocator
 
 try:
     import pandas as pd
@@ -27,7 +27,7 @@ __all__ = ["partition_by_owner", "with_owner"]
 def with_owner(
     df: DataFrame,
     key: Hashable,
-    ring: Locator,
+    ring: BasicLocator,
     column: str = "owner",
     *,
     nulls: engines.Nulls = "refuse",
@@ -58,7 +58,7 @@ def with_owner(
 
 
 def partition_by_owner(
-    df: DataFrame, key: Hashable, ring: Locator, *, uuids: engines.Uuids | None = None
+    df: DataFrame, key: Hashable, ring: BasicLocator, *, uuids: engines.Uuids | None = None
 ) -> DataFrame:
     """The rows of `df` with their index, with those of the node `ring.names[i]` in partition i.
 
@@ -74,7 +74,11 @@ def partition_by_owner(
 
 
 def _checked(
-    df: DataFrame, key: Hashable, ring: Locator, nulls: engines.Nulls, uuids: engines.Uuids | None
+    df: DataFrame,
+    key: Hashable,
+    ring: BasicLocator,
+    nulls: engines.Nulls,
+    uuids: engines.Uuids | None,
 ) -> engines.Owners:
     if not isinstance(df, DataFrame):
         kind = type(df)

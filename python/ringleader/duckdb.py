@@ -17,7 +17,7 @@ from typing import Any
 from ringleader import containers, limits
 from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingError, SettingTypeError
-from ringleader.placement import Locator
+from ringleader.placement import BasicLocator
 
 try:
     import duckdb
@@ -69,7 +69,7 @@ _OWNER_TYPE = pa.dictionary(pa.int32(), pa.string())
 def register(
     db: DuckDBPyConnection,
     name: str,
-    ring: Locator,
+    ring: BasicLocator,
     *,
     nulls: engines.Nulls = "refuse",
     uuids: engines.Uuids | None = None,
@@ -126,7 +126,7 @@ def with_owner(
     db: DuckDBPyConnection,
     source: str,
     key: str,
-    ring: Locator,
+    ring: BasicLocator,
     column: str = "owner",
     *,
     nulls: engines.Nulls = "refuse",

@@ -88,6 +88,16 @@ class EmptyRingError(RingleaderError, LookupError):
     """A key was looked up, but the ring has no node with a positive weight."""
 
 
+class NodesFull(RingleaderError, RuntimeError):
+    """`BoundedLoads.acquire` found every node that the key may use at its limit."""
+
+    def __init__(
+        self,
+        message: str = "every node that the key may use is at its limit; try again after a release",
+    ) -> None:
+        super().__init__(message)
+
+
 class TooFewNodes(RingleaderError, ValueError):
     """The ring has fewer distinct nodes than requested."""
 

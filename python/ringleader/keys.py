@@ -23,6 +23,7 @@ import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
 from ringleader import containers, kernels
+from ringleader._internal.lazy import import_module
 from ringleader.errors import (
     KeyTypeError,
     OutputError,
@@ -102,8 +103,8 @@ def uuid_keys(
         [b'00010203-0405-0607-0809-0a0b0c0d0e0f', b'00010203-0405-0607-0809-0a0b0c0d0e0f']
 
     Args:
-        keys: a column as for `lookup`. A UUID is 16 bytes, a `uuid.UUID`, or hexadecimal text in
-            either case, with or without hyphens.
+        keys: a column as for `lookup`. A UUID is a binary key of 16 bytes, a `uuid.UUID`, or
+            hexadecimal text in either case, with or without hyphens.
         uuids: "text" gives the keys `str(id)`, and "bytes" gives the keys `id.bytes`.
         skip: a flag for each row that is null or needs no owner. It gets the nil UUID.
         first: the position of the first key, for the messages of errors.
@@ -117,28 +118,40 @@ def uuid_keys(
     """
     check_uuids(uuids)
     container = containers.recognise(keys)
-    column = container.column(first)
+    column, items = container.column(first), None
     if column is None or column.needs_gil:
-        kind = getattr(sys.modules.get("uuid"), "UUID", ())
         items = container.objects()
         if skip is not None and len(skip) == len(items):
             items = [b"" if skips else key for key, skips in zip(items, skip.tolist(), strict=True)]
-        column = Column([key.bytes if issubclass(type(key), kind) else key for key in items], first)
+        column = Column(_uuid_objects(items), first)
     elif skip is not None:
         column = container.column_with_nulls() or column
     if skip is not None and len(skip) != len(column):
         raise SettingError(f"skip has {len(skip)} flags for {len(column)} keys")
     out = np.empty((len(column), 36 if uuids == "text" else 16), np.uint8)
     flags = None if skip is None else np.ascontiguousarray(skip, bool).view(np.uint8)
-    done = kernels.uuids.convert(column, flags, out)
+    done = kernels.uuids.convert(column, flags, out, column.is_text)
     if done < len(column):
+        if items is not None:
+            column = Column(items, first)  # as they were given
         is_int = column.has_ints(done, done + 1)
         shown = "an integer" if is_int else repr(column.tolist(done, done + 1)[0][:48])[1:]
         raise KeyTypeError(
-            f"key at position {first + done} is {shown}, but a UUID has 16 bytes, or 32 "
+            f"key at position {first + done} is {shown}, but a UUID has 16 binary bytes, or 32 "
             "hexadecimal digits with or without hyphens"
         )
     return out.view("S36" if uuids == "text" else "V16")[:, 0]
+
+
+def _uuid_objects(items: list[Any]) -> list[Any]:
+    """Convert each `UUID` to bytes, and empty each str that is short enough to pass for those."""
+    kind: Any = getattr(sys.modules.get("uuid"), "UUID", ())
+    return [
+        (key if len(key) > 16 else "")
+        if issubclass(type(key), str)
+        else (key.bytes if issubclass(type(key), kind) else key)
+        for key in items
+    ]
 
 
 def compute(
@@ -214,10 +227,9 @@ def _share_out(
 ) -> None:
     shares = 1 if column.needs_gil else max(1, min(threads, count // THREAD_KEYS_MIN))
     if shares > 1:
-        from ringleader._internal.cgroup import quota_cpus  # most programs never need it
-
+        cgroup = import_module("ringleader._internal.cgroup")  # most programs never need it
         # More threads would use up the quota early, and the kernel would pause the whole process.
-        shares = min(shares, quota_cpus() or shares)
+        shares = min(shares, cgroup.quota_cpus() or shares)
     bounds = [count * share // shares for share in range(shares + 1)]
     errors: list[BaseException | None] = [None] * shares
 

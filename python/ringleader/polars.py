@@ -8,7 +8,7 @@ import numpy as np
 
 from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingTypeError
-from ringleader.placement import Locator
+from ringleader.placement import BasicLocator
 
 try:
     import polars as pl
@@ -32,7 +32,7 @@ _NUMPY_TYPES: dict[pl.DataType, type[np.integer]] = {
 
 def owner(
     key: str | pl.Expr,
-    ring: Locator,
+    ring: BasicLocator,
     *,
     nulls: engines.Nulls = "refuse",
     uuids: engines.Uuids | None = None,

@@ -11,7 +11,7 @@ from typing import Any
 
 from ringleader._internal import engines
 from ringleader.errors import MissingExtra, SettingTypeError
-from ringleader.placement import Locator
+from ringleader.placement import BasicLocator
 
 try:
     import pyarrow as pa
@@ -32,7 +32,7 @@ _OTHER_KEYS = (types.StringType, types.CharType, types.VarcharType, types.Binary
 def with_owner(
     df: DataFrame,
     key: str,
-    ring: Locator,
+    ring: BasicLocator,
     column: str = "owner",
     *,
     nulls: engines.Nulls = "refuse",
@@ -62,7 +62,7 @@ def with_owner(
 
 
 def partition_by_owner(
-    df: DataFrame, key: str, ring: Locator, *, uuids: engines.Uuids | None = None
+    df: DataFrame, key: str, ring: BasicLocator, *, uuids: engines.Uuids | None = None
 ) -> DataFrame:
     """The rows of `df`, with those of the node `ring.names[i]` in partition i.
 
@@ -82,7 +82,7 @@ def _positions(keys: Column, owners: engines.Owners) -> Column:
 
 
 def _checked(
-    df: DataFrame, key: str, ring: Locator, nulls: engines.Nulls, uuids: engines.Uuids | None
+    df: DataFrame, key: str, ring: BasicLocator, nulls: engines.Nulls, uuids: engines.Uuids | None
 ) -> tuple[Column, engines.Owners]:
     if not isinstance(df, DataFrame):
         kind = type(df)

@@ -5,6 +5,8 @@ cdef extern from "arrow.h" nogil:
     ctypedef struct ArrowSchema "struct ArrowSchema":
         const char *format
         int64_t n_children
+        ArrowSchema **children
+        ArrowSchema *dictionary
         void (*release)(ArrowSchema *schema) noexcept nogil
     ctypedef struct ArrowArray "struct ArrowArray":
         void (*release)(ArrowArray *array) noexcept nogil
@@ -20,6 +22,7 @@ cdef extern from "arrow.h" nogil:
     ctypedef struct rl_arrow_layout:
         int is_signed
     ctypedef struct rl_arrow_type:
+        int is_table
         rl_arrow_layout values
         int is_table
     ctypedef struct rl_arrow:

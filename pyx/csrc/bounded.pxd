@@ -20,10 +20,15 @@ cdef extern from "bounded.h" nogil:
         const rl_ring *ring, const uint64_t *hashes, const rl_ranked *surplus,
         size_t surplus_count, uint64_t *room, uint32_t *next, uint32_t *owners
     ) noexcept
-    bint rl_bounded_has_room(
-        uint64_t load, uint64_t total, uint64_t share, uint64_t whole
-    ) noexcept
+    ctypedef struct rl_loads:
+        const uint64_t *loads
+        const uint64_t *shares
+        const uint64_t *limits
+        uint64_t whole
+        uint64_t margin
+        uint64_t total
+    const uint32_t RL_BOUNDED_FULL
     uint32_t rl_bounded_find(
-        const rl_ring *ring, uint64_t hash, const uint32_t *ranks, const uint64_t *loads,
-        uint64_t total, const uint64_t *shares, uint64_t whole
+        const rl_ring *ring, uint64_t hash, const uint32_t *ranks, const rl_loads *state,
+        uint32_t *owner
     ) noexcept

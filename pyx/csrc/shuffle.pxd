@@ -13,6 +13,15 @@ cdef extern from "shuffle.h" nogil:
         const rl_shuffle *state, const uint64_t *tenants, size_t count, size_t size, uint32_t *out,
         void *room
     ) noexcept
+    void rl_shuffle_entries(
+        const rl_shuffle *state, uint64_t tenant, size_t size, uint32_t *entries, void *room
+    ) noexcept
+    uint32_t rl_shuffle_owner(
+        const rl_shuffle *state, uint64_t tenant, uint64_t key, const uint32_t *entries, size_t size
+    ) noexcept
+    uint64_t rl_shuffle_draw(
+        const rl_shuffle *state, uint64_t tenant, uint64_t key, uint32_t entry
+    ) noexcept
     void rl_shuffle_owners(
         const rl_shuffle *state, const uint64_t *tenants, const uint64_t *keys, size_t count,
         size_t size, const uint8_t *excluded, uint32_t *out, void *room

@@ -7,6 +7,8 @@ import functools
 import json
 import math
 import runpy
+import subprocess
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -20,7 +22,8 @@ from support.waiting import until
 
 from ringleader import HashRing
 
-EXAMPLE = runpy.run_path(str(Path(__file__).parents[2] / "examples" / "llm_router" / "router.py"))
+FOLDER = Path(__file__).parents[2] / "examples" / "llm_router"
+EXAMPLE = runpy.run_path(str(FOLDER / "router.py"))
 affinity = EXAMPLE["affinity"]
 
 
@@ -49,8 +52,8 @@ class Fleet:
             app.router.add_post("/v1/completions", self.complete)
             url, self.servers[url] = await serve(stack, app)
         self.list(*self.servers)
-        router = EXAMPLE["Router"](self.file, 1.25, every_s)
-        self.ring, self.loads = router.balancer.ring, router.balancer.loads
+        router = EXAMPLE["Router"](self.file, 1.25, 2, 8, every_s)
+        self.ring, self.loads = router.ring, router.loads
         self.url, _ = await serve(stack, router.application())
         self.http = await stack.enter_async_context(aiohttp.ClientSession(self.url))
         stack.callback(self.finish.set)
@@ -150,9 +153,14 @@ async def test_a_hot_session_overflows_within_the_bound(fleet: Fleet) -> None:
         answers.append(await fleet.begin("hot", "hold"))
         loads = await (await fleet.http.get("/status")).json()
         assert loads == {url: sum(url == each for each, _ in answers) for url in fleet.servers}
-        assert max(loads.values()) == loads[owner] == math.ceil(1.25 * count / 3)
+        assert max(loads.values()) == loads[owner] == min(count, math.ceil(1.25 * count / 3) + 2)
+    counts = await (await fleet.http.get("/counts")).json()
+    assert counts == {"attempts": 13, "diverted": 12 - loads[owner]}
+    answers += [await fleet.begin("hot", "hold") for _ in range(12)]
+    async with await fleet.post("hot") as refused:  # each server is at its limit
+        assert refused.status == 429
     fleet.finish.set()
-    assert [await answer.read() for _, answer in answers] == [b"done"] * 12
+    assert [await answer.read() for _, answer in answers] == [b"done"] * 24
     assert await fleet.ask("hot") == owner
 
 
@@ -200,16 +208,13 @@ async def test_bad_bodies_reach_no_server(fleet: Fleet) -> None:
 
 @with_fleet()
 async def test_dead_servers_are_passed_over_until_none_is_left(fleet: Fleet) -> None:
-    for left in (3, 2, 1):
-        server = await fleet.ask("a")
-        assert len(fleet.ring) == left
+    for server in fleet.ring.get_nodes(affinity("a", b""), 3):
+        assert await fleet.ask("a") == server
         await fleet.servers.pop(server).cleanup()
         await asyncio.sleep(0.01)  # the router sees its idle connections close
     for _ in range(2):
         async with await fleet.post("a") as answer:
             assert answer.status == 503
-    async with fleet.http.get("/status") as status:
-        assert status.status == 503
 
 
 @with_fleet(every_s=0.02)
@@ -243,5 +248,25 @@ async def test_a_request_outlives_the_last_server(fleet: Fleet) -> None:
     _, answer = await fleet.begin("a", "hold")
     fleet.list()
     await until(lambda: len(fleet.ring) == 0)
+    async with fleet.http.get("/status") as status:
+        assert status.status == 503
     fleet.finish.set()
     assert await answer.read() == b"done"
+
+
+@pytest.mark.soak
+@pytest.mark.needs("haproxy")
+def test_the_comparison_with_haproxy_runs() -> None:
+    command = [
+        sys.executable,
+        str(FOLDER / "compare.py"),
+        "--seconds=12",
+        "--factors=150",
+        "--json",
+    ]
+    results = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
+    assert list(results) == ["router.py", "HAProxy, factor 150"]
+    for parts in results.values():
+        assert parts["light"]["failed"] == 0
+        assert 0 < parts["heavy"]["failed"] < parts["heavy"]["requests"] / 4
+        assert 0 < parts["heavy"]["hits"] < 1

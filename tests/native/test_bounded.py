@@ -25,6 +25,7 @@ from ringleader.errors import (
     KeyTypeError,
     MisuseError,
     NodeNotFound,
+    NodesFull,
     NodeTypeError,
 )
 
@@ -210,7 +211,7 @@ class Cell:
         return () if self.table is None else self.table.nodes
 
 
-def loads_of(module: ModuleType) -> Any:
+def loads_of(module: ModuleType, margin: int = 0, limit: int = 2**62) -> Any:
     """Counters over a `Cell`; shares are the points, the bound is 5/4."""
 
     class Loads(module.LoadsBase):  # type: ignore[misc,name-defined]
@@ -234,9 +235,8 @@ def loads_of(module: ModuleType) -> Any:
                 mapping.append(slots[name])
             counts = source.counts().tolist()
             shares = [5 * count for count in counts]
-            self._bind(
-                before, source, source, tuple(names), len(counts), mapping, shares, 4 * sum(counts)
-            )
+            bounds = (shares, 4 * sum(counts), margin, [limit * bool(it) for it in counts])
+            self._bind(before, source, source, tuple(names), len(counts), mapping, *bounds)
 
     return Loads()
 
@@ -247,10 +247,15 @@ NAMES = [f"n{i}" for i in range(5)]
 class Counters(RuleBasedStateMachine):
     """Both implementations beside each other, and beside the definition."""
 
-    @initialize(start=st.dictionaries(st.sampled_from(NAMES), st.integers(0, 9), min_size=1))
-    def build(self, start: dict[str, int]) -> None:
+    @initialize(
+        start=st.dictionaries(st.sampled_from(NAMES), st.integers(0, 9), min_size=1),
+        margin=st.integers(0, 2),
+        limit=st.sampled_from([2**62, 1, 2]),
+    )
+    def build(self, start: dict[str, int], margin: int, limit: int) -> None:
+        self.margin, self.limit, self.acquired, self.diverted = margin, limit, 0, 0
         self.nodes = start if any(start.values()) else {"n0": 3}
-        self.implementations = {module: loads_of(module) for module in (native, reference)}
+        self.implementations = {it: loads_of(it, margin, limit) for it in (native, reference)}
         self.held: list[str] = []
         self.base = native_ring.RingBase()
         self.publish()
@@ -271,12 +276,19 @@ class Counters(RuleBasedStateMachine):
         on = self.implementations[reference].cell.table
         total = sum(name in self.nodes for name in self.held) + 1
         whole = sum(self.nodes.values())
-        for position in on.walk(reference_keys.key_bytes(key), on.live_count):
-            name = on.nodes[position].name
-            if self.held.count(name) * 4 * whole < total * 5 * self.nodes[name]:
-                break
-        else:
-            raise AssertionError("nobody has room")
+        walk = [on.nodes[at].name for at in on.walk(reference_keys.key_bytes(key), on.live_count)]
+        below = [name for name in walk if self.held.count(name) < self.limit]
+        if not below:
+            for implementation in self.implementations.values():
+                with pytest.raises(NodesFull):
+                    implementation.acquire(key)
+            return
+        bounds = {name: -(-total * 5 * self.nodes[name] // (4 * whole)) for name in below}
+        name = next(
+            (it for it in below if self.held.count(it) < bounds[it] + self.margin), below[0]
+        )
+        self.acquired += 1
+        self.diverted += name != walk[0]
         got = [implementation.acquire(key) for implementation in self.implementations.values()]
         assert got == [name, name]
         self.held.append(name)
@@ -315,7 +327,13 @@ class Counters(RuleBasedStateMachine):
     def counters_are_what_is_held(self) -> None:
         for implementation in self.implementations.values():
             assert len(implementation) == len(self.held)
-            names, present, loads, _, _ = implementation._counts()
+            assert implementation.acquired == self.acquired
+            assert implementation.diverted == self.diverted
+            names, present, loads, *_, limits = implementation._counts()
+            open_count = sum(loads[slot] < limits[slot] for slot in range(present))
+            sums = (self.acquired, open_count, sum(loads[:present]), loads[0])
+            assert implementation._sums(implementation.cell.table, [0, present]) == sums
+            assert implementation._sums(None, []) is None
             assert list(names[:present]) == sorted(self.nodes)
             assert {n: load for n, load in zip(names, loads, strict=True) if load} == {
                 name: self.held.count(name) for name in self.held
@@ -357,7 +375,7 @@ def test_products_of_128_bits(bounded: ModuleType) -> None:
     on = table(bounded, [1, 1])
     loads.cell.table = on
     big = 2**62 - 1
-    loads._bind(None, on, on, ("n000", "n001"), 2, [], [big, big], big)
+    loads._bind(None, on, on, ("n000", "n001"), 2, [], [big, big], big, 0, [big, big])
     got = [loads.acquire(i) for i in range(100)]
     # Each may hold as many as there are: everybody is with its owner.
     out = np.zeros(100, dtype=np.uint32)
@@ -365,6 +383,6 @@ def test_products_of_128_bits(bounded: ModuleType) -> None:
     assert got == [f"n{position:03}" for position in out.tolist()]
     tight = loads_of(bounded)
     tight.cell.table = on
-    tight._bind(None, on, on, ("n000", "n001"), 2, [], [big // 2 + 1, big // 2 + 1], big)
+    tight._bind(None, on, on, ("n000", "n001"), 2, [], [big // 2 + 1] * 2, big, 0, [big, big])
     got = [tight.acquire(i) for i in range(100)]
     assert sorted(got) == ["n000"] * 50 + ["n001"] * 50

@@ -73,10 +73,12 @@ WRONG = st.sampled_from([b"", b"", b"", *(bytes([byte]) for byte in b"-/:@`Gg\x1
     )
 )
 def test_uuids(keys: list[bytes]) -> None:
-    for width, skipped in ((16, None), (36, (np.arange(len(keys)) == 1).view(np.uint8))):
+    flags = (np.arange(len(keys)) == 1).view(np.uint8)
+    for width, skipped, is_text in ((16, None, False), (36, flags, False), (16, flags, True)):
         found = []
         for package in PACKAGES:
             out = np.zeros((len(keys), width), np.uint8)
             column = kernel(package, "keys").Column(keys)
-            found.append((kernel(package, "uuids").convert(column, skipped, out), out.tolist()))
+            done = kernel(package, "uuids").convert(column, skipped, out, is_text)
+            found.append((done, out.tolist()))
         assert found[0] == found[1]

@@ -39,7 +39,7 @@ def test_implementations(zones: list[list[tuple[int, float]]], data: st.DataObje
         state.subsets(tenants, rows)
         state.owners(tenants, keys, size, None, owners[0])
         state.owners(tenants, keys, size, flags, owners[1])
-        one = state.owner("tenant", 5, size)
+        one = [(state.owner(it, 5, size), state.order(it, 5, size)) for it in ("a", "b", "a")]
         found.append((rows.tolist(), owners.tolist(), one, kernel.overlaps(rows)))
     assert found[0] == found[1]
 

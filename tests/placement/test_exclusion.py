@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import gc
 import pickle
+import random
+import sys
 import threading
 from typing import Any
 
@@ -11,7 +13,7 @@ import numpy as np
 import pytest
 from placement.test_locators import KINDS, NAMES, NODES, Kind, of_kinds
 
-from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, placement
+from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, limits, placement
 from ringleader.placement import NO_NODE
 
 pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
@@ -229,3 +231,89 @@ def test_local_first_puts_empty_places_last() -> None:
     ordered = ring.local_first(rows, "eu")
     assert ordered[:, :3].tolist() == ring.local_first(rows[:, :3], "eu").tolist()
     assert set(ordered[:, 3].tolist()) == {NO_NODE}
+
+
+# --- the cost of a retry ------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("make", [HashRing, placement.Rendezvous])
+def test_a_shared_rule_chooses_as_the_policy_does(make: Any, seed: int) -> None:
+    rng = random.Random(seed)
+    for _ in range(3 if kernels.PURE else 40):
+        dcs, zones = "uvwxyz"[: rng.choice([1, 2, 6])], "abcdefg"[: rng.choice([1, 2, 3, 7])]
+        places = [(rng.choice(dcs), rng.choice(zones)) for _ in range(rng.randint(4, 24))]
+        locator = make(Node(f"n{at}", int(at != 2), *it) for at, it in enumerate(places))
+        for _ in range(30):
+            spread = rng.choice(["node", "zone", "dc", "even-zone", "even-dc"])
+            count: Any = rng.randint(1, 5)
+            if "dc" not in spread and rng.random() < 0.4:
+                count = {dc: rng.randint(1, 3) for dc in dcs[:2]}
+            key, policy = rng.random().hex(), Replicas(count, spread)
+            down = set(rng.sample(locator.names, rng.randint(1, len(locator) // 2)))
+            order = [it for it in locator.get_nodes(key, len(locator) - 1) if it not in down]
+            chosen = [node.name for node in policy.choose(map(locator.node, order))]
+            if chosen:
+                assert locator.get_nodes(key, policy, exclude=down, allow_fewer=True) == chosen
+            if len(chosen) == policy.total:
+                assert locator.get_nodes(key, policy, exclude=down) == chosen
+            else:
+                with pytest.raises(errors.PolicyError):
+                    locator.get_nodes(key, policy, exclude=down)
+
+
+def lines_run(work: Any) -> int:
+    """How many lines of Python a call executes. Unlike a time, that is the same in every run."""
+    count, before = 0, sys.gettrace()
+
+    def trace(*_: Any) -> Any:
+        nonlocal count
+        count += 1
+        return trace
+
+    sys.settrace(trace)
+    try:
+        work()
+    finally:
+        sys.settrace(before)
+    return count
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references visit all nodes")
+@pytest.mark.parametrize("zones", [3, 1000])
+@pytest.mark.parametrize("make", [HashRing, placement.JumpHash])
+def test_a_retry_does_not_visit_all_nodes(make: Any, zones: int) -> None:
+    def cost(count: int) -> int:
+        fleet = make([Node(f"n{at}", dc="eu", zone=str(at % zones)) for at in range(count)])
+        loads = placement.BoundedLoads(fleet)
+
+        def retry(key: str) -> None:
+            tried = {fleet[key]}
+            fleet.get_nodes(key, Replicas(3, "even-zone"), exclude=tried)
+            fleet.get_nodes(key, Replicas({"eu": 2}, "zone"), exclude=tried, allow_fewer=True)
+            fleet.get_nodes(key, POLICY, exclude=Exclusion(tried))
+            fleet.handoffs(key, 2, limit=1)
+            loads.release(loads.acquire(key, exclude=tried))
+
+        retry("first")
+        return lines_run(lambda: retry("second"))
+
+    assert cost(1000) < 1.5 * cost(50)
+
+
+def test_an_exclusion_is_prepared_once_it_has_served_enough_keys() -> None:
+    ring, down = HashRing(NODES), Exclusion(DOWN)
+    for key in range(len(NODES)):
+        assert ring.table.recent_exclusion == [None]
+        ring.get_node(key, exclude=down)
+    assert ring.table.recent_exclusion[0][1].point_count == 160 * (len(NODES) - len(DOWN))
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the reference keeps no spare table")
+def test_a_large_ring_gives_its_old_table_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    ring = HashRing(NODES)
+    monkeypatch.setattr(limits, "SPARE_BYTES_MAX", ring.nbytes - 1)
+    ring.get_nodes("key", POLICY, exclude=DOWN)
+    old, alone = ring.table, HashRing(NODES).table
+    ring.add_node("new")
+    assert sys.getrefcount(old) == sys.getrefcount(alone)

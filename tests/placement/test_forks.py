@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import subprocess
 import sys
 import threading
 import traceback
@@ -152,3 +153,44 @@ def test_the_locks_of_the_disk(tmp_path: Path) -> None:
     writer.close()
     with freeing._one_at_a_time:
         in_child(lambda: freeing._free(os.open(tmp_path / "file", os.O_CREAT)))
+
+
+#: Forks during another thread's first import, and lists the imports that no fork would wait for.
+FIRST_LOOKUP = """
+import os, sys, threading
+from ringleader import HashRing, Replicas
+from ringleader._internal import lazy
+
+ring, unguarded, importing = HashRing(["a", "b", "c"]), [], threading.Event()
+
+def audit(event, arguments):
+    if event == "import" and threading.current_thread().name == "looking":
+        importing.set()
+        if threading.get_ident() not in lazy._importers:
+            unguarded.append(arguments[0])
+
+def look():
+    return str([
+        FIRST, ring.lookup_names(iter(["k"])), ring.group_keys(iter(["k"])),
+        ring.lookup_names([1.5 * float("nan"), "k"], nulls="keep"), ring.assign_bounded(["k"]),
+        ring.lookup_replicas(["k"], Replicas(2, "zone"), exclude=["a"], allow_fewer=True),
+    ])
+
+sys.addaudithook(audit)
+thread = threading.Thread(target=look, name="looking")
+thread.start()
+importing.wait()
+if os.fork() == 0:
+    import signal
+    signal.alarm(60)
+    os._exit(0 if ring["k"] in look() else 1)
+thread.join()
+print(os.wait()[1], unguarded)
+"""
+
+
+@pytest.mark.parametrize("first", ["ring.lookup_names(['k'])", "ring.tokens"])
+def test_the_first_lookup_which_imports_numpy(first: str) -> None:
+    command = [sys.executable, "-c", FIRST_LOOKUP.replace("FIRST", first)]
+    done = subprocess.run(command, capture_output=True, encoding="utf-8", check=False)
+    assert done.stdout.strip() == "0 []", done.stderr

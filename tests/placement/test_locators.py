@@ -576,3 +576,18 @@ print(*(each.get_node("k", exclude=down) for each in locators), shards.get_node(
     sent = pickle.dumps((locators, down, shards))
     said = subprocess.check_output([sys.executable, "-c", code], input=sent)
     assert said.decode().split() == expected
+
+
+def test_the_type_locator_has_what_all_locators_have() -> None:
+    def public(kind: type) -> set[str]:
+        return {name for name in dir(kind) if not name.startswith("_")}
+
+    common = set.intersection(*(public(type(kind.make(NODES))) for kind in KINDS))
+    assert public(Locator) == common - {"table", "from_bytes"}
+
+
+def test_a_class_with_only_the_basics_passes_for_a_locator() -> None:
+    own = type("Own", (), {"__len__": len, "__getitem__": len})()
+    assert not isinstance(own, Locator)
+    vars(own).update((name, len) for name in dir(placement.BasicLocator) if name[0] != "_")
+    assert isinstance(own, Locator)

@@ -12,7 +12,7 @@ import pytest
 from placement.test_locators import KINDS, NODES, Kind
 
 from ringleader import HashRing, Replicas, errors, kernels
-from ringleader.keys import as_column
+from ringleader.keys import as_column, uuid_keys
 from ringleader.placement import NO_NODE, JumpHash
 
 pa, pd, pl = map(pytest.importorskip, ("pyarrow", "pandas", "polars"))
@@ -226,3 +226,41 @@ def test_a_null_may_hide_any_index_or_view(values: list[Any]) -> None:
     views = pa.py_buffer(bytes(16) + b"\x7f" * 16 + bytes(16))
     column = pa.Array.from_buffers(pa.string_view(), 3, [validity, views])
     assert RING.lookup_names(column, nulls="keep").to_pylist() == [RING[""], None, RING[""]]
+
+
+@pytest.mark.parametrize("kind", ["string_view", "binary_view"])
+@pytest.mark.parametrize("form", ["array", "Series", "Index", "DataFrame"])
+def test_views_of_arrow_in_pandas(form: str, kind: str) -> None:
+    pa, pd = pytest.importorskip("pyarrow"), pytest.importorskip("pandas")
+    keys: list[Any] = [f"a rather long key {at}" for at in range(9)]
+    keys = keys if kind == "string_view" else [key.encode() for key in keys]
+    cells = pd.arrays.ArrowExtensionArray(pa.array([*keys, None], getattr(pa, kind)()))
+    labels = list(range(10, 20))
+    column = {
+        "array": lambda: cells,
+        "Series": lambda: pd.Series(cells, labels, name="id"),
+        "Index": lambda: pd.Index(cells),
+        "DataFrame": lambda: pd.DataFrame({"id": cells}, labels),
+    }[form]()
+    batches = RING.group_keys(column, nulls="skip")
+    assert {type(batch) for batch in batches.values()} == {type(column)}
+    found = {name: list(it["id"] if form == "DataFrame" else it) for name, it in batches.items()}
+    assert found == RING.group_keys(keys)
+    if form in ("Series", "DataFrame"):
+        assert sorted(label for it in batches.values() for label in it.index) == labels[:-1]
+
+
+@pytest.mark.parametrize("text", ["unknown-customer", "00f067aa0ba902b7", "é" * 8])
+def test_text_of_16_bytes_is_no_uuid(text: str) -> None:
+    pa = pytest.importorskip("pyarrow")
+    texts = [uuid.UUID(int=7).hex, text]
+    columns = [texts, iter(texts), *(np.array(texts, kind) for kind in ("U", "T", "O"))]
+    columns += [
+        pa.array(texts, kind) for kind in (pa.string(), pa.large_string(), pa.string_view())
+    ]
+    for column in (*columns, pa.array(texts).dictionary_encode(), pa.table({"id": texts})):
+        with pytest.raises(errors.KeyTypeError, match=r"position 1 is '.+', but a UUID"):
+            uuid_keys(column, "bytes")
+    for column in ([text.encode()], pa.array([text.encode()])):
+        assert uuid_keys(column, "bytes").tobytes() == text.encode()
+    assert uuid_keys(texts, "bytes", skip=np.array([False, True]))[1].tobytes() == bytes(16)

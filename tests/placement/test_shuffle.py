@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels
-from ringleader.placement import NO_NODE, JumpHash, Rendezvous, ShuffleShards
+from ringleader.placement import NO_NODE, JumpHash, Rendezvous, ShuffleShards, SmallZoneWarning
 
 VECTORS = json.loads((Path(__file__).parents[1] / "vectors" / "shuffle.json").read_text("utf-8"))
 NODES = [Node(f"node-{at:02}", zone="abc"[at % 3]) for at in range(30)]
@@ -27,6 +27,9 @@ fleets = st.lists(places, min_size=2, max_size=16).map(
 )
 
 
+any_zones = pytest.mark.filterwarnings("ignore::ringleader.placement.SmallZoneWarning")
+
+
 def subsets(nodes: list[Node], size: int) -> list[list[str]]:
     shards = ShuffleShards(nodes, size)
     rows = shards.lookup_subsets(TENANTS).tolist()
@@ -34,6 +37,7 @@ def subsets(nodes: list[Node], size: int) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("vector", VECTORS, ids=lambda vector: str(vector["size"]))
+@any_zones
 def test_golden_vectors(vector: dict[str, Any]) -> None:
     nodes = [Node(name, weight, zone=zone) for name, weight, zone in vector["nodes"]]
     shards = ShuffleShards(nodes, vector["size"], seed=vector["seed"])
@@ -44,6 +48,7 @@ def test_golden_vectors(vector: dict[str, Any]) -> None:
 
 @settings(max_examples=60)
 @given(fleets, st.integers(1, 17))
+@any_zones
 def test_a_change_replaces_at_most_one_node(nodes: list[Node], size: int) -> None:
     """The last node may be the only one of its zone, and the size no multiple of the zones."""
     changed, after = nodes[-1], subsets(nodes, size)
@@ -55,6 +60,7 @@ def test_a_change_replaces_at_most_one_node(nodes: list[Node], size: int) -> Non
 
 @settings(max_examples=60)
 @given(fleets, st.integers(1, 17))
+@any_zones
 def test_a_larger_size_only_adds_nodes_and_zones_are_even(nodes: list[Node], size: int) -> None:
     zone_of = {node.name: (node.dc, node.zone) for node in nodes}
     there = Counter(zone_of.values())
@@ -67,6 +73,7 @@ def test_a_larger_size_only_adds_nodes_and_zones_are_even(nodes: list[Node], siz
 
 @settings(max_examples=30)
 @given(fleets, st.integers(1, 16))
+@any_zones
 def test_a_subset_is_what_rendezvous_gives_an_even_policy(nodes: list[Node], size: int) -> None:
     fleet, policy = Rendezvous(nodes), Replicas(size, spread="even-zone")
     for tenant, subset in zip(TENANTS, subsets(nodes, size), strict=True):
@@ -168,3 +175,32 @@ def test_bad_input() -> None:
     ):
         with pytest.raises(error):
             call()
+
+
+def test_a_lone_zone_is_named_once_and_spread_node_follows_the_weights() -> None:
+    fleet, tenants = HashRing(NODES, vnodes=1), np.arange(300 if kernels.PURE else 20_000)
+    even, weighted = ShuffleShards(fleet, 4), ShuffleShards(fleet, 4, spread="node")
+    even.subset("acme")
+    fleet.add_node("canary", 0.1)
+    even.subset("acme", size=3)  # the zones compete for three places by their weights
+    with pytest.warns(SmallZoneWarning, match="without a zone, such as 'canary'.* 25% of the keys"):
+        assert "canary" in even.subset("acme")
+    fleet.add_node(Node("later", zone="a"))
+    canary = fleet.names.index("canary")
+    assert np.mean(even.lookup(tenants, tenants) == canary) > 0.18
+    share = np.mean(weighted.lookup(tenants, tenants) == canary)
+    assert share == pytest.approx(0.1 / 31.1, abs=0.01 if kernels.PURE else 0.001)
+    by_weight = Rendezvous(fleet.nodes)
+    for tenant in TENANTS:
+        assert set(weighted.subset(tenant)) == set(by_weight.get_nodes(tenant, 4))
+    assert pickle.loads(pickle.dumps(weighted)).spread == "node"
+    with pytest.raises(errors.SettingError, match="even-zone, node"):
+        ShuffleShards(fleet, 4, spread="zone")
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the reference has no cache")
+def test_cached_subsets_are_told_apart() -> None:
+    shards, tenants = ShuffleShards(NODES, 3), np.arange(10_000)
+    for size in (3, 12, 3):
+        owners = np.array(shards.names)[shards.lookup(tenants, tenants, size=size)].tolist()
+        assert [shards.get_node(it, it, size=size) for it in tenants.tolist()] == owners

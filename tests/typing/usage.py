@@ -10,7 +10,7 @@ from typing import Any, assert_type
 import numpy as np
 from numpy.typing import NDArray
 
-from ringleader import HashRing, Node, Replicas, locks
+from ringleader import HashRing, Node, Replicas, locks, placement
 from ringleader.consensus import (
     Block,
     ConfChange,
@@ -29,8 +29,10 @@ from ringleader.consensus.driver import StateMachine, Storage, Transport
 from ringleader.consensus.paxos import Acceptor, AcceptorState, Group, Learner, Proposer
 from ringleader.consensus.raft import Config, Message, Status
 from ringleader.consensus.ready import HardState, SnapshotSource
+from ringleader.live import LiveRing
 from ringleader.locks import aio
 from ringleader.placement import (
+    BoundedLoads,
     EnvoyRing,
     KetamaRing,
     KeyMovement,
@@ -42,6 +44,7 @@ from ringleader.placement import (
     RedisSlots,
     RingStats,
     TokenRing,
+    load_locator,
     load_ring,
     moved,
 )
@@ -310,3 +313,18 @@ def refused() -> None:
     Driver(core, storage, wire, object())  # type: ignore[arg-type]
     proposer.propose("text")  # type: ignore[arg-type]
     simulate(object, command_of)  # type: ignore[type-var]
+
+
+def every_locator_has(path: str, live: LiveRing) -> list[Locator]:
+    loaded = load_locator(path)
+    assert_type(loaded.get_node("key", exclude={"a"}), str)
+    assert_type(loaded.get_nodes("key", 3, exclude=["a"], allow_fewer=True), list[str])
+    assert_type(loaded.group_keys(["key"], nulls="skip"), dict[str, Any])
+    assert_type(loaded.snapshot()["key"], str)
+    assert_type(BoundedLoads(loaded, margin=2).acquire("key", exclude={"a"}), str)
+    loaded.copy().set_nodes(["a", Node("b")])
+    return [
+        *(live, HashRing(), KetamaRing(), NginxRing(), EnvoyRing(), TokenRing(), RedisSlots()),
+        *(placement.JumpHash(), placement.Maglev(), placement.MultiProbe(), placement.Rendezvous()),
+        *(placement.AnchorHash(), placement.MementoHash(), placement.Partitions(4)),
+    ]

@@ -19,7 +19,7 @@ from ringleader.errors import (
 )
 from ringleader.keys import Uuids as Uuids
 from ringleader.keys import check_uuids, uuid_keys
-from ringleader.placement import NO_NODE, Locator
+from ringleader.placement import NO_NODE, BasicLocator
 
 #: Whether a null key is an error, or gets a null owner.
 Nulls: TypeAlias = Literal["refuse", "keep"]
@@ -40,7 +40,7 @@ class Owners:
 
     def __init__(
         self,
-        ring: Locator,
+        ring: BasicLocator,
         key: Hashable,
         nulls: Nulls = "refuse",
         *,

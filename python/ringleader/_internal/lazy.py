@@ -1,8 +1,15 @@
-"""Imports on first use: the modules and names that a package exports, and slow modules."""
+"""Imports on first use: the modules and names that a package exports, and slow modules.
+
+The child of a fork inherits the lock of a module that another thread is importing, and would wait
+for it forever. So a fork waits for the imports of `import_module`, and holds back new ones.
+"""
 
 from __future__ import annotations
 
+import os
 import sys
+import time
+from _thread import RLock, get_ident  # `threading` is slow to import
 
 from ringleader.errors import MissingExtra
 
@@ -13,10 +20,51 @@ if TYPE_CHECKING:
     from typing import Any
 
 
+#: Held by the thread that forks. An import passes it, but does not hold it: a thread that waits for
+#: it may have the lock of a module, which that import could need.
+_gate = RLock()
+_importers: list[int] = []  # a thread for each import that is under way
+
+
 def import_module(name: str) -> ModuleType:
-    """`importlib.import_module`, whose package is slow to import."""
-    __import__(name)
+    """`importlib.import_module`, whose package is slow to import. A fork waits for it."""
+    thread = get_ident()
+    with _gate:
+        _importers.append(thread)
+    try:
+        __import__(name)
+    finally:
+        _importers.remove(thread)
     return sys.modules[name]
+
+
+def _before_fork() -> None:
+    began = time.monotonic()
+    _gate.acquire()
+    while set(_importers) - {get_ident()}:
+        _gate.release()
+        try:
+            from ringleader.limits import FORK_WAIT_S_MAX
+
+            time.sleep(0.001)
+        finally:
+            _gate.acquire()
+        if time.monotonic() - began > FORK_WAIT_S_MAX:  # the importer may be waiting for us
+            return
+
+
+def _in_child() -> None:
+    global _gate
+    _gate = RLock()
+    _importers[:] = [thread for thread in _importers if thread == get_ident()]
+
+
+# This runs after the hook of `forks`, which is registered later. So a change of a locator, for
+# which that hook waits, can still import what it needs.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_before_fork, after_in_parent=lambda: _gate.release(), after_in_child=_in_child
+    )
 
 
 class LazyModule:

@@ -13,7 +13,7 @@ from ringleader import forks
 from ringleader._reference.keys import Column, key_bytes
 from ringleader._reference.ring import Table
 from ringleader._reference.scalar import simd, simd_force, simd_supported
-from ringleader.errors import MisuseError, NodeNotFound, NodeTypeError
+from ringleader.errors import MisuseError, NodeNotFound, NodesFull, NodeTypeError
 
 __all__ = [
     "LoadsBase",
@@ -105,8 +105,10 @@ class LoadsBase:
         self._slots: dict[str, int] = {}
         self._loads: list[int] = []
         self._shares: list[int] = []
+        self._limits: list[int] = []
         self._present = 0
         self._whole = 1
+        self._margin_bound = self._acquired = self._diverted = 0
 
     def _source(self) -> object:
         raise NotImplementedError
@@ -114,7 +116,7 @@ class LoadsBase:
     def _follow(self, source: Any) -> None:
         raise NotImplementedError
 
-    def _acquire_slowly(self, key: Any) -> str:
+    def _acquire_slowly(self, key: Any, exclude: Any, tenant: Any, size: Any) -> str:
         raise NotImplementedError
 
     @property
@@ -133,6 +135,8 @@ class LoadsBase:
         mapping: Sequence[int],
         shares: Sequence[int],
         whole: int,
+        margin: int,
+        limits: Sequence[int],
     ) -> bool:
         with self._lock:
             if self._source_bound is not before or len(self._names) != len(mapping):
@@ -148,7 +152,8 @@ class LoadsBase:
             self._loads = loads
             self._present = present
             self._shares = [*shares, *[0] * (len(names) - present)]
-            self._whole = whole
+            self._limits = [*limits, *[0] * (len(names) - present)]
+            self._whole, self._margin_bound = whole, margin
             return True
 
     def _update(self) -> object:
@@ -158,39 +163,73 @@ class LoadsBase:
                 return source
             self._follow(source)
 
-    def _has_room(self, slot: int) -> bool:
-        total = sum(self._loads[: self._present]) + 1
-        return self._loads[slot] * self._whole < total * self._shares[slot]
+    def _add(self, slot: int, is_diverted: bool) -> None:
+        self._loads[slot] += 1
+        self._acquired += 1
+        self._diverted += is_diverted
 
-    def acquire(self, key: Any) -> str:
-        if self._int_key is not None:
-            key = self._int_key(key)
+    def _find(self, owners: list[int], start: int) -> int:
+        total, below_limit = sum(self._loads[: self._present]) + 1, []
+        for step in range(len(owners)):
+            slot = owners[(start + step) % len(owners)]
+            if self._loads[slot] < self._limits[slot]:
+                bound = -(-total * self._shares[slot] // self._whole) + self._margin_bound
+                if self._loads[slot] < bound:
+                    return slot
+                below_limit.append(slot)
+        if not below_limit:
+            raise NodesFull
+        return below_limit[0]
+
+    def acquire(
+        self, key: Any, *, exclude: Any = None, tenant: Any = None, size: Any = None
+    ) -> str:
         self._update()
-        if self._table is None:
-            return self._acquire_slowly(key)
-        data = key_bytes(key)
+        if self._table is None or any(option is not None for option in (exclude, tenant, size)):
+            return self._acquire_slowly(key, exclude, tenant, size)
+        data = key_bytes(key if self._int_key is None else self._int_key(key))
         while True:
             source = self._update()
             with self._lock:
                 if self._source_bound is not source:
                     continue
                 table = self._table
-                start = bisect_left(table._tokens, table._hash(data))
-                for step in range(len(table._owners)):
-                    slot = table._owners[(start + step) % len(table._owners)]
-                    if self._has_room(slot):
-                        self._loads[slot] += 1
-                        return self._names[slot]
-                raise AssertionError("some node has room")
+                start = bisect_left(table._tokens, table._hash(data)) % len(table._owners)
+                slot = self._find(table._owners, start)
+                self._add(slot, slot != table._owners[start])
+                return self._names[slot]
 
-    def _take(self, source: object, slot: int) -> bool:
+    def _nodes(self) -> tuple[Any, dict[str, int], tuple[int, ...], int, int]:
+        self._update()
+        with self._lock:
+            shares = tuple(self._shares[: self._present])
+            return self._source_bound, self._slots, shares, sum(shares), self._whole
+
+    def _sums(self, source: object, slots: list[int]) -> tuple[int, int, int, int] | None:
+        with self._lock:
+            if self._source_bound is not source:
+                return None
+            loads = self._loads[: self._present]
+            open_count = sum(load < self._limits[slot] for slot, load in enumerate(loads))
+            of_slots = sum(loads[slot] for slot in slots if 0 <= slot < len(loads))
+            return self._acquired, open_count, sum(loads), of_slots
+
+    def _take(self, source: object, slot: int, capacity: int, is_diverted: bool) -> bool:
         with self._lock:
             if self._source_bound is not source or not 0 <= slot < self._present:
                 return False
-            if not self._has_room(slot):
+            if self._loads[slot] >= min(capacity, self._limits[slot]):
                 return False
-            self._loads[slot] += 1
+            self._add(slot, is_diverted)
             return True
+
+    @property
+    def acquired(self) -> int:
+        return self._acquired
+
+    @property
+    def diverted(self) -> int:
+        return self._diverted
 
     def release(self, name: str) -> None:
         if not isinstance(name, str):
@@ -205,10 +244,11 @@ class LoadsBase:
             raise MisuseError(f"node {name!r} holds nothing to release")
         raise NodeNotFound(f"there is no node {name!r} to release")
 
-    def _counts(self) -> tuple[tuple[str, ...], int, list[int], list[int], int]:
+    def _counts(self) -> tuple[tuple[str, ...], int, list[int], list[int], int, list[int]]:
         self._update()
         with self._lock:
-            return self._names, self._present, list(self._loads), list(self._shares), self._whole
+            loads, shares, limits = list(self._loads), list(self._shares), list(self._limits)
+            return self._names, self._present, loads, shares, self._whole, limits
 
     def __len__(self) -> int:
         return sum(self._loads)

@@ -86,6 +86,7 @@ class Column:
 
     Attributes:
         is_words: every key is an integer.
+        is_text: the container's type is one of text. That of Python objects never is.
         needs_gil: decoding touches Python objects, so threads cannot share the work.
         can_fail: decoding may meet an invalid key (null, wrong type, damaged).
     """
@@ -93,7 +94,7 @@ class Column:
     def __init__(self, keys: Any, first: int = 0) -> None:
         self._keys = keys
         self._first = first
-        self.is_words = False
+        self.is_words = self.is_text = False
         self.needs_gil = False
         self.can_fail = True
         self._keeps_nulls = False
@@ -212,7 +213,7 @@ class Column:
             )
         self._count = len(keys)
         kind = keys.dtype.kind
-        self.is_words = kind in "iu"
+        self.is_words, self.is_text = kind in "iu", kind in "UT"
         self._is_signed = kind == "i"
         is_void = issubclass(keys.dtype.type, np.void)
         self.needs_gil = kind == "O"
@@ -300,6 +301,7 @@ class Column:
                 "cast it to integers, strings or binary first"
             )
         self.is_words = pa.types.is_integer(value)
+        self.is_text = str(value) in ("string", "large_string", "string_view")
         self._is_signed = pa.types.is_signed_integer(value)
         self.can_fail = not pa.types.is_integer(kind) or any(
             chunk.buffers()[0] is not None for chunk in chunks

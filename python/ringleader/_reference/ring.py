@@ -214,19 +214,24 @@ class RingBase:
         counts: Sequence[int],
         tokens: Sequence[int] | None = None,
     ) -> None:
-        self._table = Table(kind, seed, seed_hi, nodes, counts, tokens)
+        self._publish(Table(kind, seed, seed_hi, nodes, counts, tokens))
+
+    def _publish(self, table: Table) -> None:
+        self._table = table
+        self._table_replaced()
+
+    def _table_replaced(self) -> None:
+        """A subclass drops here what it has derived from the old table."""
 
     def _share(self, other: RingBase) -> None:
-        self._table = other._table
+        self._publish(other._table)
 
     def _replace(self, position: int, drop: int, nodes: list[Any], counts: list[int]) -> None:
         table = self._table
         end = position + drop
-        self._table = Table(
-            *table.settings,
-            (*table.nodes[:position], *nodes, *table.nodes[end:]),
-            table._counts[:position] + counts + table._counts[end:],
-        )
+        members = (*table.nodes[:position], *nodes, *table.nodes[end:])
+        counts = table._counts[:position] + counts + table._counts[end:]
+        self._publish(Table(*table.settings, members, counts))
 
     def _add(self, position: int, node: Any, count: int) -> None:
         self._replace(position, 0, [node], [count])
@@ -266,7 +271,7 @@ class RingBase:
         counts = [0] * len(nodes)
         for owner, _ in after:
             counts[owner] += 1
-        self._table = Table(*table.settings, nodes, counts, [token for _, token in after])
+        self._publish(Table(*table.settings, nodes, counts, [token for _, token in after]))
         return True
 
     @property

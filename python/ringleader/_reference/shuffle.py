@@ -63,15 +63,21 @@ class State:
         rounds = [each for zone in self._zones for each in enumerate(sorted(map(rank, zone)))]
         return [-last for _, (_, _, last) in sorted(rounds)[:size]]
 
-    def _owner(self, tenant: int, key: int, size: int, excluded: Any = None) -> int:
-        left = [at for at in self._subset(tenant, size) if excluded is None or not excluded[at]]
+    def _order(self, tenant: int, key: int, size: int) -> list[int]:
         value = key ^ rehash(tenant, 1)
-        return min(left, key=lambda at: (mix(value, self._salts[at]), -at), default=NO_NODE)
+        return sorted(self._subset(tenant, size), key=lambda at: (mix(value, self._salts[at]), -at))
+
+    def _owner(self, tenant: int, key: int, size: int, excluded: Any) -> int:
+        order = self._order(tenant, key, size)
+        return next((at for at in order if excluded is None or not excluded[at]), NO_NODE)
 
     def owner(self, tenant: Any, key: Any, size: int) -> int:
+        return self.order(tenant, key, size)[0]
+
+    def order(self, tenant: Any, key: Any, size: int) -> list[int]:
         hashes = self.hash(tenant), self.hash(key)
         self._check(size)
-        return self._owner(*hashes, size)
+        return self._order(*hashes, size)
 
     def subsets(self, tenants: NDArray[np.uint64], out: NDArray[np.uint32]) -> None:
         if len(out) != len(tenants):

@@ -13,7 +13,9 @@ from ringleader._reference.keys import Column
 _TEXT = re.compile(rb"(?i)[0-9a-f]{32}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
-def convert(column: Column, skipped: NDArray[np.uint8] | None, out: NDArray[np.uint8]) -> int:
+def convert(
+    column: Column, skipped: NDArray[np.uint8] | None, out: NDArray[np.uint8], is_text: bool = False
+) -> int:
     """Write the UUIDs of a column of bytes or text to `out`, whose rows have 16 or 36 cells."""
     if len(out) != len(column) or out.shape[1] not in (16, 36):
         raise ValueError("out does not fit the column")
@@ -24,8 +26,8 @@ def convert(column: Column, skipped: NDArray[np.uint8] | None, out: NDArray[np.u
     for at in range(len(column)):
         (key,) = column.tolist(at, at + 1)
         if skipped is not None and skipped[at]:
-            key = bytes(16)
-        if len(key) != 16 and not _TEXT.fullmatch(key):
+            key = b"0" * 32
+        if (is_text or len(key) != 16) and not _TEXT.fullmatch(key):
             return at
         value = UUID(bytes=key) if len(key) == 16 else UUID(key.decode())
         out[at] = list(value.bytes if out.shape[1] == 16 else str(value).encode())

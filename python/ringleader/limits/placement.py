@@ -22,15 +22,17 @@ THREADS_MAX: Final = 1024
 CATEGORIES_MAX: Final = 2**20
 #: The rows that `ringleader.duckdb.with_owner` reads and looks up at once.
 DUCKDB_BATCH_ROWS: Final = 2**17
-#: How long a fork waits for the changes of locators in other threads.
+#: How long a fork waits for the changes of locators in other threads, and for their imports.
 FORK_WAIT_S_MAX: Final = 10
 
 # --- rings ----------------------------------------------------------------------------------
 #: Positions are uint32, and 2**32-1 stands for "no node".
 NODES_MAX: Final = 2**32 - 1
 #: Points (virtual nodes) of one ring. A ring of this size takes 2.3 GB: 3.5 GB while it is built,
-#: 4.6 GB after a change.
+#: 4.6 GB during a change.
 POINTS_MAX: Final = 2**26
+#: After a change, a ring keeps its old table up to this size, and reuses it for the next change.
+SPARE_BYTES_MAX: Final = 2**27
 #: Virtual nodes of a node with weight 1.
 VNODES_MAX: Final = 2**20
 NODE_NAME_BYTES_MAX: Final = 65_535
@@ -56,7 +58,9 @@ REPLICAS_MAX: Final = 255
 POLICIES_CACHED_MAX: Final = 8
 #: Plain sets of excluded nodes whose tables a locator caches. The oldest is dropped for a new one.
 EXCLUSIONS_CACHED_MAX: Final = 8
-#: Subsets of tenants that a `ShuffleShards` caches. A full cache is emptied.
+#: Rules of policies that the lookups with `exclude` in one table share. A full cache is emptied.
+RULES_CACHED_MAX: Final = 16
+#: Subsets of tenants that a `ShuffleShards` caches.
 SUBSETS_CACHED_MAX: Final = 4096
 #: Table of the successors of all points of a ring, for one policy. If it would be larger, the ring
 #: is walked for every key.
@@ -66,6 +70,8 @@ WALK_ROWS_MAX: Final = 8
 
 #: Highest load of a node under bounded loads, as a multiple of its fair share.
 BOUND_MAX: Final = 2**20
+#: The margin and the limit of a node's load.
+LOAD_MAX: Final = 2**62
 
 # --- tables of partitions (csrc/rebalance.h has the first two) ---------------------------------
 #: A table has 2**power partitions.
@@ -91,6 +97,8 @@ FILE_BATCH_KEYS: Final = 2**18
 FILE_BATCH_BYTES_MAX: Final = 2**25
 #: If a line is longer, the file is rejected: it is probably not a list of keys.
 FILE_LINE_BYTES_MAX: Final = 2**26
+#: A file for `--nodes-file`.
+NODES_FILE_BYTES_MAX: Final = 2**26
 #: Rows per written row group or record batch. Fewer if they exceed FILE_GROUP_BYTES_MAX.
 FILE_GROUP_ROWS: Final = 2**18
 FILE_GROUP_BYTES_MAX: Final = 2**26

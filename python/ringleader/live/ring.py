@@ -5,13 +5,18 @@ from __future__ import annotations
 import hashlib
 from abc import abstractmethod
 from collections.abc import Callable
-from typing import Any, NamedTuple, NoReturn, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self, TypeVar
 
 from ringleader.errors import EmptyRingError, MisuseError
 from ringleader.live.entries import Entries, members
 from ringleader.live.worker import Worker, log
 from ringleader.locks.protocol.watch import checked
 from ringleader.placement.ring import HashRing
+
+if TYPE_CHECKING:  # its `snapshot` differs, so a type checker would not see that it is a `Locator`
+    from ringleader.placement.locator import Locator as _Locator
+else:
+    _Locator = object
 
 _Callback = TypeVar("_Callback", bound=Callable[[HashRing, HashRing], object])
 
@@ -36,7 +41,7 @@ class _State(NamedTuple):
         return cls(ring, hashlib.blake2b(ring.to_bytes(), digest_size=16).hexdigest())
 
 
-class LiveRing(HashRing):
+class LiveRing(HashRing, _Locator):
     """A `HashRing` that follows a list of members. `from_cell` and `from_store` return one.
 
     Lookups run the code of `HashRing` directly. They never wait, and see the ring either before

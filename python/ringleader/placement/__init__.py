@@ -5,14 +5,15 @@ from ringleader._internal.lazy import lazy_exports
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     from ringleader.placement.anchor import AnchorHash
-    from ringleader.placement.bounded import BoundedLoads, assign_bounded
+    from ringleader.placement.bounded import assign_bounded
     from ringleader.placement.bounded_keys import BoundedKeys
+    from ringleader.placement.bounded_loads import BoundedLoads
     from ringleader.placement.envoy import EnvoyRing
     from ringleader.placement.exclusion import Exclusion
     from ringleader.placement.foreign import IntKeyWarning
     from ringleader.placement.jump import JumpHash
     from ringleader.placement.ketama import KetamaRing
-    from ringleader.placement.locator import Locator
+    from ringleader.placement.locator import BasicLocator, Locator
     from ringleader.placement.maglev import Maglev
     from ringleader.placement.memento import MementoHash
     from ringleader.placement.movement import KeyMovement, Movement, moved
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from ringleader.placement.rendezvous import Rendezvous
     from ringleader.placement.ring import HashRing
     from ringleader.placement.ringfile import load_locator, load_ring, locator_from_bytes
-    from ringleader.placement.shuffle import Overlap, ShuffleShards, Subset
+    from ringleader.placement.shuffle import Overlap, ShuffleShards, SmallZoneWarning, Subset
     from ringleader.placement.slots import RedisSlots
     from ringleader.placement.snapshot import Snapshot
     from ringleader.placement.stats import RingStats, SampledStats
@@ -36,8 +37,9 @@ if TYPE_CHECKING:
 #: Names that are imported on first use, and their modules.
 _HOMES = {
     "AnchorHash": "anchor",
+    "BasicLocator": "locator",
     "BoundedKeys": "bounded_keys",
-    "BoundedLoads": "bounded",
+    "BoundedLoads": "bounded_loads",
     "Drop": "plan",
     "EnvoyRing": "envoy",
     "Exclusion": "exclusion",
@@ -67,6 +69,7 @@ _HOMES = {
     "RingStats": "stats",
     "SampledStats": "stats",
     "ShuffleShards": "shuffle",
+    "SmallZoneWarning": "shuffle",
     "Snapshot": "snapshot",
     "Space": "ranges",
     "Step": "plan",
@@ -83,6 +86,7 @@ _HOMES = {
 __all__ = [
     "NO_NODE",
     "AnchorHash",
+    "BasicLocator",
     "BoundedKeys",
     "BoundedLoads",
     "Drop",
@@ -113,6 +117,7 @@ __all__ = [
     "RingStats",
     "SampledStats",
     "ShuffleShards",
+    "SmallZoneWarning",
     "Snapshot",
     "Space",
     "Step",

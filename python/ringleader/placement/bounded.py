@@ -23,15 +23,16 @@ A float means its shortest decimal form, so c = 1.1 and 10 keys give 11, not 12.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from fractions import Fraction
 from numbers import Real
-from typing import Any, TypeGuard, cast
+from typing import TYPE_CHECKING, Any, TypeGuard, cast
 
 import numpy as np
 from numpy.typing import NDArray
 
 from ringleader import hashing, kernels
+from ringleader._internal.lazy import import_module
 from ringleader.errors import (
     EmptyRingError,
     OutputError,
@@ -42,12 +43,12 @@ from ringleader.errors import (
 from ringleader.keys import Key, KeyColumn, as_column, compute
 from ringleader.limits import BOUND_MAX
 from ringleader.placement.bases import TableLocator
-from ringleader.placement.locator import Locator
+from ringleader.placement.exclusion import live_flags
+from ringleader.placement.locator import BasicLocator
 from ringleader.placement.node import Node
 from ringleader.placement.values import decimal_as_float
 
 _SHARE_BITS = 62
-_ABSENT = 2**32 - 1
 
 
 def checked_bound(c: object) -> Fraction:
@@ -131,8 +132,7 @@ def bounded_nodes(table: Any, c: Fraction) -> Sequence[Node]:
     nodes: Sequence[Node] = table.nodes
     if table.live_count == len(nodes) or table.live_count >= sum(n.weight > 0 for n in nodes):
         return nodes
-    is_ring = isinstance(table, kernels.ring.Table)
-    live = set(np.flatnonzero(table.counts()).tolist() if is_ring else kernels.replicas.live(table))
+    live = {at for at, is_live in enumerate(live_flags(table)) if is_live}
     shares, whole = shares_of(weights_of(nodes), c)
     if sum(shares[at] for at in live) >= whole:
         return nodes
@@ -143,18 +143,18 @@ def bounded_nodes(table: Any, c: Fraction) -> Sequence[Node]:
 
 
 def check_locator(locator: object) -> None:
-    """Check for the parts of `Locator` that bounded loads need."""
+    """Check for the parts of `BasicLocator` that bounded loads need."""
     if not all(hasattr(locator, name) for name in ("nodes", "lookup", "get_nodes")):
         raise SettingTypeError(f"expected a locator, not {type(locator).__name__}")
 
 
-def _is_ring(locator: object) -> TypeGuard[TableLocator]:
+def is_ring(locator: object) -> TypeGuard[TableLocator]:
     """Return whether the locator is a ring of points, which the kernel can walk by itself."""
     return isinstance(locator, kernels.ring.RingBase)
 
 
 def assign_bounded(
-    locator: Locator,
+    locator: BasicLocator,
     keys: KeyColumn,
     c: float | Fraction = 1.25,
     out: NDArray[np.uint32] | None = None,
@@ -197,7 +197,7 @@ def assign_bounded(
     """
     check_locator(locator)
     bound = checked_bound(c)
-    if _is_ring(locator):
+    if is_ring(locator):
         table = locator.table
         table.check_wanted(1)
 
@@ -241,16 +241,22 @@ def _room(nodes: Sequence[Node], count: int, c: Fraction) -> NDArray[np.uint64]:
     return np.array([min(count, room) for room in capacities(nodes, count, c)], dtype=np.uint64)
 
 
-def walk(locator: Locator, key: Key, live: int) -> Iterator[str]:
+def walk(locator: BasicLocator, key: Key, live: int) -> Iterator[str]:
     """Yield all nodes in the order of the key's walk, looking up a few at a time."""
     yield locator.get_node(key)
     if isinstance(locator, TableLocator):
         live = min(live, locator.table.live_count)
-    seen, wanted = 1, 4
+    yield from widening(locator.get_nodes, key, live, 1)
+
+
+def widening(
+    first_nodes: Callable[[Key, int], list[str]], key: Key, live: int, seen: int
+) -> Iterator[str]:
+    """Yield the `live` nodes of a key but the first `seen`, by asking for ever more of them."""
     while seen < live:
-        names = locator.get_nodes(key, min(wanted, live))
+        names = first_nodes(key, min(max(1, 4 * seen), live))
         yield from names[seen:]
-        seen, wanted = len(names), 4 * wanted
+        seen = len(names)
 
 
 def _checked_out(out: Any, count: int) -> NDArray[np.uint32]:
@@ -269,129 +275,9 @@ def _checked_out(out: Any, count: int) -> NDArray[np.uint32]:
     return out
 
 
-# --- counters -----------------------------------------------------------------------------------
+if not TYPE_CHECKING:
 
-
-class BoundedLoads(kernels.bounded.LoadsBase):
-    """Assigns requests to nodes so that no node is overloaded. `acquire(key)` picks a node. Call
-    `release(node)` when the request is done.
-
-        loads = BoundedLoads(ring, c=1.25)
-        node = loads.acquire(request.path)
-        try: send(node, request)
-        finally: loads.release(node)
-
-    For load balancers and worker pools. A key goes to its owner or, if the owner is full, to the
-    next node on its walk with room. Unlike `BoundedKeys`, this does not remember keys.
-
-    Let m be the load of all current nodes, including the new key. Node i has room while its load is
-    below ceil(c * m * w_i / sum of w). Guarantees:
-
-        1  `acquire` never takes a node above this bound.
-        2  It diverts a key only if its owner is full, and then to the first node that is not.
-        3  It always finds a node.
-        4  The answer depends on the locator, the loads and the key alone.
-
-    `release` and changes of the locator can lower the bounds. Work in flight is never moved: a node
-    keeps its `excess()` until it is released, and gets nothing new meanwhile.
-
-    The locator may change at any time. New nodes begin at 0. A removed node keeps its load until it
-    is released, but no longer counts in m.
-
-    It is thread-safe: each operation is atomic.
-
-    Args:
-        locator: any locator.
-        c: above 1; smaller is more even and diverts more keys.
-
-    Raises:
-        SettingError, SettingTypeError: `c` is not a number above 1, or `locator` is not a locator.
-
-    `acquire` is fastest on a ring. On other locators, it calls `get_nodes` for each key that it
-    diverts from a full node. The first call after the locator changes takes O(nodes).
-    """
-
-    def __init__(self, locator: Locator, c: float | Fraction = 1.25) -> None:
-        self._c = checked_bound(c)
-        check_locator(locator)
-        self._nodes_seen: tuple[Node, ...] = ()
-        self._ring = locator
-        self._open(locator, isinstance(locator, TableLocator))
-
-    @property
-    def c(self) -> Fraction:
-        """The largest load that a node may have, as a multiple of its fair share."""
-        return self._c
-
-    @property
-    def locator(self) -> Locator:
-        """The locator that keys are placed by."""
-        return self._ring
-
-    def _source(self) -> object:
-        """The locator's nodes; the same object while they are equal."""
-        nodes = self._ring.nodes
-        if nodes != self._nodes_seen:
-            self._nodes_seen = nodes
-        return self._nodes_seen
-
-    def _follow(self, source: Any) -> None:
-        """Switch to the nodes of `source`."""
-        nodes = bounded_nodes(source, self._c) if isinstance(self._ring, TableLocator) else source
-        shares, whole = shares_of(weights_of(nodes), self._c)
-        before, old_names, _, present, loads = self._bound
-        names = [node.name for node in nodes]
-        slots = {name: slot for slot, name in enumerate(names)}
-        mapping = []
-        for slot, name in enumerate(old_names):
-            if name not in slots:
-                if slot >= present and not loads[slot]:  # removed, and its load is released
-                    mapping.append(_ABSENT)
-                    continue
-                slots[name] = len(names)
-                names.append(name)
-            mapping.append(slots[name])
-        table = source if _is_ring(self._ring) else None
-        self._bind(before, source, table, tuple(names), len(nodes), mapping, shares, whole)
-
-    def _acquire_slowly(self, key: Key) -> str:
-        while True:
-            source, _, slots, _, _ = self._bound
-            live = sum(node.weight > 0 for node in self._ring.nodes)
-            for name in walk(self._ring, key, live):
-                if self._take(source, slots.get(name, -1)):
-                    return name
-            # Other threads took the free capacity, or the locator changed: retry.
-            self._counts()
-
-    def loads(self) -> dict[str, int]:
-        """The load of each node, by name. Removed nodes that still have load come last."""
-        names, present, loads, _, _ = self._counts()
-        return {
-            name: load
-            for slot, (name, load) in enumerate(zip(names, loads, strict=True))
-            if slot < present or load
-        }
-
-    def capacities(self) -> dict[str, int]:
-        """The capacity of each node at the current total load."""
-        names, present, loads, shares, whole = self._counts()
-        total = sum(loads[:present])
-        return {names[slot]: -(-total * shares[slot] // whole) for slot in range(present)}
-
-    def excess(self) -> dict[str, int]:
-        """The load above each node's capacity, by name. For a removed node, its whole load.
-
-        `acquire` alone never causes excess. Drain it yourself, or wait for its release.
-        """
-        names, present, loads, shares, whole = self._counts()
-        total = sum(loads[:present])
-        over = {}
-        for slot, (name, load) in enumerate(zip(names, loads, strict=True)):
-            bound = -(-total * shares[slot] // whole) if slot < present else 0
-            if load > bound:
-                over[name] = load - bound
-        return over
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} of {len(self)} places, c={float(self._c):g}>"
+    def __getattr__(name):
+        if name != "BoundedLoads":  # programs may import it from here
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return import_module("ringleader.placement.bounded_loads").BoundedLoads

@@ -39,7 +39,7 @@ from ringleader.placement.bounded import (
     weights_of,
 )
 from ringleader.placement.located import Located
-from ringleader.placement.locator import Locator
+from ringleader.placement.locator import BasicLocator
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +113,7 @@ class BoundedKeys:
     A change of the locator takes O(keys).
     """
 
-    def __init__(self, locator: Locator, c: float | Fraction = 1.25) -> None:
+    def __init__(self, locator: BasicLocator, c: float | Fraction = 1.25) -> None:
         self._c = checked_bound(c)
         check_locator(locator)
         self._locator = locator

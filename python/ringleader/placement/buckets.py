@@ -22,6 +22,7 @@ from ringleader.placement.bases import CopyMixin
 from ringleader.placement.exclusion import drained
 from ringleader.placement.located import (
     checked_names,
+    differences,
     found_position,
     heading,
     joined,
@@ -257,20 +258,35 @@ class BucketLocator(CopyMixin, SampledLocator):
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
 
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        for node in nodes:
+            self._check_weight(node)
+        now = self._now
+        gone, changed, added = differences(now.nodes, nodes)
+        for name in gone:
+            now = self._without(now, name)
+        for node in sorted(changed, key=lambda node: node.weight):  # free buckets before taking any
+            now = self._changed(now, node)
+        for node in added:
+            now = self._with(now, node)
+        if now is not self._now:
+            self._adopt(now)
+
     def _swap(self, node: Node) -> None:
         self._check_weight(node)
-        now = self._now
+        if node != self.node(node.name):
+            self._adopt(self._changed(self._now, node))
+
+    def _changed(self, now: Buckets, node: Node) -> Buckets:
         position = found_position(now.nodes, node.name)
         old = now.nodes[position]
-        if node == old:
-            return
         of, count, removed = now.of.copy(), now.bucket_count, now.removed
         if node.weight > old.weight:
             of[position], count, removed = self._taken(now)
         elif node.weight < old.weight:
             count, removed = self._freed(now, position)
             of[position] = NO_BUCKET
-        self._adopt(Buckets(swapped(now.nodes, node), of, count, removed))
+        return Buckets(swapped(now.nodes, node), of, count, removed)
 
     def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
         now = self._now

@@ -7,13 +7,13 @@ A lookup with `exclude` runs on another table, in which all nodes have their old
 - A *skipping* table passes the nodes in the order of `get_nodes` (csrc/skipping.h). It takes a bit
   for each node. For an `Exclusion` on a table of partitions, it also lists each partition's nodes.
 
-Where both give the same answers, an `Exclusion` gets the first and any other set the second.
-Where they differ, the drained table is right. Some algorithms cannot drain a node.
+Where both give the same answers, every set gets the second at first. An `Exclusion` is *prepared*
+once it has served as many keys as the table has nodes, and gets the first from then on. Where they
+differ, the drained table is right. Some algorithms cannot drain a node.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from weakref import WeakKeyDictionary
@@ -26,10 +26,8 @@ from ringleader.placement.node import Node
 TYPE_CHECKING = False  # `typing` is slow to import
 if TYPE_CHECKING:
     import typing
-
-    from ringleader.placement import topology
 else:
-    typing, topology = LazyModule("typing"), LazyModule("ringleader.placement.topology")
+    typing = LazyModule("typing")
 
 
 class Exclusion(frozenset[str]):
@@ -45,9 +43,10 @@ class Exclusion(frozenset[str]):
     `Exclusion`, the locator prepares a table without these nodes, and keeps it for as long as the
     `Exclusion` is in use. Lookups then cost about as much as those without `exclude`.
 
-    The first lookup, and the first after each change of the locator, prepares that table. This
-    takes about as much time and memory as building the locator. So for a set that serves only one
-    request, pass a plain set. Operators such as `down | {"cache-1"}` return one.
+    Preparing that table takes about as much time and memory as building the locator. So it happens
+    only when the `Exclusion` has served about as many keys as the locator has nodes, counted since
+    the locator last changed. Until then, it costs as much as a plain set. Operators such as
+    `down | {"cache-1"}` return a plain set.
 
     Threads and locators may share an `Exclusion`. If you use several on one locator in turns, each
     switch between them costs a few microseconds.
@@ -87,30 +86,50 @@ class _Kept:
 
     def __init__(self, table: typing.Any) -> None:
         self.table = table
+        # What skipping tables wrap. A placer holds them in its cell, so they must not refer to it.
+        self.inner = table
+        if hasattr(table, "state"):
+            self.inner = kernels.placer.Placer(table.state, table.nodes, _names_of(table))
         self.prepared: WeakKeyDictionary[Exclusion, typing.Any] = WeakKeyDictionary()
+        self.keys_served: WeakKeyDictionary[Exclusion, int] = WeakKeyDictionary()
         self.plain: dict[frozenset[str], typing.Any] = {}
+
+    def is_worth_preparing(self, exclude: Exclusion, keys: int) -> bool:
+        keys += len(exclude) // 100  # finding a large set in a cache costs as much as several keys
+        served = self.keys_served[exclude] = self.keys_served.get(exclude, 0) + keys
+        return served >= len(self.table.nodes)
+
+
+def count_of(keys: typing.Any) -> int:
+    """The number of keys in a column. If it cannot tell, as many as justify any preparation."""
+    try:
+        return len(keys)
+    except TypeError:
+        return limits.NODES_MAX
 
 
 def table_without(
-    locator: typing.Any, table: typing.Any, exclude: Iterable[str | Node]
+    locator: typing.Any, table: typing.Any, exclude: Iterable[str | Node], keys: int
 ) -> typing.Any:
-    """The table for lookups in `table` of `locator` without the nodes `exclude`.
+    """The table for looking so many `keys` up in `table` of `locator` without the nodes `exclude`.
 
     Raises:
         EmptyRingError: no node is left.
         NodeTypeError: `exclude` is not a collection of names.
     """
     table.check_wanted(1)
-    is_prepared = isinstance(exclude, Exclusion)
     tables = locator._tables_without
     if tables is None or tables.table is not table:
         tables = locator._tables_without = _Kept(table)
-    kept = tables.prepared if is_prepared else tables.plain
     # A set that is in the cache has been checked before.
     is_set = type(exclude) in (set, frozenset)
-    names: typing.Any = (
-        exclude if is_prepared else frozenset(exclude) if is_set else names_in(exclude)
-    )
+    names: typing.Any
+    if isinstance(exclude, Exclusion):
+        is_prepared = not locator._skips_excluded or tables.is_worth_preparing(exclude, keys)
+        names = exclude if is_prepared else frozenset(exclude)
+    else:
+        is_prepared, names = False, frozenset(exclude) if is_set else names_in(exclude)
+    kept = tables.prepared if is_prepared else tables.plain
     derived = kept.get(names)
     if derived is None:
         if is_set:
@@ -121,10 +140,10 @@ def table_without(
         elif not locator._skips_excluded or (is_prepared and _ours(locator, "_drain")):
             clone = _ours(locator, "copy")(locator)
             if clone.table is not table:  # the locator has changed meanwhile
-                return table_without(clone, clone.table, names)
+                return table_without(clone, clone.table, names, keys)
             derived = _ours(clone, "_drain")(clone, positions)
         else:
-            derived = _skipping(table, positions, locator._rehashes, is_prepared)
+            derived = _skipping(tables.inner, positions, locator._rehashes, is_prepared)
         if derived.live_count == 0:
             raise EmptyRingError(
                 f"all {table.live_count} nodes that own keys are excluded; exclude fewer"
@@ -155,14 +174,15 @@ def positions_of(locator: typing.Any, table: typing.Any, names: Iterable[str]) -
 def _skipping(
     table: typing.Any, positions: frozenset[int], rehashes: bool, is_prepared: bool
 ) -> typing.Any:
-    nodes = table.nodes
-    names = table.names if isinstance(nodes, tuple) else None
-    if hasattr(table, "state"):  # what a table holds in its cell must not refer back to it
-        table = kernels.placer.Placer(table.state, nodes, names)
     # Only a table of partitions has a shape.
     shape = getattr(getattr(table, "state", None), "shape", ()) if is_prepared else ()
     state = kernels.skipping.State(table, positions, rehashes, *shape)
-    return kernels.placer.Placer(state if state.live_count else None, nodes, names)
+    return kernels.placer.Placer(state if state.live_count else None, table.nodes, _names_of(table))
+
+
+def _names_of(table: typing.Any) -> tuple[str, ...] | None:
+    """The names for another placer of the same nodes, unless the nodes make theirs on demand."""
+    return table.names if isinstance(table.nodes, tuple) else None
 
 
 def drained(nodes: Iterable[Node], positions: frozenset[int]) -> tuple[Node, ...]:
@@ -175,13 +195,10 @@ def is_skipping(table: typing.Any) -> bool:
 
 
 def live_flags(table: typing.Any) -> list[bool]:
-    """For each position of a table, whether its node can have replicas."""
+    """For each position of a table that skips no nodes, whether its node can have replicas."""
     count = len(table.nodes)
     if not hasattr(table, "state"):
         return [table.points_at(at) > 0 for at in range(count)]
-    if is_skipping(table):
-        flags = live_flags(table.state.table)
-        return [is_live and at not in table.state.positions for at, is_live in enumerate(flags)]
     live = set(kernels.replicas.live(table))
     return [at in live for at in range(count)]
 
@@ -189,26 +206,3 @@ def live_flags(table: typing.Any) -> list[bool]:
 def check_allow_fewer(allow_fewer: object) -> None:
     if not isinstance(allow_fewer, bool):
         raise SettingTypeError(f"allow_fewer must be a bool, not {type(allow_fewer).__name__}")
-
-
-class PossiblePolicy:
-    """What `allow_fewer` makes of a policy. A table caches it beside the tables of its policies."""
-
-    nbytes = 0
-
-    def __init__(self, table: typing.Any, policy: topology.Replicas) -> None:
-        self.policy = _possible_policy(table, policy)
-
-
-def _possible_policy(table: typing.Any, policy: topology.Replicas) -> topology.Replicas:
-    """The policy, with no more replicas than the table has nodes for in each datacenter.
-
-    If none of its datacenters has a node, it stays as it is, and so raises its error later.
-    """
-    if policy.by_dc is None:
-        return type(policy)(min(policy.total, table.live_count), policy.spread)
-    there = Counter(
-        node.dc for node, is_live in zip(table.nodes, live_flags(table), strict=True) if is_live
-    )
-    counts = {dc: min(count, there[dc]) for dc, count in policy.by_dc.items() if there[dc]}
-    return type(policy)(counts, policy.spread) if counts else policy

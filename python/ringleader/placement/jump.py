@@ -512,6 +512,27 @@ class JumpHash(CopyMixin, PlacerLocator):
         buckets = self._buckets
         _as_bucket(buckets[_found(buckets, name)].with_weight(weight))
 
+    def _given_nodes(self, nodes: Any) -> tuple[Node, ...]:
+        return _named(nodes).nodes
+
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        buckets = self._buckets
+        for number, node in enumerate(nodes):
+            place = buckets.position(node.name)
+            if place not in (None, number):
+                raise NodeError(
+                    f"node {node.name!r} has bucket {place}, but the list gives it {number}, which "
+                    "would move all its keys; list a new node in the place of one that leaves, or "
+                    "use AnchorHash or MementoHash, which can remove any node"
+                )
+        if isinstance(buckets, _Numbered) and len(buckets):
+            for number, node in enumerate(nodes):
+                _check_number(number, node)
+            if len(nodes) != len(buckets):
+                self._rebuild(_Numbered(len(nodes)))
+        elif nodes != tuple(buckets):
+            self._rebuild(_Named(nodes))
+
     def _swap(self, node: Node) -> None:
         _as_bucket(node)
         buckets = self._buckets

@@ -208,6 +208,13 @@ class ListedRing(PointRing):
         self._settle([by_name[name] for name in self._servers])
         return self.table
 
+    def _given_nodes(self, nodes: Any) -> tuple[Node, ...]:
+        return tuple(in_order(nodes))
+
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        if list(nodes) != self._listed():
+            self._settle(nodes)
+
     def _swap(self, node: Node) -> None:
         self._settle([node if old.name == node.name else old for old in self._listed()])
 

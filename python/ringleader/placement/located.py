@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from operator import attrgetter
 
 from ringleader import forks, kernels, limits
 from ringleader._internal.lazy import LazyModule
@@ -21,7 +22,7 @@ from ringleader.errors import (
     TooFewNodes,
 )
 from ringleader.placement.bases import DIRECT, TableLocator
-from ringleader.placement.node import Node, replaced
+from ringleader.placement.node import Node, replaced, sorted_nodes
 from ringleader.placement.values import checked_int as checked_int
 
 TYPE_CHECKING = False  # `typing` is slow to import
@@ -34,7 +35,7 @@ if TYPE_CHECKING:
     import numpy.typing as npt
 
     from ringleader import keys as columns
-    from ringleader.placement import exclusion, movement, owners, topology
+    from ringleader.placement import bounded, exclusion, movement, owners, topology, zones
     from ringleader.placement import snapshot as snapshots  # a method has the name
     from ringleader.placement.locator import Placing as Placing
     from ringleader.placement.locator import Table as Table
@@ -42,11 +43,13 @@ else:
     functools, typing = LazyModule("functools"), LazyModule("typing")
     np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
     columns = LazyModule("ringleader.keys")
+    bounded = LazyModule("ringleader.placement.bounded")
     exclusion = LazyModule("ringleader.placement.exclusion")
     movement = LazyModule("ringleader.placement.movement")
     owners = LazyModule("ringleader.placement.owners")
     snapshots = LazyModule("ringleader.placement.snapshot")
     topology = LazyModule("ringleader.placement.topology")
+    zones = LazyModule("ringleader.placement.zones")
 
     #: Classes that programs may import from here, and the modules that define them.
     _ELSEWHERE = {
@@ -60,6 +63,9 @@ else:
         if name not in _ELSEWHERE:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return getattr(LazyModule(f"ringleader.placement.{_ELSEWHERE[name]}"), name)
+
+
+_NAME = attrgetter("name")
 
 
 class _NodeNames(Sequence[str]):
@@ -137,6 +143,41 @@ class Located(TableLocator):
         """
         nodes = self.nodes
         return nodes[found_position(nodes, name)]
+
+    def set_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
+        """Replace all nodes in one step. A reader sees either the old nodes or the new ones.
+
+            >>> from ringleader import HashRing
+            >>> ring = HashRing(["a", "b"])
+            >>> ring.set_nodes(["b", "c"])
+            >>> ring.names
+            ('b', 'c')
+
+        The result is the same as if you removed the nodes that are not listed, gave the others
+        their listed properties, and added the new ones. A plain name stands for `Node(name)`, with
+        the weight 1 and no zone. If the list is the present one, the locator keeps its tables, so
+        you can call this after every poll of your service discovery.
+
+        - `KetamaRing`, `NginxRing` and `EnvoyRing` take the order of the list too.
+        - `JumpHash` takes the list as its buckets, and refuses to give a node another bucket.
+        - `RedisSlots` moves the fewest slots for the whole change.
+        - `Partitions` stages the list, and the next rebalance applies it in one step.
+
+        Raises:
+            DuplicateNode, NodeError, NodeTypeError, WeightError, LimitError: as `add_nodes`.
+                Nothing was changed.
+        """
+        members = self._given_nodes(nodes)  # an iterator may be slow, so it is read before the lock
+        with self._changing:
+            self._set_nodes(members)
+
+    def _given_nodes(self, nodes: typing.Any) -> tuple[Node, ...]:
+        """The argument of `set_nodes`, in the order that `_set_nodes` needs."""
+        return sorted_nodes(nodes)
+
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        """Publish one table with these nodes, unless it would be the same. The lock is held."""
+        raise NotImplementedError
 
     def update_node(
         self,
@@ -229,11 +270,14 @@ class Located(TableLocator):
         names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
         return snapshots.Snapshot(table, names, choice, ints if choice is None else None)
 
-    def _table_without(self, exclude: Iterable[str | Node] | None) -> Table:
-        """The current table, or one without these nodes in which positions are the same."""
+    def _table_without(self, exclude: Iterable[str | Node] | None, keys: object = None) -> Table:
+        """The current table, or one without these nodes in which positions are the same.
+
+        `keys` is the column that will be looked up in it, if that is known.
+        """
         table: Table = self.table
         if exclude is not None:
-            table = exclusion.table_without(self, table, exclude)
+            table = exclusion.table_without(self, table, exclude, exclusion.count_of(keys))
         return table
 
     def _nodes_among(
@@ -246,7 +290,7 @@ class Located(TableLocator):
     ) -> list[str]:
         """`get_nodes` with its options. The kernels answer by themselves where they can."""
         if exclude is not None:
-            table = exclusion.table_without(self, table, exclude)
+            table = exclusion.table_without(self, table, exclude, 1)
         n = self._possible(table, n, exclude, allow_fewer)
         if self._int_key is not None and hasattr(key, "__index__"):
             key = self._int_key(key)
@@ -270,8 +314,8 @@ class Located(TableLocator):
             if allow_fewer and n not in table.policies:
                 kept = table.policies.get((n, "fewer"))
                 if kept is None:
-                    kept = exclusion.PossiblePolicy(table, n)
-                    self._remember(table, (n, "fewer"), kept)
+                    kept = _PossiblePolicy(table, n)
+                    remember(table, (n, "fewer"), kept)
                 n = kept.policy
             self._replicas(table, n)
         except (TooFewNodes, PolicyError) as error:
@@ -335,7 +379,7 @@ class Located(TableLocator):
             EmptyRingError: no node has a positive weight, or all that have one are excluded.
             NodeTypeError: `exclude` is not a collection of names.
         """
-        table = self._table_without(exclude)
+        table = self._table_without(exclude, keys)
         table.check_wanted(1)
         if nulls != "refuse":
             return owners.with_nulls(
@@ -377,7 +421,7 @@ class Located(TableLocator):
         Raises:
             MissingExtra: the library is not installed.
         """
-        table = self._table_without(exclude)
+        table = self._table_without(exclude, keys)
         return owners.named(
             functools.partial(self._lookup_in, table, threads), table.names, keys, to, nulls
         )
@@ -408,7 +452,7 @@ class Located(TableLocator):
             rows: if True, each batch is an array of indexes into `keys`. Use the indexes to pick
                 the values that belong to the keys, or to put the nodes' replies back in order.
         """
-        table = self._table_without(exclude)
+        table = self._table_without(exclude, keys)
         return owners.grouped(
             functools.partial(self._lookup_in, table, threads), table.names, keys, rows, nulls
         )
@@ -441,7 +485,7 @@ class Located(TableLocator):
                 missing.
             SettingTypeError: `n` is neither an int nor a policy.
         """
-        table = self._table_without(exclude)
+        table = self._table_without(exclude, keys)
         possible = self._possible(table, n, exclude, allow_fewer)
         is_policy = type(possible) is not int
         filled = possible.total if is_policy else possible
@@ -475,8 +519,8 @@ class Located(TableLocator):
 
         The list is built in rounds. In the first round, the policy chooses among the nodes that are
         not in `get_nodes(key, n)`. In each later round, it chooses among the nodes that are still
-        left. If a datacenter has too few nodes left, all of them are chosen. A round takes
-        O(nodes).
+        left. If a datacenter has too few nodes left, all of them are chosen. With a policy, a
+        round takes O(nodes).
 
         Args:
             n: the number of distinct nodes, or a `Replicas` policy.
@@ -493,7 +537,10 @@ class Located(TableLocator):
             self._replicas(table, n)  # raises PolicyError if the nodes cannot satisfy it
         else:
             n = table.check_wanted(n)
-        found = np.empty((1, table.live_count), dtype=np.uint32)
+        count = table.live_count
+        if isinstance(n, int) and limit is not None:
+            count = min(count, n + limit)
+        found = np.empty((1, count), dtype=np.uint32)
         self._keyed(table.lookup_replicas)(columns.Column([key]), found, 0, 1)
         order = [table.nodes[position] for position in found[0].tolist()]
         if isinstance(n, topology.Replicas):
@@ -576,15 +623,8 @@ class Located(TableLocator):
     def _keep(self, table: typing.Any, key: typing.Any, policy: topology.Replicas) -> Placing:
         is_placer = hasattr(table, "state")  # a ring that skips nodes is one too
         placing = (_on_placer if is_placer else self._placing)(table, policy)
-        self._remember(table, key, placing)
+        remember(table, key, placing)
         return placing
-
-    def _remember(self, table: typing.Any, key: typing.Any, value: typing.Any) -> None:
-        """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
-        policies: dict[typing.Any, typing.Any] = table.policies
-        while len(policies) >= limits.POLICIES_CACHED_MAX:
-            policies.pop(next(iter(list(policies)), None), None)
-        policies[key] = value
 
     def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         """The kernel that finds the first `n` distinct nodes for such a column."""
@@ -636,10 +676,8 @@ class Located(TableLocator):
 
         Returns positions in `nodes`. See `ringleader.placement.assign_bounded`.
         """
-        from ringleader.placement.bounded import assign_bounded
-
         locator: typing.Any = self  # subclasses have the other methods of a Locator
-        return assign_bounded(locator, keys, c, out, threads)
+        return bounded.assign_bounded(locator, keys, c, out, threads)
 
     def __reduce__(self) -> tuple[typing.Any, ...]:
         kind: typing.Any = type(self)
@@ -648,8 +686,47 @@ class Located(TableLocator):
 
 def _on_placer(table: typing.Any, policy: topology.Replicas) -> Placing:
     table.check_wanted(1)
-    rule = policy.rule(table.nodes, exclusion.live_flags(table))
+    if exclusion.is_skipping(table):
+        rule = _zones_of(table.state.table).rule(policy, table.state.positions)
+    else:
+        rule = policy.rule(table.nodes, exclusion.live_flags(table))
     return kernels.replicas.PlacerReplicas(table, rule)
+
+
+def _zones_of(table: typing.Any) -> zones.Zones:
+    found: zones.Zones | None = table.policies.get("zones")
+    if found is None:
+        found = zones.Zones(table.nodes, exclusion.live_flags(table))
+        remember(table, "zones", found)
+    return found
+
+
+def remember(table: typing.Any, key: typing.Any, value: typing.Any) -> None:
+    """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
+    policies: dict[typing.Any, typing.Any] = table.policies
+    while len(policies) >= limits.POLICIES_CACHED_MAX:
+        policies.pop(next(iter(list(policies)), None), None)
+    policies[key] = value
+
+
+class _PossiblePolicy:
+    """What `allow_fewer` makes of a policy: no more replicas than each datacenter has nodes for.
+
+    If none of its datacenters has a node, it stays as it is, and so raises its error later.
+    """
+
+    nbytes = 0
+
+    def __init__(self, table: typing.Any, policy: topology.Replicas) -> None:
+        if policy.by_dc is None:
+            self.policy = type(policy)(min(policy.total, table.live_count), policy.spread)
+            return
+        if exclusion.is_skipping(table):
+            there = _zones_of(table.state.table).left(policy.by_dc, table.state.positions)
+        else:
+            there = _zones_of(table).left(policy.by_dc, ())
+        counts = {dc: min(count, there[dc]) for dc, count in policy.by_dc.items() if there[dc]}
+        self.policy = type(policy)(counts, policy.spread) if counts else policy
 
 
 def heading(locator: object, names: Sequence[str]) -> str:
@@ -691,6 +768,16 @@ def swapped(nodes: tuple[Node, ...], node: Node) -> tuple[Node, ...]:
     return (*nodes[:at], node, *nodes[at + 1 :])
 
 
+def differences(
+    old: Iterable[Node], new: Sequence[Node]
+) -> tuple[list[str], list[Node], list[Node]]:
+    """The names that `new` lacks, its nodes with other properties, and its further nodes."""
+    before = {node.name: node for node in old}
+    changed = [node for node in new if before.get(node.name, node) != node]
+    added = [node for node in new if before.pop(node.name, None) is None]
+    return list(before), changed, added
+
+
 def checked_names(names: object) -> list[typing.Any]:
     """Convert names of nodes to a list. `found_position` checks each name.
 
@@ -722,7 +809,7 @@ def check_owners_only(n: object, what: str) -> None:
 
 def position_of(nodes: tuple[typing.Any, ...], name: str) -> tuple[int, bool]:
     """Position of the node of this name (or where it would be inserted), and whether it exists."""
-    position = bisect_left(nodes, name, key=lambda node: node.name)
+    position = bisect_left(nodes, name, key=_NAME)
     return position, position < len(nodes) and nodes[position].name == name
 
 

@@ -29,7 +29,7 @@ MAGIC = b"RLMR"
 _INT_KEYS = (None, "bytes", "text")
 
 
-def save_mapped(ring: locator.Locator, path: str | os.PathLike[str]) -> None:
+def save_mapped(ring: locator.BasicLocator, path: str | os.PathLike[str]) -> None:
     """Write the present state of a ring as a file that `open_mapped` and C programs can map.
 
     The file has the ring's points, its index and the names of its nodes. It has no weights, zones

@@ -138,6 +138,10 @@ class MemberPlacer(CopyMixin, PlacerLocator):
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
 
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        if nodes != self.nodes:
+            self._rebuild(nodes)
+
     def _swap(self, node: Node) -> None:
         self._rebuild(swapped(self.nodes, node))
 

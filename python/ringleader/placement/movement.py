@@ -23,7 +23,7 @@ from ringleader import kernels
 from ringleader.errors import NodeNotFound, NodeTypeError, PolicyTypeError, SpaceError, nearest
 from ringleader.forks import cached_property
 from ringleader.keys import KeyColumn, as_column
-from ringleader.placement.locator import Locator
+from ringleader.placement.locator import BasicLocator
 from ringleader.placement.node import Node
 from ringleader.placement.plan import Plan, make_plan
 from ringleader.placement.ranges import (
@@ -109,8 +109,8 @@ class KeyMovement:
 
 
 def moved(
-    a: Locator,
-    b: Locator,
+    a: BasicLocator,
+    b: BasicLocator,
     keys: KeyColumn,
     policy: Replicas | int | None = None,
     *,

@@ -44,7 +44,7 @@ def _of_every_row(lookup: Lookup, keys: Container, nulls: Nulls) -> Positions:
             column.mark_nulls(positions if positions.ndim == 2 else positions[:, np.newaxis])
             return positions
     keys = keys.rows()
-    if isinstance(keys.keys, np.ma.MaskedArray) and keys.keys.dtype.kind in "iuS":
+    if isinstance(keys.keys, containers.ma.MaskedArray) and keys.keys.dtype.kind in "iuS":
         positions = lookup(recognise(keys.keys.data))
         positions[np.flatnonzero(keys.nulls())] = NO_NODE
         return positions
@@ -103,9 +103,9 @@ def named(lookup: Lookup, names: Sequence[str], keys: Any, to: Library | None, n
         present = codes != -1
         codes, index = codes[present], None if index is None else index[present]
     if len(names) > (len(codes) if kind == "numpy" else limits.CATEGORIES_MAX):
-        used = np.unique(codes[codes != -1])
+        present = codes != -1
+        used, codes[present] = np.unique(codes[present], return_inverse=True)
         names = [names[position] for position in used.view(np.uint32).tolist()]
-        codes = np.where(codes == -1, -1, np.searchsorted(used, codes)).astype(np.int32)
     names = list(names)
     if kind == "numpy":
         return np.array([*names, None], dtype=object)[codes]

@@ -415,6 +415,14 @@ def with_node(staged: Staged, node: Node) -> Staged:
     return replace(staged, nodes=nodes)
 
 
+def with_nodes(staged: Staged, nodes: tuple[Node, ...]) -> Staged:
+    if len(nodes) > limits.PARTITION_NODES_MAX:
+        raise LimitError(
+            f"{len(nodes)} nodes are too many; at most {limits.PARTITION_NODES_MAX} are allowed"
+        )
+    return replace(staged, nodes=nodes)
+
+
 def without_node(staged: Staged, name: str) -> Staged:
     position = found_position(staged.nodes, name)
     return replace(staged, nodes=staged.nodes[:position] + staged.nodes[position + 1 :])

@@ -69,6 +69,7 @@ from ringleader.placement.partition_table import (
     next_table,
     report_of,
     with_node,
+    with_nodes,
     with_weight,
     without_node,
 )
@@ -506,6 +507,9 @@ class Partitions(CopyMixin, PlacerLocator):
             nodes = self._staged.nodes
             at = found_position(nodes, node.name)
             self._staged = replace(self._staged, nodes=(*nodes[:at], node, *nodes[at + 1 :]))
+
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        self._staged = with_nodes(self._staged, nodes)
 
     def _update(self, name: str, changes: dict[str, Any]) -> None:
         nodes, built = self._staged.nodes, self._built

@@ -111,6 +111,9 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
         nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
         return spaces.Ranges(self.space, nodes, tokens, owners)
 
+    def _table_replaced(self) -> None:
+        self._tables_without = None  # they would keep the old table alive
+
     def _drain(self, positions: frozenset[int]) -> kernels.ring.Table:
         return self.table.without(positions)
 

@@ -355,6 +355,12 @@ class Rendezvous(CopyMixin, SampledLocator):
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
 
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        if nodes != self.nodes:
+            for node in nodes:
+                self._check_weight(node)
+            self._adopt(nodes, self._salts_of([node.name.encode() for node in nodes]))
+
     def _swap(self, node: Node) -> None:
         self._check_weight(node)
         self._adopt(swapped(self.nodes, node), self._salts)

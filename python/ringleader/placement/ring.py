@@ -31,6 +31,7 @@ from ringleader.errors import (
 )
 from ringleader.placement.located import (
     checked_names,
+    differences,
     found_position,
     heading,
     joined,
@@ -153,9 +154,9 @@ class HashRing(PointRing):
     takes longer than changing a hashed ring, especially the first time. A replica policy can make
     both building and changing slower.
 
-    **Memory**: a ring takes 29 to 38 bytes per point. After its first change it takes twice as
-    much, because it keeps a buffer for the next change. A balanced ring without a policy then also
-    keeps about 60 bytes per point of working data for balancing.
+    **Memory**: a ring takes 29 to 38 bytes per point. A change takes twice as much while it runs.
+    A ring of up to 128 MiB keeps that second buffer, which makes the next change faster. After a
+    change, a balanced ring without a policy also keeps about 60 bytes per point of working data.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: a name is given twice, or a node is
@@ -362,6 +363,26 @@ class HashRing(PointRing):
         """
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
+
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        gone, changed, added = differences(self.nodes, nodes)
+        if not (gone or changed or added):
+            return
+        counts = _counts_of(nodes, self.vnodes)
+        _checked_points(sum(counts))
+        if self._placement == "hashed":
+            self._build(*resolve_hash(self.hash, self.seed), nodes, counts)
+            return
+        draft = HashRing.copy(self)
+        for name in gone:
+            position = found_position(draft.nodes, name)
+            draft._balance(_without(draft.nodes, position), position)
+        for node in changed:
+            (draft._relabel if draft.node(node.name).weight == node.weight else draft._swap)(node)
+        for node in added:
+            members = joined(draft.nodes, [node])
+            draft._balance(members, position_of(members, node.name)[0])
+        self._adopt(draft)
 
     def _swap(self, node: Node) -> None:
         table = self.table

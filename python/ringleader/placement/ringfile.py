@@ -26,11 +26,11 @@ does not have. To keep such a locator, save it with `to_bytes`.
 from __future__ import annotations
 
 import inspect
-from importlib import import_module
 from os import PathLike
 from pathlib import Path
 from typing import Any
 
+from ringleader._internal.lazy import import_module
 from ringleader._internal.text import decoded
 from ringleader.errors import FormatError, RingleaderError, VersionError, nearest
 from ringleader.placement.locator import Locator

@@ -7,6 +7,7 @@ the same nodes. The mapping is shuffle sharding v1 (docs/formats/placement.md).
 from __future__ import annotations
 
 import operator
+import warnings
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from itertools import accumulate
@@ -35,6 +36,11 @@ from ringleader.placement.snapshot import Snapshot
 from ringleader.placement.values import checked_int
 
 _MASK = 2**64 - 1
+SPREADS = ("even-zone", "node")
+
+
+class SmallZoneWarning(UserWarning):
+    """Spreading subsets over the zones gives one zone over twice the keys that it weighs."""
 
 
 def _tenant_mask(tenant_hash: int) -> int:
@@ -80,6 +86,10 @@ class Subset(PlacerLocator):
     def update_node(self, name: str, **changes: Any) -> NoReturn:
         """Refuse the change, with `MisuseError`. Change the node in the fleet instead."""
         raise MisuseError("a subset never changes; change the node in the fleet of ShuffleShards")
+
+    def set_nodes(self, nodes: Any) -> NoReturn:
+        """Refuse the change, with `MisuseError`. Change the nodes of the fleet instead."""
+        raise MisuseError("a subset never changes; change the nodes of the fleet of ShuffleShards")
 
     def copy(self) -> Subset:
         """Return the subset itself, because it never changes."""
@@ -136,14 +146,17 @@ class Overlap:
 class _Fleet:
     """One table of the fleet, with the kernel's state for it and the subsets that were made."""
 
-    def __init__(self, table: Any, hasher: tuple[int, int, int]) -> None:
+    def __init__(self, table: Any, hasher: tuple[int, int, int], spread: str) -> None:
         self.table, self.nodes = table, tuple(table.nodes)
         self.names: tuple[str, ...] = tuple(table.names)
         self.subsets: dict[tuple[int, int], Subset] = {}
+        self.checked_sizes: set[int] = set()
         zones: dict[tuple[str, str], list[int]] = {}
         for position, node in enumerate(self.nodes):
             if node.weight > 0:
-                zones.setdefault((node.dc, node.zone), []).append(position)
+                place = ("", "") if spread == "node" else (node.dc, node.zone)
+                zones.setdefault(place, []).append(position)
+        self.zones = zones
         live = [position for zone in zones.values() for position in zone]
         if not live:
             raise EmptyRingError("the fleet has no node with a positive weight; add one")
@@ -152,6 +165,32 @@ class _Fleet:
         weights = [self.nodes[at].weight for at in live]
         starts = [0, *accumulate(map(len, zones.values()))]
         self.state = kernels.shuffle.State(*hasher, salts.tolist(), weights, live, starts)
+
+    def small_zones(self, size: int) -> dict[tuple[str, str], str]:
+        """The zones that are sure to get over twice their share of the keys, each with a message.
+
+        Every subset has the nodes of the complete rounds, whatever they weigh.
+        """
+        zones, rounds = self.zones, 0
+        if size == self.live_count:  # no rule has a choice
+            return {}
+        while sum(min(len(zone), rounds + 1) for zone in zones.values()) <= size:
+            rounds += 1
+        found, whole = {}, sum(node.weight for node in self.nodes)
+        for (dc, name), zone in zones.items():
+            keys = min(len(zone), rounds) / size
+            weight = sum(self.nodes[at].weight for at in zone) / whole
+            if keys > 2 * weight:
+                where = (f"zone {name!r}" if name else "the nodes without a zone") + (
+                    f" in datacenter {dc!r}" if dc else ""
+                )
+                found[dc, name] = (
+                    f"every subset of {size} has a node of {where}, such as "
+                    f"{self.names[zone[0]]!r}, so {weight:.2%} of the weight gets at least "
+                    f"{keys:.0%} of the keys; give these nodes another zone, or pass "
+                    'spread="node", which follows the weights alone'
+                )
+        return found
 
 
 class ShuffleShards:
@@ -164,8 +203,8 @@ class ShuffleShards:
         'gpu-1'
 
     - A subset depends only on the tenant, the nodes and the settings.
-    - It is spread evenly over the zones. No zone has two nodes more in it than another zone, unless
-      all nodes of that other zone are in it.
+    - By default, it is spread evenly over the zones. No zone has two nodes more in it than another
+      zone, unless all nodes of that other zone are in it.
     - Adding, removing or reweighting a node replaces at most one node of a subset, and it is that
       node which comes or goes. A larger size only adds nodes.
     - A key moves only if its node leaves the subset, or to a node that joins the subset.
@@ -175,29 +214,40 @@ class ShuffleShards:
     has them all.
 
     Any number of threads may look up keys while another thread changes the fleet. Finding a subset
-    takes O(nodes) for a small `size`. A pickle holds the fleet as it is at that moment.
+    takes O(nodes) for a small `size`. Recent subsets are cached, so a retry does not pay that
+    again. A pickle holds the fleet as it is at that moment.
 
     Args:
         fleet: a locator, such as a `HashRing` or a live ring. Only its nodes matter, and its
             changes take effect at once. You can also pass names, `Node` objects, or a mapping of
             names to weights. Then change the nodes through the attribute `fleet`.
         size: the number of nodes of a tenant. Each lookup can name another size.
+        spread: with "even-zone", zones come before weights. So a node that is alone in its zone
+            can be in every subset, and the first lookup then issues a `SmallZoneWarning`. With
+            "node", only the weights count, and a subset may lie in a single zone.
         hash, seed: as in `HashRing`, for tenants and for keys. If tenants choose their own names,
             use siphash13 with a secret seed, so that nobody can aim at another tenant's nodes.
 
     Raises:
-        SettingError, SettingTypeError: `size` is below 1, or the hash or the seed is invalid.
+        SettingError, SettingTypeError: `size` is below 1, or another setting is invalid.
         DuplicateNode, NodeError, NodeTypeError, WeightError: a node is invalid. See `Node`.
     """
+
+    _spread = SPREADS[0]  # also of pickles that lack it
+    _warned: frozenset[tuple[str, str]] = frozenset()
 
     def __init__(
         self,
         fleet: Located | Iterable[str | Node] | Mapping[str, float],
         size: int,
         *,
+        spread: str = "even-zone",
         hash: str = "xxh3",
         seed: int = 0,
     ) -> None:
+        if not isinstance(spread, str) or spread not in SPREADS:
+            raise SettingError(f"spread={spread!r} is not one of {', '.join(SPREADS)}")
+        self._spread = spread
         self._size, self._hasher = _checked_size(size), resolve_hash(hash, seed)
         self._hash, self._seed = hash, operator.index(seed)
         if isinstance(fleet, Snapshot):
@@ -220,20 +270,38 @@ class ShuffleShards:
         """The number of nodes of a tenant, unless a lookup names another."""
         return self._size
 
+    @property
+    def spread(self) -> str:
+        """How a subset is spread: "even-zone" or "node"."""
+        return self._spread
+
     def __repr__(self) -> str:
-        return f"<{heading(self, self.names)}, size={self._size}>"
+        spread = "" if self._spread == SPREADS[0] else f", spread={self._spread!r}"
+        return f"<{heading(self, self.names)}, size={self._size}{spread}>"
 
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_latest": None}
 
-    def _now(self) -> _Fleet:
-        table, latest = self._fleet.table, self._latest
-        if latest is None or latest.table is not table:
-            latest = self._latest = _Fleet(table, self._hasher)
-        return latest
+    def _now(self, table: Any, size: int | None) -> tuple[_Fleet, int]:
+        """The state for a table of the fleet, and the number of nodes of a subset in it."""
+        now = self._latest
+        if now is None or now.table is not table:
+            now = self._latest = _Fleet(table, self._hasher, self._spread)
+        size = self._size if size is None else _checked_size(size)
+        if size > now.live_count:
+            size = now.live_count
+        if size not in now.checked_sizes:
+            now.checked_sizes.add(size)
+            for zone, message in now.small_zones(size).items():
+                if zone not in self._warned:
+                    self._warned |= {zone}
+                    warnings.warn(message, SmallZoneWarning, stacklevel=3)
+        return now, size
 
-    def _asked(self, size: int | None) -> int:
-        return self._size if size is None else _checked_size(size)
+    def _order(self, table: Any, tenant: Key, key: Key, size: int | None) -> list[str]:
+        """The names of the tenant's nodes in this table, in the order of the key's replicas."""
+        now, size = self._now(table, size)
+        return [now.names[at] for at in now.state.order(tenant, key, size)]
 
     def _hashes(self, keys: KeyColumn, threads: int) -> NDArray[np.uint64]:
         return hash_column(keys, self._hash, self._seed, threads=threads)
@@ -250,13 +318,12 @@ class ShuffleShards:
             SettingError, SettingTypeError: `size` is below 1, or not an int.
             EmptyRingError: no node has a positive weight.
         """
-        now = self._now()
-        hashed, size = now.state.hash(tenant), min(self._asked(size), now.live_count)
+        now, size = self._now(self._fleet.table, size)
+        hashed = now.state.hash(tenant)
         subset = now.subsets.get((hashed, size))
         if subset is None:
-            row = np.empty((1, size), np.uint32)
-            now.state.subsets(np.array([hashed], np.uint64), row)
-            nodes = sorted((now.nodes[at] for at in row[0].tolist()), key=lambda node: node.name)
+            positions = now.state.order(tenant, b"", size)
+            nodes = sorted((now.nodes[at] for at in positions), key=lambda node: node.name)
             subset = Subset(tuple(nodes), self._hasher, _tenant_mask(hashed))
             if len(now.subsets) >= limits.SUBSETS_CACHED_MAX:
                 now.subsets.clear()
@@ -282,14 +349,17 @@ class ShuffleShards:
         Raises:
             EmptyRingError: all nodes of the subset are excluded.
         """
-        now = self._now()
-        name = now.names[now.state.owner(tenant, key, min(self._asked(size), now.live_count))]
+        now, size = self._now(self._fleet.table, size)
+        name = now.names[now.state.owner(tenant, key, size)]
         if exclude is None:
             return name
         names = names_in(exclude)
         if name not in names:
             return name
-        return self.subset(tenant, size=size).get_node(key, exclude=names)
+        for position in now.state.order(tenant, key, size):
+            if now.names[position] not in names:
+                return now.names[position]
+        raise EmptyRingError(f"all {size} nodes of the subset are excluded; exclude fewer")
 
     def lookup(
         self,
@@ -309,8 +379,8 @@ class ShuffleShards:
         Raises:
             ColumnError: the columns differ in length.
         """
-        now, flags = self._now(), None
-        used = min(self._asked(size), now.live_count)
+        now, used = self._now(self._fleet.table, size)
+        flags = None
         if exclude is not None:
             flags = np.zeros(len(now.names), np.uint8)
             flags[list(positions_of(self._fleet, now.table, names_in(exclude)))] = 1
@@ -336,17 +406,16 @@ class ShuffleShards:
         The first n positions of a row are the subset of size n. If the fleet has too few nodes,
         each row ends with `NO_NODE`. `out` and `threads` are those of a locator's `lookup`.
         """
-        return _subsets(
-            self._now(), self._hashes(tenants, threads), self._asked(size), out, threads
-        )
+        now, _ = self._now(self._fleet.table, size)
+        width = self._size if size is None else _checked_size(size)
+        return _subsets(now, self._hashes(tenants, threads), width, out, threads)
 
     def overlap(self, tenants: KeyColumn, *, size: int | None = None) -> Overlap:
         """Count how many nodes each two of these tenants share. A repeated tenant counts once.
 
         The time is proportional to the number of pairs that share a node.
         """
-        now = self._now()
-        used = min(self._asked(size), now.live_count)
+        now, used = self._now(self._fleet.table, size)
         subsets = _subsets(now, np.unique(self._hashes(tenants, 1)), used, None, 1)
         per_node = np.bincount(subsets.ravel(), minlength=len(now.names)).astype(np.int64)
         return Overlap(len(subsets), tuple(kernels.shuffle.overlaps(subsets)), now.names, per_node)

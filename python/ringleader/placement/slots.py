@@ -368,6 +368,15 @@ class RedisSlots(CopyMixin, PlacerLocator):
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
 
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        old = self.nodes
+        if [(it.name, it.weight) for it in nodes] != [(it.name, it.weight) for it in old]:
+            positions = {node.name: position for position, node in enumerate(nodes)}
+            places = np.array([positions.get(node.name, -1) for node in old], np.int64)
+            self._reshard(nodes, places[self._owners.astype(np.int64)])
+        elif nodes != old:
+            self._settle(nodes, self._owners)
+
     def _swap(self, node: Node) -> None:
         self._reshard(swapped(self.nodes, node), self._owners.astype(np.int64))
 

@@ -36,6 +36,7 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
+    remember,
     swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
@@ -276,7 +277,7 @@ class TokenRing(PointRing):
         if rows is None:
             ranges = self._ranges(table, n)
             rows = _Rows((ranges.ends ^ FLIP).view(np.int64), ranges.owners)
-            self._remember(table, key, rows)
+            remember(table, key, rows)
         found: NDArray[np.uint32] = rows.owners[rows.ends.searchsorted(tokens) % len(rows.ends)]
         return found
 
@@ -410,6 +411,11 @@ class TokenRing(PointRing):
         """
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
+
+    def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
+        if nodes != self.nodes:
+            given = self._given
+            self._settle(nodes, {it.name: given[it.name] for it in nodes if it.name in given})
 
     def _swap(self, node: Node) -> None:
         self._settle(swapped(self.nodes, node), self._given)
