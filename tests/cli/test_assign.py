@@ -26,7 +26,7 @@ from ringleader.cli.files.paths import Input
 from ringleader.cli.files.reading import ReadOptions
 from ringleader.cli.files.sinks import WriteOptions, open_sink
 from ringleader.cli.files.source import read_batches
-from ringleader.cli.rings.assign import parse_nodes
+from ringleader.cli.rings.node_lists import parse_nodes
 from ringleader.errors import NodeError, WeightError
 from ringleader.placement import Node
 

@@ -46,7 +46,7 @@ def read_lines(stream: InputStream, how: ReadOptions) -> Iterator[Piece]:
             _note_blank(f"{stream.name}: line {numbers[blanks[0]]}", how)
         done += len(keys)
         where = row_namer(f"{stream.name}: line", numbers[skipped:])
-        written = "text" if how.typed else "bytes"
+        written = "text" if how.typed or how.uuids else "bytes"
         yield Piece("key", keys[skipped:], where, written=written, untyped=True)
 
 

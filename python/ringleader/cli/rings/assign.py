@@ -25,12 +25,13 @@ from ringleader.cli.files.sinks import Sink, WriteOptions, check_output, open_si
 from ringleader.cli.files.source import Batch, read_batches
 from ringleader.cli.files.streams import FORMATS
 from ringleader.cli.progress import Bar, working
+from ringleader.cli.rings.node_lists import parse_nodes, read_nodes
 from ringleader.cli.words import PATH
-from ringleader.errors import SettingError, WeightError
+from ringleader.errors import SettingError
 from ringleader.hashing import HASHES
 from ringleader.keys import Uuids, uuid_keys
 from ringleader.limits import THREADS_MAX
-from ringleader.placement import HashRing, IntKeyWarning, Locator, Node, load_locator
+from ringleader.placement import HashRing, IntKeyWarning, Locator, load_locator
 
 #: With more nodes than this, the final table shows only the fullest and the emptiest.
 TABLE_ROWS_MAX = 40
@@ -78,44 +79,32 @@ def _check_apart(inputs: list[Input], output: str) -> None:
         raise SettingError(f"{output}: the output file is also the input file")
 
 
-def parse_nodes(text: str) -> list[Node]:
-    """Parse a list of nodes with optional weights, such as `a,b=2,c=0.5`.
-
-    Raises:
-        WeightError, NodeError, LimitError: a name or a weight is invalid.
-    """
-    nodes = []
-    for item in text.split(","):
-        name, equals, weight = item.strip().rpartition("=")
-        if not equals:
-            nodes.append(Node(weight))
-            continue
-        try:
-            value = float(weight)
-        except ValueError:
-            raise WeightError(f"node {name!r}: the weight {weight!r} is not a number") from None
-        nodes.append(Node(name, value))
-    return nodes
-
-
 def ring_of(
     nodes: str | None,
+    nodes_file: str | None,
     ring: str | None,
     vnodes: int | None,
     hash: str | None,
     seed: int | None,
 ) -> Locator:
-    """Build a hash ring from `--nodes` and its settings, or load the one in the file `ring`.
+    """Build a hash ring from a list of nodes and its settings, or load the one in the file `ring`.
 
     Raises:
-        click.UsageError: there are both or neither, or there are settings and a file.
+        click.UsageError: there is not exactly one source, or a ring file with settings.
         RingleaderError, OSError: the ring cannot be made or read.
     """
-    if (nodes is None) == (ring is None):
-        raise click.UsageError("Give the nodes, with either --nodes a,b,c or --ring FILE.")
-    if nodes is not None:
+    if (nodes, nodes_file, ring).count(None) != 2:
+        raise click.UsageError(
+            "Give the nodes, with either --nodes a,b,c or --ring FILE or --nodes-file FILE."
+        )
+    if nodes is not None and os.path.isfile(nodes):
+        raise click.UsageError(
+            f"--nodes {nodes} names a file: read it with --nodes-file {nodes}. "
+            f"For one node of that name, write --nodes {nodes}=1."
+        )
+    if ring is None:
         return HashRing(
-            parse_nodes(nodes),
+            parse_nodes(nodes or "") if nodes_file is None else read_nodes(nodes_file),
             vnodes=160 if vnodes is None else vnodes,
             hash=hash or "xxh3",
             seed=0 if seed is None else seed,
@@ -124,7 +113,6 @@ def ring_of(
         raise click.UsageError(
             "--vnodes, --hash and --seed need --nodes; a ring file has its own settings."
         )
-    assert ring is not None
     return load_locator(ring)
 
 
@@ -148,7 +136,11 @@ def place(
     counts = np.zeros((len(ring), width), np.int64)
     done, begun = 0, time.monotonic()
     for batch in batches:
-        keys = batch.keys if uuids is None else uuid_keys(batch.keys, uuids, first=done)
+        keys = batch.keys
+        if uuids is not None:
+            if isinstance(keys, list):  # only files of text give lists, and those hold bytes
+                keys = [key.decode(errors="replace") for key in keys]
+            keys = uuid_keys(keys, uuids, first=done)
         if replicas is None:
             positions = ring.lookup(keys, threads=threads)[:, np.newaxis]
         else:
@@ -214,7 +206,17 @@ def _report(
 
 @click.command()
 @click.argument("keys", nargs=-1, required=True, type=PATH)
-@click.option("--nodes", metavar="A,B=2,...", help="Names of the nodes, with optional weights.")
+@click.option(
+    "--nodes",
+    metavar="A,B=2,...",
+    help="Names of the nodes, with optional weights, separated by commas, newlines or spaces.",
+)
+@click.option(
+    "--nodes-file",
+    type=PATH,
+    metavar="FILE",
+    help="Text file with a node on each line, as NAME or NAME=WEIGHT. A # begins a comment.",
+)
 @click.option("--ring", "ring_file", metavar="FILE", help="Ring file: TOML, or a saved ring.")
 @click.option(
     "--column", metavar="NAME", help="Column with the keys, or a nested field such as user.id."
@@ -315,6 +317,7 @@ def _report(
 def assign(
     keys: tuple[str, ...],
     nodes: str | None,
+    nodes_file: str | None,
     ring_file: str | None,
     replicas: int | None,
     output: str | None,
@@ -349,7 +352,7 @@ def assign(
         raise click.UsageError("--json and -o - both need standard output: give -o a file.")
     if options["uuids"] and options["key_type"]:
         raise click.UsageError("--uuids and --key-type both say how keys are hashed: give one.")
-    ring = ring_of(nodes, ring_file, vnodes, hash, seed)
+    ring = ring_of(nodes, nodes_file, ring_file, vnodes, hash, seed)
     # Check that there are enough nodes before anything is read.
     ring.lookup([]) if replicas is None else ring.lookup_replicas([], replicas)
     node_columns = (

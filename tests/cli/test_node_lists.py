@@ -1,0 +1,90 @@
+"""Lists of nodes on the command line and in files, and text that is no UUID."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from click.testing import Result
+
+from ringleader import Node
+from ringleader.cli.files import lines
+from ringleader.cli.rings.node_lists import parse_nodes
+from ringleader.errors import NodeError, RingleaderError
+
+Run = Callable[..., Result]
+Refused = Callable[..., str]
+KEYS = "".join(f"user:{number}\n" for number in range(50)).encode()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a,b=2,c#1",
+        "a b=2\tc#1",
+        "a\nb=2\nc#1",
+        "a,\nb=2,\nc#1,\n",
+        "\ufeff# caches, new\r\n\r\n  a  # the oldest\r\nb=2, c#1\r\n",
+    ],
+)
+def test_the_ways_to_write_a_list(text: str) -> None:
+    assert parse_nodes(text) == [Node("a"), Node("b", 2), Node("c#1")]
+
+
+def test_names_between_commas_may_have_spaces() -> None:
+    assert parse_nodes("rack 1,rack #2") == [Node("rack 1"), Node("rack #2")]
+
+
+@pytest.mark.parametrize(
+    "text", ["a 600", "a weight=2", "a = 2", "a 600\nb 300", "- a\n- b", '["a","b"]', "# none\n"]
+)
+def test_an_unclear_list_is_refused(text: str) -> None:
+    with pytest.raises(NodeError):
+        parse_nodes(text)
+
+
+def test_random_text_gives_nodes_on_single_lines_or_an_error() -> None:
+    rng = random.Random(1)
+    for _ in range(3000):
+        text = "".join(rng.choices('ab1.,=# \t\r\n["\0é\ufeff', k=rng.randrange(10)))
+        with suppress(RingleaderError):
+            assert all(set(node.name).isdisjoint(",\r\n") for node in parse_nodes(text))
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_of_nodes(run: Run, encoding: str) -> None:
+    Path("servers.txt").write_text("é\nb=2\n", encoding)
+    from_file = run("assign", "-", "--nodes-file", "servers.txt", "-o", "-", input=KEYS)
+    assert from_file.exit_code == 0
+    assert from_file.stdout == run("assign", "-", "--nodes", "é,b=2", "-o", "-", input=KEYS).stdout
+
+
+def test_mistakes_with_files(refused: Refused) -> None:
+    Path("servers.txt").write_bytes(b"a\nb 600\n")
+    Path("latin.txt").write_bytes(b"\xe9\n")
+    for options, said in (
+        ("--nodes servers.txt", "--nodes-file servers.txt"),
+        ("--nodes-file servers.txt", "servers.txt: line 2: 'b 600' has several words"),
+        ("--nodes-file latin.txt", "not text in UTF-8"),
+        ("--nodes-file absent.txt", "absent.txt"),
+        ("--nodes-file servers.txt --nodes a", "either"),
+    ):
+        assert said in refused("assign", "-", *options.split(), input=KEYS)
+
+
+@pytest.mark.parametrize("form", ["lines", "lines without pyarrow", "csv"])
+def test_text_of_16_bytes_is_no_uuid(
+    run: Run, refused: Refused, form: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if "without" in form:
+        monkeypatch.setattr(lines, "find_spec", lambda name: None)
+    head, options = (b"id\n", ["--column", "id"]) if form == "csv" else (b"", [])
+    command, good = (
+        ("assign", "-", "--nodes", "a,b", "--uuids", "text", *options),
+        b"f" * 32 + b"\n",
+    )
+    assert run(*command, "-o", "-", input=head + good).exit_code == 0
+    assert "'unknown-customer'" in refused(*command, input=head + good + b"unknown-customer\n")
