@@ -132,6 +132,45 @@ def test_a_broken_build_says_what_to_do() -> None:
     assert "pip install --force-reinstall ringleader" in said
 
 
+@needs_kernels
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [
+        ("ImportError('Interpreter change detected - this module can only', path='x')", "mod_wsgi"),
+        ("ImportError('module x does not support loading in subinterpreters')", "mod_wsgi"),
+        ("ImportError('failed to map segment from shared object', path='x')", "noexec"),
+        ("setattr(sys, 'frozen', True) or ModuleNotFoundError(name=name)", "froze"),
+        ("setattr(kernels, '__file__', 'a.zip/b/c') or ModuleNotFoundError(name=name)", "zip"),
+    ],
+)
+def test_a_kernel_that_cannot_be_loaded_names_the_cause(cause: str, advice: str) -> None:
+    said = output_of(
+        "from ringleader import kernels",
+        f"def refuse(name): raise {cause}",
+        "kernels.import_module = refuse",
+        "kernels.ring",
+    ).splitlines()[-1]
+    assert advice in said
+    assert "reinstall" not in said
+
+
+@needs_kernels
+def test_without_numpy_each_error_names_it() -> None:
+    said = output_of(
+        "class NoNumpy:",
+        "    def find_spec(name, *rest):",
+        "        if name == 'numpy': raise ModuleNotFoundError('No module named numpy', name=name)",
+        "sys.meta_path.insert(0, NoNumpy)",
+        "from ringleader import HashRing, Replicas, placement",
+        "ring = HashRing(['a'])",
+        "for use in (lambda: ring.lookup(['k']), lambda: ring.get_nodes('k', Replicas(1)),",
+        "            lambda: placement.Maglev, lambda: sys.modules['ringleader'].kernels.bounded):",
+        "    try: use()",
+        "    except Exception as error: print(error)",
+    ).splitlines()
+    assert ["numpy" in line and "reinstall" not in line for line in said] == [True] * 4
+
+
 def test_an_old_numpy_says_what_to_do() -> None:
     said = output_of(
         "sys.stderr.reconfigure(encoding='utf-8')",

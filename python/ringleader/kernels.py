@@ -161,13 +161,42 @@ def _refuse_old_numpy() -> None:
     """Check the version of NumPy, if anybody has imported it."""
     if sys.modules.get("numpy") is None:
         return
-    import numpy  # waits until another thread has finished importing it
-
+    numpy = import_module("numpy")  # waits until another thread has finished importing it
     if int(numpy.__version__.partition(".")[0]) < 2:
         raise BuildError(
             f"ringleader needs numpy ≥ 2, but {numpy.__version__} is installed: "
             'pip install "numpy>=2"'
         ) from None
+
+
+def _remedy(error: ImportError) -> str:
+    """What has kept a kernel from loading, and what to do about it."""
+    missing = (error.name or "") if isinstance(error, ModuleNotFoundError) else ""
+    if "interpreter" in str(error).lower() or "more than once per process" in str(error):
+        return (
+            "they and NumPy work in only one interpreter of a process, and this is another one; "
+            "give the application a process of its own, and with mod_wsgi also set "
+            "WSGIApplicationGroup %{GLOBAL}"
+        )
+    if missing and (getattr(sys, "frozen", False) or "__compiled__" in globals()):
+        return (
+            f"the tool that froze this application has left {missing} out; "
+            "tell it to include the packages ringleader and numpy completely"
+        )
+    if missing.partition(".")[0] == "numpy" or (not missing and "numpy" in str(error).lower()):
+        return 'this call needs a working NumPy: pip install "numpy>=2"'
+    if not os.path.isdir(os.path.dirname(__file__)):
+        return "Python cannot load compiled modules from a zip archive, so unpack ringleader"
+    if not missing and error.path:
+        return (
+            "the system refuses to load that file, which may have been built for another platform, "
+            "or lie on a file system that is mounted noexec"
+        )
+    return (
+        f"they are missing for Python {sys.version_info[0]}.{sys.version_info[1]} on this "
+        "platform; reinstall ringleader (pip install --force-reinstall ringleader), or set "
+        "RINGLEADER_PURE=1 to use the slow reference implementations"
+    )
 
 
 def _load(name: str) -> ModuleType:
@@ -182,9 +211,7 @@ def _load(name: str) -> ModuleType:
         if PURE:
             raise
         raise BuildError(
-            f"ringleader's compiled kernels cannot be imported ({error}); reinstall ringleader "
-            "(pip install --force-reinstall ringleader), or set RINGLEADER_PURE=1 to use "
-            "the slow reference implementations"
+            f"ringleader's compiled kernels cannot be imported ({error}); {_remedy(error)}"
         ) from error
     finally:
         _refuse_old_numpy()  # the kernel may have been the first to import it
@@ -265,7 +292,7 @@ class _SourceFinder:
     def find_spec(
         name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if name not in COMPILED:
+        if name not in COMPILED or not os.path.exists(_stem(name) + ".py"):  # as if frozen
             return None
         from importlib.util import spec_from_file_location
 
