@@ -56,6 +56,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "limits": set(),
     "_internal": set(),
     "_native": {"keys"},  # the stubs name the key types
+    "_pyinstaller": {"kernels"},
     "forks": set(),
     "_reference": {"forks"},
     "kernels": {"_native", "_reference"},
@@ -133,6 +134,7 @@ OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
+    "_pyinstaller": {"PyInstaller"},
     "polars": {"numpy", "polars"},
     "duckdb": {"duckdb", "pyarrow"},
     "spark": {"pyspark", "pyarrow"},

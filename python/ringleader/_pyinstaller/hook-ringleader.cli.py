@@ -1,0 +1,5 @@
+"""Tells PyInstaller that the command line imports each command by a computed name."""
+
+from PyInstaller.utils.hooks import collect_submodules
+
+hiddenimports = collect_submodules("ringleader.cli")
