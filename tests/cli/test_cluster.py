@@ -453,6 +453,7 @@ def test_status_of_nothing(run: Run, refused: Refused, tmp_path: Path, base_port
     assert set(seen) == {
         "nodes", "shards", "databases", "locks", "leaderless", "serving", "group_problems",
         "problems",
+        "warnings",
     }  # fmt: skip
     assert [node["alive"] for node in seen["nodes"]] == [False] * 3
     assert [shard["leader"] for shard in seen["shards"]] == [None]
