@@ -403,6 +403,7 @@ class Runtime:
         every(PEER_PING_SECONDS, self.user_sync.tick)
         every(PEER_PING_SECONDS, self.peers.tick)
         every(self.peers.check_seconds, self.peers.check)
+        every(PEER_PING_SECONDS, self._watch_leaders)
         self.turn.timer.set(1)
         self._raise_level_of_new_cluster()
         self.ready = True
@@ -451,7 +452,6 @@ class Runtime:
         if jumped_ms:
             self.logger.warning("the system's clock has jumped", ms=round(jumped_ms))
         self._watch_disk()
-        self.reachability.poll()
         self.snapshot_sender.poll()
         changed, sizes = self.registry.changed(), self.registry.sizes
         for replica in changed.values():
@@ -464,6 +464,11 @@ class Runtime:
             if replica.failed is not None:
                 self.router.remove(replica)
         self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
+
+    def _watch_leaders(self) -> None:
+        """Stay awake while the node may be cut off, so that its services notice that at once."""
+        if self.reachability.poll():
+            self.note_work()
 
     def _tick_agent(self) -> None:
         """Do the periodic membership work. An idle node in a settled cluster only reports."""

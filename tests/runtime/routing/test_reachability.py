@@ -54,8 +54,8 @@ def test_a_node_is_cut_off_until_it_has_reached_a_leader() -> None:
 
 def test_without_a_majority_even_a_leader_is_soon_cut_off(node: Node) -> None:
     node.heard = {"a2"}
-    assert node.cut_off_after(0.9) == []
-    assert node.cut_off_after(0.2) == [0, 9]
+    assert (node.cut_off_after(0.9), node.reachability.poll()) == ([], True)
+    assert (node.cut_off_after(0.2), node.reachability.poll()) == ([0, 9], False)
     node.heard, node.leaders[:2] = {"b", "a2"}, (None, None)
     assert node.cut_off_after(0) == [0, 9], "it waits for a leader"
     node.leaders[1] = "b"

@@ -42,10 +42,13 @@ class Reachability:
         self._leaderless_s = {0: -math.inf}
         self._minority_s: dict[int, float] = {}
 
-    def poll(self) -> None:
-        """Look at each database, so that the times of its outage are known."""
-        for database in (0, *self._router.shard_of_database):
-            self.is_cut_off(database)
+    def poll(self) -> bool:
+        """Look at each database, so that the times of its outage are known. Return whether the node
+        may soon be cut off from one."""
+        databases = (0, *self._router.shard_of_database)
+        return bool(
+            [it for it in databases if not self.is_cut_off(it) and it in self._leaderless_s]
+        )
 
     def is_cut_off(self, database: int = 0) -> bool:
         """Return whether the node is cut off from a database.

@@ -17,15 +17,12 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import Final, Protocol, final
+from typing import Protocol, final
 
 from ringleader.limits import CLIENTS_CHECKED_PER_TURN, SENTINEL_DOWN_S_MIN, SENTINEL_HOSTS_MAX
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.services.store.redis.cluster_info import ClusterInfo, NodeView
 from ringleader.services.store.redis.pubsub import PubSub, Subscriber
-
-#: A peer counts as gone after this many election timeouts. By then, a broken link is bypassed.
-_DOWN_TIMEOUTS: Final = 2
 
 
 class Session(Protocol):
@@ -96,8 +93,9 @@ class Sentinel:
 
     @property
     def down_after_s(self) -> float:
-        """The time for which a peer must not answer before subscribers are told."""
-        return max(_DOWN_TIMEOUTS * self._cluster.election_s, SENTINEL_DOWN_S_MIN)
+        """How long a peer must be silent or disconnected before subscribers are told. By then, a
+        broken link has its detour."""
+        return max(self._cluster.election_s, SENTINEL_DOWN_S_MIN)
 
     def own(self) -> NodeView:
         """Return this node."""
