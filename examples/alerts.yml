@@ -104,6 +104,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not reach {{ $labels.peer }}."
 
+      - alert: RingleaderDetour
+        expr: ringleader_peer_relays > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reaches {{ $labels.peer }} only through other nodes."
+
       - alert: RingleaderDiskLow
         expr: ringleader_disk_low == 1
         for: 1m

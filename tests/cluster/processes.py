@@ -271,8 +271,15 @@ class Cluster:
         wait_until((directory / "admin.key").exists, f"{name} has a map")
         end = words.index("--") if "--" in words else len(words)
         command = ("cluster", *words[:end], "--dir", str(directory), "--json", *words[end:])
+        return json.loads(self._run_at(name, command, codes))
+
+    def run(self, name: str, *words: str, codes: Sequence[int] = (0,)) -> str:
+        """What `ringleader WORDS` prints with the cluster file, on this node's machine."""
+        return self._run_at(name, (*words, "--config", str(self.config)), codes)
+
+    def _run_at(self, name: str, command: Sequence[str], codes: Sequence[int]) -> str:
         if self.network is None:
-            return json.loads(_run(*command, codes=codes))
+            return _run(*command, codes=codes)
         namespace = self.network.namespace(self.nodes[name].dc)
         done = subprocess.run(
             [*inside(namespace), sys.executable, "-m", "ringleader", *command],
@@ -282,7 +289,7 @@ class Cluster:
             check=False,
         )
         assert done.returncode in codes, done.stdout + done.stderr
-        return json.loads(done.stdout)
+        return done.stdout.decode()
 
     def healthy(self, name: str) -> Any:
         """The JSON of `cluster status`, as soon as it lists no problems."""

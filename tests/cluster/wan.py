@@ -81,6 +81,9 @@ class Link:
     loss: float = 0.0
     duplicate: float = 0.0
     down: bool = False
+    #: Bytes per second, or 0 for no limit. Packets that exceed it queue without end.
+    rate: float = 0.0
+    free_at: float = 0.0
 
 
 class Wan:
@@ -155,6 +158,12 @@ class Wan:
         """Lose this share of the packets in each direction."""
         for pair in ((a, b), (b, a)):
             self.links[pair].loss = share
+        self._tell([(a, b), (b, a)])
+
+    def limit(self, a: str, b: str, rate: float) -> None:
+        """Carry only this many bytes a second in each direction."""
+        for pair in ((a, b), (b, a)):
+            self.links[pair].rate = rate
         self._tell([(a, b), (b, a)])
 
     def cut(self, dc: str, *others: str) -> None:
@@ -259,6 +268,8 @@ class _Router:
             copies = 2 if link.duplicate and rng.random() < link.duplicate else 1
             for _ in range(copies):
                 due = time.monotonic() + link.delay
+                if link.rate:
+                    due = link.free_at = max(due, link.free_at) + len(packet) / link.rate
                 if link.jitter:
                     due += rng.random() * link.jitter
                 self.number += 1

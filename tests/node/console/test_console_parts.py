@@ -142,20 +142,25 @@ def test_messages_keep_their_bytes() -> None:
     [
         ("connection refused", set(), "c is down: connection refused"),
         ("no answer within 2 s", set(), "c hangs or is cut off"),
-        ("no answer within 2 s", {"c"}, "c runs, but this node cannot read its http_port"),
+        ("no answer within 2 s", {"c"}, "c runs, but this machine cannot read its http_port"),
         (gather.LATE, {"c"}, "c has not answered yet"),
     ],
 )
 def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], words: str) -> None:
     answers = {"a": status("a") | {"disk_short": True}, "b": status("b"), "c": why}
     answers["a"]["shards"][500]["role"] = "candidate"
-    now = finish(overview.summary(CONFIG, answers, {}, heard, None))
+    answers["b"]["peers"] = {"c": {"connected": True, "answers": "c" in heard}}
+    now = finish(overview.summary(CONFIG, answers, {}, None))
     assert now["problems"][0].startswith(words)
     assert "no leader for shard 500" in now["problems"][0]
     assert now["problem_count"] == 2
     assert now["problems"][1].startswith("a: the disk is nearly full")
     shards = now["shards"]
-    assert (shards["short"], shards["keys"], shards["shown"][0]["id"]) == (511, 1024, 500)
+    assert (shards["short"], shards["keys"], shards["shown"][0]["id"]) == (
+        511 * (not heard),
+        1024,
+        500,
+    )
     assert len(shards["shown"]) == overview.SHARDS_SHOWN
 
 

@@ -73,9 +73,7 @@ def test_histories_add_up_and_outlast_a_restart() -> None:
 def test_an_older_release_has_no_history_and_no_new_figures() -> None:
     status: Any = {"name": "a", "ready": True, "shards": []}
     assert history.parse(msgspec.json.encode(status), "a") == NodeHistory("a")
-    node = finish(overview.summary(CONFIG, dict.fromkeys("abc", status), {}, set(), None))["nodes"][
-        0
-    ]
+    node = finish(overview.summary(CONFIG, dict.fromkeys("abc", status), {}, None))["nodes"][0]
     assert {node[key] for key in (*figures.RESOURCES, "cpu")} == {None}
 
 

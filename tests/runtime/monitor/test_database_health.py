@@ -70,7 +70,7 @@ def test_a_database_without_a_majority_is_named() -> None:
     assert problem.endswith("no majority answers for database 7")
     assert not collect.is_serving(seen)
     assert "database 7" in probe(given["c"], Severity.UNHEALTHY)[0]
-    shown = finish(overview.summary(CONFIG, given, {}, set(), None))
+    shown = finish(overview.summary(CONFIG, given, {}, None))
     assert shown["problems"] == [problem]
 
 

@@ -9,6 +9,7 @@ import random
 import msgspec
 import pytest
 
+from ringleader.cli.cluster.status import next_steps
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.console import overview
 from ringleader.runtime.base.scheduler import finish
@@ -214,7 +215,7 @@ def test_an_older_release_is_judged_by_what_it_reports() -> None:
 
 
 def test_the_console_shows_no_shard_as_whole_while_a_replica_is_missing() -> None:
-    now = finish(overview.summary(CONFIG, answers(b=status("b", shards=[])), {}, set(), None))
+    now = finish(overview.summary(CONFIG, answers(b=status("b", shards=[])), {}, None))
     (shard,) = now["shards"]["shown"]
     assert (shard["state"], shard["faults"]) == ("short", {"b": "missing"})
 
@@ -224,7 +225,7 @@ def test_the_console_warns_of_a_process_near_its_cgroups_limit(
     used: int, limit: int, count: int
 ) -> None:
     near = status("b", resident_bytes=used, cgroup_memory_bytes=limit)
-    now = finish(overview.summary(CONFIG, answers(b=near), {}, set(), None))
+    now = finish(overview.summary(CONFIG, answers(b=near), {}, None))
     assert [it.startswith("b: ") and "cgroup" in it for it in now["warnings"]] == [True] * count
     assert not now["problems"]
 
@@ -232,7 +233,7 @@ def test_the_console_warns_of_a_process_near_its_cgroups_limit(
 def test_the_lag_of_a_dead_node_is_not_the_whole_log() -> None:
     given = answers(a=status("a", shard={"lag": {"b": 900, "c": 2}}), b="connection refused")
     assert collect.merge_statuses(CONFIG, given)["shards"][0]["lag"] == {"c": 2}
-    now = finish(overview.summary(CONFIG, given, {}, set(), None))
+    now = finish(overview.summary(CONFIG, given, {}, None))
     assert [node["lag"] for node in now["nodes"]] == [0, None, 2]
 
 
@@ -242,3 +243,18 @@ def test_a_state_keeps_its_bytes() -> None:
         b'{"disk_full":true,"replicas":{"faults":{"1":{"kind":"failed","why":"x"}},"leads":[2],'
         b'"behind":{"2":{"b":1.5}},"voters":{"2":[["a"]]}}}'
     )
+
+
+def test_a_leader_that_another_node_follows_is_not_denied() -> None:
+    cut = status("b") | {"peers": {"a": {"connected": False, "trouble": "timed out"}}}
+    cut["shards"] = [it | {"leader": None} for it in cut["shards"]]
+    near = status("c") | {"peers": {"a": {"connected": True, "answers": True}}}
+    seen = collect.merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
+    assert {shard["leader"] for shard in seen["shards"]} == {"a"}
+    (problem,) = seen["problems"]
+    assert problem.endswith("; b does not reach a directly, while c does")
+    assert not any("recover" in step for step in next_steps(seen))
+    near["peers"]["a"]["answers"] = False
+    seen = collect.merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
+    assert seen["leaderless"]
+    assert "recover" in next_steps(seen)[0]

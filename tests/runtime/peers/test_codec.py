@@ -420,7 +420,7 @@ def test_random_bytes(data: bytes) -> None:
     assert len(data) < c.HEAD_BYTES
 
 
-@given(st.sampled_from(range(9)), st.binary(max_size=60), st.binary(max_size=20), st.booleans())
+@given(st.sampled_from(range(17)), st.binary(max_size=60), st.binary(max_size=20), st.booleans())
 @settings(max_examples=300)
 def test_random_parts_under_a_good_checksum(
     kind: int, control: bytes, tail: bytes, introduced: bool

@@ -25,7 +25,8 @@ ASK_AGAIN_S = 0.2
 #: The other problems name their own remedies, or end by themselves.
 _NEXT_STEPS = {
     "no answer": "start the node, or check its network and its http_port. If it is lost for good, "
-    "use `ringleader cluster replace`, or `ringleader cluster recover` if no majority remains",
+    "use `ringleader cluster replace`",
+    "no status": "it runs, so check the network between this machine and its http_port",
     "disk hangs": "check the volume. The node recovers if the disk answers again. Otherwise, kill "
     "the node, and start it once the disk works",
     "failed": "remove the cause, such as a full disk or a lack of memory, and restart the node",
@@ -148,6 +149,8 @@ def next_steps(seen: dict[str, Any]) -> list[str]:
         faults = [it["faults"].get(node["name"]) for it in (*seen["shards"], *seen["databases"])]
         for kind, step in _NEXT_STEPS.items():
             if kind == state or (state == "degraded" and kind in faults):
+                if kind == "no answer" and seen["leaderless"]:
+                    step += ", or `ringleader cluster recover` if no majority remains"
                 names.setdefault(step, []).append(node["name"])
                 break
     return [f"next step for {', '.join(each)}: {step}" for step, each in names.items()]
@@ -190,7 +193,7 @@ def level_line(seen: dict[str, Any]) -> str:
 def state_of(node: dict[str, Any]) -> str:
     """Summarize a node's status in one or two words, such as "ready" or "no answer"."""
     if not node["alive"]:
-        return "no answer"
+        return "no status" if node["unseen"] else "no answer"
     if node["failed"]:
         return "failed"
     if node["waiting"]:
@@ -264,7 +267,7 @@ def shards_table(seen: dict[str, Any], contents: str) -> RenderableType:
         table.add_row(
             str(shard["id"]),
             f"{first}-{last}",
-            shard["leader"] or "none",
+            shard["leader"] or ("none" if shard["id"] in seen["leaderless"] else "unknown"),
             " ".join(
                 f"{name} ({shard['faults'][name]})" if name in shard["faults"] else name
                 for name in shard["replicas"]

@@ -38,12 +38,15 @@ def _figures(traffics: Sequence[Traffic]) -> dict[str, float | None]:
 def _shards(seen: Mapping[str, Any]) -> Steps[tuple[dict[str, Any], Counter[str]]]:
     """Return the shards' part of the overview, and each node's worst lag, in short steps."""
     alive = {node["name"] for node in seen["nodes"] if node["alive"]}
+    unseen = {node["name"] for node in seen["nodes"] if node["unseen"]}
+    leaderless = {*seen["leaderless"]}
     by_state: dict[str, list[dict[str, Any]]] = {"leaderless": [], "short": [], "whole": []}
     lag: Counter[str] = Counter()
     keys = size = 0
     for shard in seen["shards"]:
-        is_whole = not shard["faults"]
-        shard["state"] = "leaderless" if not shard["leader"] else "whole" if is_whole else "short"
+        is_whole = unseen.issuperset(shard["faults"])
+        is_led = shard["id"] not in leaderless
+        shard["state"] = "leaderless" if not is_led else "whole" if is_whole else "short"
         by_state[shard["state"]].append(shard)
         # A leader remembers the position of a dead replica, whose lag would hide all others.
         shard["lag"] = {name: entries for name, entries in shard["lag"].items() if name in alive}
@@ -68,7 +71,6 @@ def summary(
     config: ClusterConfig,
     answers: Mapping[str, LocalNodeStatus | str],
     traffics: Mapping[str, Traffic],
-    heard: set[str],
     changes: ClusterStatus | None,
 ) -> Steps[dict[str, Any]]:
     """Build the overview of the cluster from the statuses of its nodes, in short steps.
@@ -76,10 +78,9 @@ def summary(
     Args:
         answers: each node's status, or the reason why there is none.
         traffics: the traffic of each node that has answered.
-        heard: the nodes from which this node receives messages over peer connections.
         changes: the coordinator's status, if there is one.
     """
-    seen = yield from collect.merge_statuses_in_steps(config, answers, heard=heard)
+    seen = yield from collect.merge_statuses_in_steps(config, answers)
     shards, lag = yield from _shards(seen)
     roles = {node.name: node.state for node in changes.nodes} if changes else {}
     locks, nodes = seen["locks"], []
@@ -89,7 +90,7 @@ def summary(
         status: LocalNodeStatus = {} if isinstance(answer, str) else answer
         own = node["problems"]
         if isinstance(answer, str):
-            state = causes.absence(answer, name in heard)[0]
+            state = causes.absence(answer, node["unseen"])[0]
         else:
             role = roles.get(name)
             state = "trouble" if own else role if role and role != "down" else "up"
@@ -149,7 +150,7 @@ class Overview:
 
     async def make(self) -> dict[str, Any]:
         """Collect the current statuses, and return the overview as a dictionary for JSON."""
-        host, config, peers = self._host, self._host.config, self._host.peers
+        host, config = self._host, self._host.config
         question = partial(moves.status, host)
         asked = self._runner.spawn(self._changes.answer(question)) if config.epoch else None
         answers = await self.collector.answers(config.nodes)
@@ -159,10 +160,7 @@ class Overview:
             for name, answer in answers.items()
             if not isinstance(answer, str)
         }
-        heard = {name for name in peers.names if peers.answers(name)}
-        steps = summary(
-            config, answers, traffics, heard, None if isinstance(changes, str) else changes
-        )
+        steps = summary(config, answers, traffics, None if isinstance(changes, str) else changes)
         now, map = await self._runner.run(steps), host.agent_host.agent.map
         for database in now["databases"]:
             database["policy"] = figures.policy(map, database["group"])

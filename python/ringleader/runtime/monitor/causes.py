@@ -8,7 +8,7 @@ It is empty exactly if `assess` has found no problem.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Container, Generator, Iterable, Mapping
+from collections.abc import Collection, Generator, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -58,7 +58,7 @@ def absence(why: str, is_heard: bool) -> tuple[str, str, str]:
     if why == LATE:
         return "silent", "has not answered yet", "have not answered yet"
     if is_heard:
-        but = "but this node cannot read"
+        but = "but this machine cannot read"
         return "unseen", f"runs, {but} its http_port", f"run, {but} their http_port"
     if why.startswith("no answer") or why.endswith("no answer in time"):  # by HTTP, or by RPC
         return "silent", "hangs or is cut off", "hang or are cut off"
@@ -110,14 +110,14 @@ class _Merger:
             return f"datacenter {dcs.pop()} ({listed}) {one}"
         return f"{listed} {several}"
 
-    def find_outages(self, heard: Container[str]) -> None:
+    def find_outages(self) -> None:
         """Add one cause for all nodes that give no status, and one for each other outage."""
         absent: dict[tuple[str, str], dict[str, str]] = {}
         out: dict[str, list[str]] = {}
         for name, state in self.states.items():
             if isinstance(state, str):
                 why = state.removeprefix("no answer: ")
-                absent.setdefault(absence(why, name in heard)[1:], {})[name] = why
+                absent.setdefault(absence(why, name in self.health.unseen)[1:], {})[name] = why
                 continue
             own = (verdict.OUTAGE, verdict.DISK) if state.failed else (verdict.OUTAGE,)
             if texts := [it.text for it in self.health.nodes[name] if it.kind in own]:
@@ -126,11 +126,25 @@ class _Merger:
         for verbs, whys in absent.items():
             details = _some(why for why in whys.values() if why not in (LATE, DOWN))
             clauses.append(self.subject(whys, *verbs) + f": {details}" * bool(details))
+        clauses += self.unseen_links()
         if absent:
             self.new("; ".join(clauses), self.states.keys() - self.up.keys())
         for text, names in out.items():
             self.new(_each(names, text), names)
         self.gone = {name: cause for cause in self.causes for name in cause.nodes}
+
+    def unseen_links(self) -> list[str]:
+        """Say which nodes do not reach one that runs without giving a status, and which do."""
+        found: dict[tuple[str, str], list[str]] = {}
+        for name in (it for it in self.states if it in self.health.unseen):
+            cut = [n for n, it in self.up.items() if name in it.unreachable or name in it.detours]
+            if cut and (others := [it for it in self.up if it not in cut]):
+                words = self.subject(cut, "does", "do"), self.subject(others, "does", "do")
+                found.setdefault(words, []).append(name)
+        return [
+            f"{cut} not reach {verdict.format_shards(names)} directly, while {others}"
+            for (cut, others), names in found.items()
+        ]
 
     def is_broken(self, one: str, other: str) -> bool:
         """Return whether either of two nodes that answer has no connection to the other."""
@@ -165,7 +179,7 @@ class _Merger:
         if within:
             self.links = self.new(_some(within.values()), frozenset().union(*within))
 
-    def place_groups(self, heard: Container[str]) -> Generator[None, None, None]:
+    def place_groups(self) -> Generator[None, None, None]:
         """Charge each group that lacks a replica or a leader to the outage that explains it."""
         leaderless = set(self.health.leaderless)
         for at, (number, placed) in enumerate(self.health.groups.items() if self.causes else ()):
@@ -186,13 +200,14 @@ class _Merger:
             if not blamed:
                 continue
             sides = Counter(self.side.get(name) for name in placed if name not in self.gone)
-            if 2 * max(sides.values(), default=0) <= len(placed):
+            unseen = [name for name in placed if name in self.health.unseen]
+            if 2 * (max(sides.values(), default=0) + len(unseen)) <= len(placed):
                 effect = "no majority"
             else:
                 effect = "no leader" if number in leaderless else "degraded"
             if effect != "degraded":
                 self.stopped[number] = blamed[0]
-            elif all(name in heard and name not in self.up for name in blamed[0].nodes):
+            elif all(name in self.health.unseen for name in blamed[0].nodes):
                 continue  # the replicas may work, although their nodes give no status
             blamed[0].add(effect, [number])
 
@@ -202,6 +217,8 @@ class _Merger:
         if problem.kind in (LEADERLESS, LAGGING):
             peers = (it for it in self.up if it != name and self.is_broken(name, it))
             unheard = {number for it in peers for number in self.up[it].replicas.leads}
+            leaders = self.health.followed.items()
+            unheard |= {number for number, it in leaders if it in self.up[name].unreachable}
             return name in self.cut or {*problem.groups} <= unheard | self.stopped.keys()
         if problem.kind == verdict.LOCKED:
             causes = [self.stopped[it] for it in problem.groups if it in self.stopped]
@@ -246,7 +263,7 @@ class _Merger:
 
 
 def problems(
-    health: ClusterHealth, states: States, dcs: Mapping[str, str], heard: Container[str] = ()
+    health: ClusterHealth, states: States, dcs: Mapping[str, str]
 ) -> Generator[None, None, list[str]]:
     """Return one sentence for each cause of a cluster's problems, with those that stop clients
     first. The generator yields between short steps.
@@ -254,11 +271,10 @@ def problems(
     Args:
         health: what `verdict.assess` has made of `states`.
         dcs: the datacenter of each node.
-        heard: the nodes that are known to run, even if they give no status.
     """
     merger = _Merger(health, states, dcs)
-    merger.find_outages(heard)
+    merger.find_outages()
     yield from merger.find_partitions()
-    yield from merger.place_groups(heard)
+    yield from merger.place_groups()
     yield from merger.find_others()
     return [cause.sentence(health) for cause in merger.causes]

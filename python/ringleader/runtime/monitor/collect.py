@@ -3,7 +3,7 @@
     {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
                 "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
-                "problems", "warnings", "memory_bytes_max", "client_host"}],
+                "problems", "warnings", "memory_bytes_max", "client_host", "unseen"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
                  "bytes", "faults"}],
      "databases": [{"number", "group", "state", "replicas", "dcs", "leader", "keys", "bytes",
@@ -16,9 +16,10 @@
 `shards` has the shards of database 0, and only those count in a node's `shards`. `databases` has
 the others, as `databases.DatabaseStatus` describes them. A node's `leads` counts both.
 
-A shard's numbers come from its leader. If no leader answers, `leader` is None, and the numbers are
-those of its most advanced replica. `lag` is the number of entries that each other replica lacks,
-if that is known. `faults` has a word for each replica that has a problem; see
+A node is `unseen` if it does not answer, although another node hears it. A shard's numbers come
+from its leader. If no leader answers, they are those of its most advanced replica, and `leader` is
+the unseen node that a replica follows, or None. `lag` is the number of entries that each other
+replica lacks, if that is known. `faults` has a word for each replica that has a problem; see
 `verdict.ClusterHealth`. If a node does not answer, its `version`, `level` and `knows` are None.
 
 A node's `problems` make `ringleader status --check` fail; its `warnings` do not. `leaderless` has
@@ -36,7 +37,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Awaitable, Callable, Container, Generator, Mapping
+from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from typing import Any, TypeAlias
 
 import msgspec
@@ -148,6 +149,12 @@ async def collect_status(
             answers[node.name] = await fetch_status(node, seconds=seconds, get=get)
 
     await asyncio.gather(*map(ask_once, config.nodes))
+    if unseen := _unseen(answers):  # the others may have noticed by now that such a node is gone
+        for node in config.nodes:
+            if node.name not in unseen and not isinstance(answers[node.name], str):
+                asked.discard((node.name, node.host, node.http_port, node.peer_port))
+                del answers[node.name]
+        await asyncio.gather(*map(ask_once, config.nodes))
     epochs = {name: it.get("epoch", 0) for name, it in answers.items() if not isinstance(it, str)}
     newest = max(config.nodes, key=lambda node: epochs.get(node.name, 0))
     if epochs.get(newest.name, 0) > config.epoch:
@@ -179,10 +186,9 @@ def merge_statuses_in_steps(
     config: ClusterConfig,
     answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
-    heard: Container[str] = (),
 ) -> Generator[None, None, dict[str, Any]]:
     """Merge the nodes' answers into the status of the cluster. The generator yields between short
-    steps, so that a node's event loop can run it. `heard` has the nodes that are known to run."""
+    steps, so that a node's event loop can run it."""
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
     health, states = yield from _health(config, answers)
@@ -205,6 +211,7 @@ def merge_statuses_in_steps(
                 "peer_port": node.peer_port,
                 "http_port": node.http_port,
                 "alive": not isinstance(answer, str),
+                "unseen": node.name in health.unseen,
                 "ready": bool(status.get("ready")),
                 "failed": status.get("failed"),
                 "waiting": status.get("waiting"),
@@ -249,7 +256,7 @@ def merge_statuses_in_steps(
                 "id": shard_layout.number,
                 "slots": [shard_layout.slots.start, shard_layout.slots.stop - 1],
                 "replicas": list(shard_layout.replicas),
-                "leader": leader if leaders else None,
+                "leader": leader if leaders else health.followed.get(shard_layout.number),
                 "term": best.get("term", 0),
                 "commit": commit,
                 "applied": best.get("applied", 0),
@@ -265,7 +272,7 @@ def merge_statuses_in_steps(
     placed = {number: names for number, names in health.groups.items() if number != SHARDS_MAX}
     warnings = yield from host_warnings(config.nodes, placed, health.describe)
     dcs = {node.name: node.dc for node in config.nodes}
-    merged = yield from causes.problems(health, states, dcs, heard)
+    merged = yield from causes.problems(health, states, dcs)
     is_explained = bool(merged)
     for entry in nodes:
         if not entry["problems"] and locks and (why := locks["troubles"].get(entry["name"])):
@@ -332,12 +339,54 @@ def _health(
             groups[SHARDS_MAX] = (*groups.get(SHARDS_MAX, ()), name)
         yield
     database_of = {spec.number: number for number, spec in config.layout.databases.items()}
-    health = yield from verdict.assess(groups, states, database_of=database_of)
+    unseen = _unseen(answers)
+    followed = yield from _followed(config, groups, answers, unseen)
+    health = yield from verdict.assess(groups, states, None, database_of, unseen, followed)
     if SHARDS_MAX in health.leaderless and not all(
         isinstance(it, str) or it.replicas.checks_followers for it in states.values()
     ):
         health.leaderless.remove(SHARDS_MAX)  # an older release may lead it
     return health, states
+
+
+def _heard_by(status: LocalNodeStatus) -> set[str]:
+    """Return the peers that answer a node. An older release only says which are connected."""
+    peers = status.get("peers", {}).items()
+    return {name for name, it in peers if it.get("answers", it.get("connected"))}
+
+
+def _unseen(answers: Mapping[str, LocalNodeStatus | str]) -> set[str]:
+    """Return the nodes that give no status, although a node that does hears them."""
+    absent = {name for name, it in answers.items() if isinstance(it, str)}
+    statuses = (it for it in answers.values() if absent and not isinstance(it, str))
+    return absent.intersection(set().union(*map(_heard_by, statuses)))
+
+
+def _followed(
+    config: ClusterConfig,
+    groups: Mapping[int, Sequence[str]],
+    answers: Mapping[str, LocalNodeStatus | str],
+    unseen: set[str],
+) -> Generator[None, None, dict[int, str | None]]:
+    """Return the groups that an unseen node leads or may lead, as `ClusterHealth.followed`."""
+    if not unseen:
+        return {}
+    found: dict[int, str | None] = {SHARDS_MAX: None}  # no status names the leader of the map
+    for number, names in groups.items():
+        has_report = any(not isinstance(answers.get(name, ""), str) for name in names)
+        if not has_report and 2 * len(unseen.intersection(names)) > len(names):
+            found[number] = None
+    for status in answers.values():
+        if isinstance(status, str):
+            continue
+        leaders = {it.get("id", -1): it.get("leader") for it in status.get("shards", [])}
+        leaders |= {it["group"]: it["leader"] for it in status.get("databases", [])}
+        if config.cell is not None and (locks := status.get("locks")):
+            leaders[config.cell.number] = locks.get("leader")
+        heard = unseen & _heard_by(status)
+        found |= {number: leader for number, leader in leaders.items() if leader in heard}
+        yield
+    return found
 
 
 def _client_host(node: NodeConfig, answer: LocalNodeStatus | str) -> str:
@@ -358,7 +407,7 @@ def _locks(
     for name in config.cell.replicas:
         answer = answers.get(name, "")
         if isinstance(answer, str):
-            troubles[name] = "no answer"
+            troubles[name] = "no status" if name in health.unseen else "no answer"
         elif not (own := answer.get("locks")):
             source = "map" if config.epoch else "file"
             troubles[name] = f"it runs with a cluster {source} that gives it no replica"
@@ -383,7 +432,7 @@ def _locks(
             for node, host in hosts.items()
             if node.name in config.cell.replicas
         ),
-        "leader": best if leaders else None,
+        "leader": best if leaders else health.followed.get(config.cell.number),
         **{key: numbers.get(key) for key in ("term", "zxid", "znodes", "bytes", "sessions")},
         "troubles": troubles,
     }

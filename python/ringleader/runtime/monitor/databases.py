@@ -58,16 +58,18 @@ def database_status(
     # A deposed leader may still claim to lead, but then it is not connected to the others.
     leaders = [name for name, it in up.items() if group in it.replicas.leads]
     leader = min(leaders, key=lambda name: len(up[name].unreachable), default=None)
+    leader = leader or health.followed.get(group)
     reports = (up[name].databases.get(group) for name in (leader, *places) if name in up)
     best = next((it for it in reports if it and it.keys is not None), known)
     faults = health.unhealthy_replicas.get(group, {})
-    working = [place for name, place in places.items() if name not in faults]
+    broken = faults.keys() - {name for name in faults if name in health.unseen}
+    working = [place for name, place in places.items() if name not in broken]
     conditions = {
         "opening": not known.is_open,
         "no majority": group in health.without_majority,
-        "no leader": leader is None,
+        "no leader": leader is None and group not in health.followed,
         "full": best.is_full,
-        "degraded": bool(faults),
+        "degraded": bool(broken),
     }
     return DatabaseStatus(
         known.number,

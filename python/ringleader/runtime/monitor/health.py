@@ -234,8 +234,9 @@ class LocalNodeStatus(TypedDict, total=False):
         service_problems, service_warnings: as in `state.NodeState`.
         settings_problem, settings_warnings, password_marks: likewise.
         access_denied: the number of logins and requests that were refused to users.
-        peers: by name: "connected", "rtt_ms" (or None), and counters such as "messages_dropped",
-            "connects", "failures", "bytes_in", "bytes_out".
+        peers: by name: "connected", "answers", "rtt_ms" (or None), the "relays" of a detour, the
+            groups that are "barred" from it, and counters such as "messages_dropped", "connects",
+            "failures", "bytes_in", "bytes_out".
         clients: "connected", "held_bytes", and counters: "accepted", "commands", and "refused" by
             reason.
         wal: the counters "batches", "bytes", "syncs" and "sync_seconds" (total); "segments".
@@ -327,6 +328,11 @@ def node_state(status: LocalNodeStatus) -> NodeState:
             name: peer.get("trouble") or "connecting"
             for name, peer in status.get("peers", {}).items()
             if peer.get("connected") is False
+        },
+        detours={
+            name: state.Detour(peer["relays"], peer["trouble"], peer["barred"])
+            for name, peer in status.get("peers", {}).items()
+            if peer.get("relays")
         },
         disk_hangs=status.get("disk_warning") or "",
         disk_low=bool(status.get("disk_low")),

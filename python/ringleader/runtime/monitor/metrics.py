@@ -381,10 +381,11 @@ class _Collector:
 
     def _peers(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the state and the counters of the connection to each other node."""
-        columns: dict[str, list[Row]] = {"connected": [], "rtt_ms": []}
+        columns: dict[str, list[Row]] = {"connected": [], "rtt_ms": [], "relays": []}
         for name, peer in sorted(status.get("peers", {}).items()):
             dc = self._metrics._dc_of.get(name, "")
             columns["connected"].append((name, dc, bool(peer.get("connected"))))
+            columns["relays"].append((name, dc, len(peer.get("relays", ()))))
             if (rtt_ms := peer.get("rtt_ms")) is not None:
                 columns["rtt_ms"].append((name, dc, rtt_ms / 1000))
             for key, value in peer.items():
@@ -393,6 +394,8 @@ class _Collector:
         by = "peer", "dc"
         yield gauges("peer_connected", "1 if the peer is connected.", by, columns.pop("connected"))
         yield gauges("peer_rtt_seconds", "Round trip to the peer.", by, columns.pop("rtt_ms"))
+        words = "Nodes that the detour to the peer passes; 0 without a detour."
+        yield gauges("peer_relays", words, by, columns.pop("relays"))
         for key, rows in columns.items():
             words = _PEER_HELP.get(key, key)
             yield (gauges if key in _PEER_GAUGES else counters)(f"peer_{key}", words, by, rows)

@@ -87,6 +87,20 @@ class DatabaseState(Struct, frozen=True, omit_defaults=True):
         return 0 < self.memory_bytes <= (self.bytes or 0)
 
 
+class Detour(Struct, frozen=True, omit_defaults=True):
+    """A node's route to a peer that it does not reach directly.
+
+    Attributes:
+        relays: the nodes that the route passes.
+        why: how the direct link has failed.
+        barred: the confined groups, whose data does not take this route.
+    """
+
+    relays: list[str]
+    why: str = ""
+    barred: list[int] = []
+
+
 class NodeState(Struct, frozen=True, omit_defaults=True):
     """The facts about one node that decide its health. The defaults describe a node without a
     fault.
@@ -97,6 +111,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         waiting: why it does not vote in all its groups.
         cut_off: it reaches the leader of no shard, for longer than an election takes.
         unreachable: the peers to which it has no connection, each with the reason.
+        detours: the peers that it reaches only through other nodes.
         disk_hangs: a sentence that says for how long its disk has not answered.
         disk_low, disk_full: free space is low; only the reserve for the log is left.
         disk_free_bytes: None if unknown.
@@ -149,6 +164,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     settings_problem: str = ""
     settings_warnings: list[str] = []
     password_marks: dict[str, list[str]] = {}
+    detours: dict[str, Detour] = {}
 
     @property
     def database_of(self) -> dict[int, int]:

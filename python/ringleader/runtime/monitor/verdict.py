@@ -9,6 +9,8 @@ All functions here are pure. `assess` judges a cluster, and `node_problems` judg
 3. A replica is up to date if its node works, the replica has no fault, and its leader has not found
    it behind. Without a leader, no replica is known to be up to date.
 4. A node is safe to stop if every group keeps a majority of up-to-date voters without it.
+5. A node that gives no status is not called down while another one hears it, and a group is not
+   called leaderless while a node follows its leader.
 """
 
 from __future__ import annotations
@@ -96,11 +98,15 @@ class ClusterHealth:
         database_of: the number of the database that each group holds, if it holds one.
         groups: the nodes that should have a replica of each group.
         leaderless: the groups without a leader.
+        unseen: the nodes that give no status, although they are known to run.
+        followed: the groups that are not known to lack a leader although none gives a status, each
+            with the leader that another node follows, if any.
         without_majority: for each database's group of which no majority is available, the nodes
             whose replicas are not.
         nodes: the problems of each node.
         unhealthy_replicas: for each group that has any, the nodes whose replica is a problem. Each
-            has one word: a kind of fault, "down", or "unavailable" if the node has the fault.
+            has one word: a kind of fault, "down", "no status", or "unavailable" if the node has the
+            fault.
         unchecked: the nodes that run an older release, which does not fully report lagging
             followers. With any such node, `at_risk` may be incomplete.
         at_risk: for each node, the groups that would have no majority of up-to-date replicas if it
@@ -112,6 +118,8 @@ class ClusterHealth:
     groups: Mapping[int, Sequence[str]] = field(default_factory=dict)
     without_majority: dict[int, list[str]] = field(default_factory=dict)
     leaderless: list[int] = field(default_factory=list)
+    unseen: Container[str] = ()
+    followed: Mapping[int, str | None] = field(default_factory=dict)
     nodes: dict[str, list[Problem]] = field(default_factory=dict)
     unhealthy_replicas: dict[int, dict[str, str]] = field(default_factory=dict)
     unchecked: list[str] = field(default_factory=list)
@@ -217,7 +225,24 @@ def node_problems(
     found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
     found += [Problem(Severity.CLUSTER, text) for text in [state.settings_problem] if text]
     found += [Problem(Severity.WARNING, text) for text in state.settings_warnings]
+    found += [Problem(Severity.WARNING, text) for text in _detours(state, database_of)]
     return sorted([*found, *_shortages(state)], key=lambda problem: -problem.severity)
+
+
+def _detours(state: NodeState, database_of: Mapping[int, int]) -> Iterable[str]:
+    """Yield a sentence for each route that a node takes in place of direct links."""
+    by_route: dict[tuple[tuple[str, ...], tuple[int, ...]], list[str]] = {}
+    for name, detour in sorted(state.detours.items()):
+        by_route.setdefault((tuple(detour.relays), tuple(detour.barred)), []).append(name)
+    for (relays, barred), names in by_route.items():
+        text = (
+            f"it does not reach {format_shards(names)} directly ({state.detours[names[0]].why}), "
+            f"and takes a detour through {' and '.join(relays)}: check the network between them"
+        )
+        if barred:
+            groups = describe_groups(barred, database_of)
+            text += f". The detour leaves out {groups}, whose data is confined to other datacenters"
+        yield text
 
 
 def _outages(state: NodeState) -> list[str]:
@@ -311,6 +336,8 @@ def assess(
     states: States,
     away: Mapping[str, str] | None = None,
     database_of: Mapping[int, int] = _NO_DATABASES,
+    unseen: Container[str] = (),
+    followed: Mapping[int, str | None] | None = None,
 ) -> Generator[None, None, ClusterHealth]:
     """Compute the health of a cluster from the states of its nodes. The generator yields between
     short steps, and returns the result.
@@ -321,6 +348,7 @@ def assess(
         away: working nodes whose replicas must not count when judging whether another node may
             stop, each with the reason.
         database_of: the number of the database that each group holds, if it holds one.
+        unseen, followed: as in `ClusterHealth`.
     """
     up = {name: state for name, state in states.items() if not isinstance(state, str)}
     leaders: dict[int, list[NodeState]] = {}
@@ -328,7 +356,7 @@ def assess(
         for number in state.replicas.leads:
             leaders.setdefault(number, []).append(state)
         yield
-    health = ClusterHealth(database_of, groups)
+    health = ClusterHealth(database_of, groups, unseen=unseen, followed=followed or {})
     health.unchecked = sorted(name for name, it in up.items() if not it.replicas.checks_followers)
     out = {name: texts[0] for name, state in up.items() if (texts := _outages(state))}
     # Writes are refused if the majority needs a full disk.
@@ -346,7 +374,7 @@ def assess(
         health.nodes[name] = node_problems(answer, faults[name], database_of) + [
             Problem(Severity.CLUSTER, f"not connected to {other}: {why}", kind=LINK)
             for other, why in answer.unreachable.items()
-            if other in up
+            if other in up or other in unseen
         ]
         yield
     for name, problem in _password_problems(up):
@@ -400,12 +428,15 @@ def _assess_group(
             behind[name] = max(seconds, behind.get(name, 0.0))
         for name in leader.unreachable:  # the leader of an idle group may not notice that
             behind.setdefault(name, 0.0)
-    is_checked = all(leader.replicas.checks_followers for leader in leaders)
+    is_followed = not leaders and number in health.followed
+    is_checked = not is_followed and all(leader.replicas.checks_followers for leader in leaders)
     reasons: dict[str, str] = {}
     for name in sorted({*placed}.union(*voters)):
         if name not in faults:
-            health.unhealthy_replicas.setdefault(number, {})[name] = "down"
-            reasons[name] = f"{name} is down"
+            is_unseen = name in health.unseen
+            word = "no status" if is_unseen else "down"
+            health.unhealthy_replicas.setdefault(number, {})[name] = word
+            reasons[name] = f"{name} gives no status" if is_unseen else f"{name} is down"
             continue
         fault = faults[name].get(number)
         if fault is not None:
@@ -422,9 +453,12 @@ def _assess_group(
         if name in out or number in faults[name]:
             word = "unavailable" if name in out else faults[name][number].kind
             health.unhealthy_replicas.setdefault(number, {})[name] = word
-    if not leaders:
+    if is_followed:
+        health.at_risk[""].setdefault((("", "its leader gives no status"),), []).append(number)
+    elif not leaders:
         health.leaderless.append(number)
         absent = [name for name in sorted(placed) if name not in faults or name in out]
+        absent = [name for name in absent if name not in health.unseen]
         if number in health.database_of and 2 * len(absent) >= len(placed):
             health.without_majority[number] = absent
         health.at_risk[""].setdefault((("", "there is no leader"),), []).append(number)

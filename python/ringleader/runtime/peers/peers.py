@@ -492,10 +492,12 @@ class Peers:
         there = peer.out.barred if peer.out else frozenset()
         return there | peer.incoming.barred if peer.incoming else there
 
-    def relays(self, peer_name: str) -> tuple[str, ...]:
-        """Return the nodes through which this node reaches a peer, or () without a detour."""
-        peer = self.dialer.peers.get(peer_name)
-        return () if peer is None else peer.relays
+    def needs_detour(self, peer_name: str) -> bool:
+        """Return whether this node or one of its neighbors reaches a peer only by a detour."""
+        return any(
+            it.relays if it.name == peer_name else it.out and it.routes and it.routes.get(peer_name)
+            for it in self.dialer.peers.values()
+        )
 
     def silent(self, peer_name: str) -> bool:
         """Return whether nothing has arrived from this peer for `PEER_QUIET_TICKS` ping intervals.
@@ -577,6 +579,7 @@ class Peers:
                 "dc": peer.node.dc,
                 "connected": peer.out is not None,
                 "accepted": peer.incoming is not None,
+                "answers": self.answers(peer.name),
                 "relays": [*peer.relays],
                 "barred": sorted(peer.out.barred) if peer.out is not None else [],
                 "draining": peer.is_draining,

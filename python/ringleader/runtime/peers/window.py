@@ -5,9 +5,9 @@ keeps its bulk data back (`outbox.py`), and lets out only a *window* of bytes th
 acknowledged. A pong acknowledges all that was written before its ping.
 
 The window follows what the link delivers in one round trip plus `PEER_QUEUE_SECONDS`. Each pong
-shows how long the link took for the bytes since the previous ping. If it could deliver a whole
-window within that goal, the window grows, and otherwise it shrinks. A busy peer answers several
-pings at once, so it counts as a fast link.
+shows how long the link took for the bytes since the previous ping. The window moves a step
+towards the size that this rate suggests, but it grows only while it is in use. A busy peer answers
+several pings at once, so it counts as a fast link.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ from ringleader.limits import PEER_QUEUE_SECONDS, PEER_WINDOW_BYTES_MAX
 
 #: The pings in one window of bytes.
 _PINGS: Final = 4
-#: The factor by which one pong changes the window.
+#: The most by which one pong multiplies or divides the window.
 _STEP: Final = 1.25
+#: No delivery counts as faster than this.
+_INSTANT_S: Final = 1e-4
 #: The shortest round trip is forgotten after one or two such periods, because routes change.
 _BASE_SECONDS: Final = 30.0
 
@@ -84,7 +86,6 @@ class Window:
         spent_s = now_s - max(self._answered_s, ping.sent_s + base_s)
         delivered = ping.offset - self.acknowledged
         self.acknowledged, self._answered_s = ping.offset, now_s
-        if delivered * (base_s + PEER_QUEUE_SECONDS) <= self.bytes * spent_s or not delivered:
-            self.bytes = max(self._bytes_min, int(self.bytes / _STEP))
-        elif ping.is_limited:
-            self.bytes = min(PEER_WINDOW_BYTES_MAX, int(self.bytes * _STEP))
+        goal = delivered * (base_s + PEER_QUEUE_SECONDS) / max(spent_s, _INSTANT_S)
+        most = min(PEER_WINDOW_BYTES_MAX, self.bytes * _STEP if ping.is_limited else self.bytes)
+        self.bytes = int(max(self._bytes_min, self.bytes / _STEP, min(goal, most)))

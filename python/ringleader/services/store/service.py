@@ -344,6 +344,10 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """The election timeout."""
         return self.runtime.config.election_ms / 1000
 
+    def needs_detour(self, name: str) -> bool:
+        """Return whether some node reaches the node `name` only through others."""
+        return self.runtime.peers.needs_detour(name)
+
     def why_unready(self, database: int) -> list[str]:
         """Return why the clients of a database should use another node, or []."""
         return self.runtime.why_unready(database)

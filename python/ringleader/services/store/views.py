@@ -46,14 +46,21 @@ def nodes(config: ClusterConfig, peers: Peers) -> tuple[NodeView, ...]:
 
 
 def topology(config: ClusterConfig, router: Router, peers: Peers) -> Topology:
-    """Return the cluster's nodes, shards and leaders as this node sees them."""
+    """Return the cluster's nodes, shards and leaders as this node sees them.
+
+    A client may be behind the same broken link as a node. So this node poses as the leader in place
+    of one that needs a detour.
+    """
+    hidden: dict[str | None, str] = {
+        name: peers.name for name in peers.names if peers.needs_detour(name)
+    }
     return Topology(
         nodes(config, peers),
         tuple(
             ShardView(
                 shard.number,
                 ((shard.slots.start, shard.slots.stop - 1),),
-                router.known_leader(shard.number),
+                hidden.get(leader := router.known_leader(shard.number), leader),
                 shard.replicas,
                 term_of(router, shard.number),
             )

@@ -242,6 +242,9 @@ class FakeRouter:
     def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         done(AdminReply("refused", "this router has no cluster map"))
 
+    def needs_detour(self, name: str) -> bool:
+        return False
+
     def why_unready(self, database: int) -> list[str]:
         return ["it reaches no shard's leader"] if database in self.cut_off else []
 

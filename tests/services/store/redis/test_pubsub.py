@@ -281,6 +281,21 @@ def test_a_dropped_message_closes_the_subscribers_that_missed_it(is_last: bool) 
     assert messages(again) == [b"m"]
 
 
+def test_messages_that_are_sent_again_are_skipped_unless_their_node_has_restarted() -> None:
+    link = Link()
+    receiver = link.far.state.pubsub
+    receiver.links = link
+    for text in (b"1", b"2"):
+        link.near.publish(b"c", text)
+    for data in link.sent:
+        receiver.receive("near", data)
+    assert messages(link.subscriber) == [b"1", b"2"]
+    assert not link.subscriber.session.closing
+    link.started += 1
+    receiver.receive("near", link.sent[0])
+    assert link.subscriber.session.is_finished
+
+
 def test_malformed_data_from_a_node_is_ignored() -> None:
     rng, node = random.Random(1), Talk()
     for _ in range(3000):

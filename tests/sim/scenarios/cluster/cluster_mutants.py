@@ -42,6 +42,9 @@ from ringleader.runtime.membership.planner import (
 )
 from ringleader.runtime.membership.planner.requests import Cancel, OpenDatabase, SetPolicy, Split
 from ringleader.runtime.monitor import verdict
+from ringleader.runtime.peers.detours import Detours
+from ringleader.runtime.peers.outbox import Outbox
+from ringleader.runtime.peers.switching import Switching
 from ringleader.runtime.routing import shared_gets
 from ringleader.runtime.routing.pending_pipeline import PendingPipeline
 from ringleader.runtime.routing.router import Router
@@ -50,6 +53,7 @@ from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
+from ringleader.sim.scenarios.cluster.links import BrokenLinks
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk, OperatedCluster
@@ -377,6 +381,17 @@ MUTANTS = {
     "lost-replica-returns-before-its-removal": Mutant(
         "5", rejoin.grant, "if name not in membership.members:\n            return DONE",
         "if True:\n            return DONE", "none", FirstRelease),
+    "a-broken-link-waits-for-its-timeout": Mutant(
+        "21", Detours._is_broken, "back = peer.incoming", "return False", "none", BrokenLinks()),
+    "a-switch-sends-nothing-again": Mutant(
+        "21", Outbox.attach, "if self._may_carry(frames.flow):", "if at >= resent_count:", "none",
+        BrokenLinks()),
+    "a-request-that-is-sent-again-runs-again": Mutant(
+        "15 13", Switching.use, "0 if old is None else self._calls.last_id", "0", "none",
+        BrokenLinks(is_one_way=True)),
+    "a-detour-ignores-confinement": Mutant(
+        "22", ClusterMap.confined, "isinstance(replicas, dict)", "False", "databases",
+        BrokenLinks("datacenters")),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))

@@ -125,6 +125,9 @@ class ClusterInfo(Protocol):
     def why_unready(self, database: int) -> list[str]:
         """Return why the clients of a database should use another node, or []."""
 
+    def needs_detour(self, name: str) -> bool:
+        """Return whether some node reaches the node `name` only through others."""
+
     def nodes(self) -> tuple[NodeView, ...]:
         """Return the cluster's nodes as this node sees them now."""
 

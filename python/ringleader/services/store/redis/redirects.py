@@ -12,7 +12,8 @@ The setting `moved` says which connections are redirected:
 Only database 0 has slots, so a connection in another database is never redirected.
 
 As in Redis, all commands with a key of that shard are redirected, not only the first: the later
-ones of a pipeline would overtake it. READONLY reads are not redirected.
+ones of a pipeline would overtake it. READONLY reads are not redirected. Nobody is sent to a node
+that needs a detour, because the client may not reach it either.
 
 A client on a second port is sent to the other node's second port, if it has one. Every main port
 lists all keys of the cluster, so a client that scanned two main ports would see each key twice.
@@ -40,8 +41,8 @@ class PortRedirects:
         addresses: the addresses of the other nodes, by name.
     """
 
-    def __init__(self, router: CommandRouter) -> None:
-        self._router = router
+    def __init__(self, router: CommandRouter, needs_detour: Callable[[str], bool]) -> None:
+        self._router, self._needs_detour = router, needs_detour
         self.shards: dict[int, str] = {}
         self.addresses: dict[str, str] = {}
 
@@ -80,15 +81,22 @@ class PortRedirects:
         leader = self._router.known_leader(number)
         if leader not in self.addresses or self.shards[number] not in (leader, ""):
             return None
-        return f"MOVED {slot} {self.addresses[leader]}"
+        return None if self._needs_detour(leader) else f"MOVED {slot} {self.addresses[leader]}"
 
 
 class Redirects:
     """Keeps track of the shards for which a node answers -MOVED, on its main Redis port (`first`)
     and on its port for Redis Cluster clients (`second`)."""
 
-    def __init__(self, name: str, router: CommandRouter, clock_s: Callable[[], float]) -> None:
-        self.first, self.second = PortRedirects(router), PortRedirects(router)
+    def __init__(
+        self,
+        name: str,
+        router: CommandRouter,
+        clock_s: Callable[[], float],
+        needs_detour: Callable[[str], bool],
+    ) -> None:
+        self.first = PortRedirects(router, needs_detour)
+        self.second = PortRedirects(router, needs_detour)
         self._name = name
         self._clock_s = clock_s
         self._mode = "never"

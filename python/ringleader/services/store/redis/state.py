@@ -110,7 +110,7 @@ class ServerState(Generic[S]):
         self.idle_s_max = idle_s_max
         self.port = port
         self.second_port = 0
-        self.redirects = Redirects(cluster.name, router, clock_s)
+        self.redirects = Redirects(cluster.name, router, clock_s, cluster.needs_detour)
         self.turn = turn if turn is not None else TurnBudget()
         self.clock_s = clock_s
         self._warn = warn

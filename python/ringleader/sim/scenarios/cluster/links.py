@@ -49,8 +49,6 @@ class BrokenLinks:
 class _LinksScenario(ClusterScenario):
     """A simulated run in which links break and heal, while all nodes get commands."""
 
-    timeout_us = 90_000_000
-
     def __init__(self, settings: Settings, plan: BrokenLinks) -> None:
         super().__init__(settings)
         self.plan = plan
