@@ -114,8 +114,9 @@ class Trial:
         await stack.enter_async_context(self.http)
         while router.poll() is None:
             with suppress(aiohttp.ClientConnectorError):
-                async with self.http.get("/health"):
-                    return
+                async with self.http.get("/status") as answer:
+                    if answer.status == 200:  # the router has a healthy server
+                        return
             await asyncio.sleep(0.1)
         raise SystemExit(f"{self.name} did not start: {(folder / 'log').read_text('utf-8')}")
 
@@ -125,6 +126,7 @@ class Trial:
 
         app = web.Application()
         app.router.add_get("/health", health)
+        app.router.add_get("/status", health)
         app.router.add_post("/v1/completions", partial(self.complete, number))
         runner = web.AppRunner(app, shutdown_timeout=0.01, access_log=None)
         await runner.setup()
