@@ -103,9 +103,10 @@ def named(lookup: Lookup, names: Sequence[str], keys: Any, to: Library | None, n
         present = codes != -1
         codes, index = codes[present], None if index is None else index[present]
     if len(names) > (len(codes) if kind == "numpy" else limits.CATEGORIES_MAX):
-        present = codes != -1
-        used, codes[present] = np.unique(codes[present], return_inverse=True)
+        used = np.sort(codes)  # `np.unique` imports `numpy.ma`, for which no fork would wait
+        used = used[np.concatenate([used[:1] != -1, used[1:] != used[:-1]])]
         names = [names[position] for position in used.view(np.uint32).tolist()]
+        codes = np.where(codes == -1, -1, np.searchsorted(used, codes)).astype(np.int32)
     names = list(names)
     if kind == "numpy":
         return np.array([*names, None], dtype=object)[codes]
