@@ -34,7 +34,6 @@ from csrc.tablecell cimport (
 
 from itertools import count as _counter
 
-from ringleader import limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     EmptyRingError,
@@ -791,7 +790,7 @@ cdef class RingBase:
     """The base class of `HashRing`: the table's cell, scalar lookups, and the changes.
 
     Readers take the table once and use nothing else. The caller serialises writers. A writer puts
-    a new table into the cell and keeps the old one as a spare, unless it is large. The next table
+    a new table into the cell and keeps the old one as a spare, if it has slices. The next table
     reuses the spare's buffers if no reader holds it. `HashRing` checks the arguments of the
     underscored methods.
     """
@@ -856,8 +855,9 @@ cdef class RingBase:
 
     cdef int _publish(self, Table old, Table new) except -1:
         rl_cell_put(self._cell, new)
-        # Without a GIL, a spare could never be reused.
-        if RL_FREE_THREADED or old is None or old.nbytes > limits.SPARE_BYTES_MAX:
+        # A spare saves most where slices are patched instead of copied. Without slices, it is not
+        # worth twice the memory, and without a GIL, it could never be reused.
+        if RL_FREE_THREADED or old is None or old._ring.slice_bits == 0:
             old = None
         self._spare = old
         self._table_replaced()

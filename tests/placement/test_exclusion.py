@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 from placement.test_locators import KINDS, NAMES, NODES, Kind, of_kinds
 
-from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, limits, placement
+from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, placement
 from ringleader.placement import NO_NODE
 
 pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
@@ -310,10 +310,9 @@ def test_an_exclusion_is_prepared_once_it_has_served_enough_keys() -> None:
 
 
 @pytest.mark.skipif(kernels.PURE, reason="the reference keeps no spare table")
-def test_a_large_ring_gives_its_old_table_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    ring = HashRing(NODES)
-    monkeypatch.setattr(limits, "SPARE_BYTES_MAX", ring.nbytes - 1)
-    ring.get_nodes("key", POLICY, exclude=DOWN)
+def test_a_large_ring_gives_its_old_table_back() -> None:
+    ring = HashRing(map(str, range(2**16 + 1)), vnodes=1)
+    ring.get_nodes("key", 2, exclude=["7"])
     old, alone = ring.table, HashRing(NODES).table
     ring.add_node("new")
     assert sys.getrefcount(old) == sys.getrefcount(alone)

@@ -29,10 +29,8 @@ FORK_WAIT_S_MAX: Final = 10
 #: Positions are uint32, and 2**32-1 stands for "no node".
 NODES_MAX: Final = 2**32 - 1
 #: Points (virtual nodes) of one ring. A ring of this size takes 2.3 GB: 3.5 GB while it is built,
-#: 4.6 GB during a change.
+#: up to 4.6 GB after a change.
 POINTS_MAX: Final = 2**26
-#: After a change, a ring keeps its old table up to this size, and reuses it for the next change.
-SPARE_BYTES_MAX: Final = 2**27
 #: Virtual nodes of a node with weight 1.
 VNODES_MAX: Final = 2**20
 NODE_NAME_BYTES_MAX: Final = 65_535

@@ -155,8 +155,8 @@ class HashRing(PointRing):
     both building and changing slower.
 
     **Memory**: a ring takes 29 to 38 bytes per point. A change takes twice as much while it runs.
-    A ring of up to 128 MiB keeps that second buffer, which makes the next change faster. After a
-    change, a balanced ring without a policy also keeps about 60 bytes per point of working data.
+    A ring of up to 65,536 nodes keeps that second buffer, which makes the next change faster. After
+    a change, a balanced ring without a policy also keeps about 60 bytes per point of working data.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: a name is given twice, or a node is
