@@ -1,4 +1,4 @@
-"""`ringleader bench` gives the password only to servers that it can trust."""
+"""`ringleader bench` and the lock commands give the password only to servers that they trust."""
 
 from __future__ import annotations
 
@@ -9,9 +9,12 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import click
 import pytest
-from click.testing import Result
+from click.testing import CliRunner, Result
 from support.certificates import Authority
+
+from ringleader.cli.locks.options import Connector, cell_options
 
 Run = Callable[..., Result]
 
@@ -105,6 +108,43 @@ def test_with_its_authority_or_when_told_to_it_does(
     if way == "file":
         result = bench(tls=f', ca = "{authority.pem}"')
     else:
-        result = bench(*{"option": ("--tls-ca", str(authority.pem))}.get(way, ("--insecure",)))
+        options = ("--tls-ca", str(authority.pem), "--tls-name", "eu-1")
+        result = bench(*(options if way == "option" else ("--insecure",)))
     assert result.exit_code == 0, result.output
     assert server.told.startswith(b"*2\r\n$4\r\nAUTH\r\n$4\r\nhush\r\n")
+
+
+@pytest.mark.parametrize("name", [(), ("--tls-name", "eu-2")])
+def test_a_named_authority_vouches_only_for_the_name_in_a_certificate(
+    bench: Callable[..., Result], server: Listener, authority: Authority, name: tuple[str, ...]
+) -> None:
+    result = bench("--tls-ca", str(authority.pem), *name)
+    assert result.exit_code == 2
+    assert "mismatch" in result.stderr
+    assert "--tls-name" in result.stderr
+    assert server.told == b""
+
+
+@pytest.mark.parametrize(
+    ("names", "options", "is_trusted"),
+    [
+        ("DNS:eu-1,IP:127.0.0.1", (), True),  # as the manual makes it
+        ("DNS:eu-1", (), False),
+        ("DNS:eu-1", ("--tls-name", "eu-1"), True),
+        ("DNS:eu-1,IP:127.0.0.1", ("--tls-name", "eu-2"), False),
+    ],
+)
+def test_a_lock_command_checks_the_name(
+    authority: Authority, names: str, options: tuple[str, ...], is_trusted: bool
+) -> None:
+    @click.command()
+    @cell_options
+    def greet(connector: Connector) -> None:
+        assert connector.tls is not None
+        with socket.create_connection(("127.0.0.1", server.port), 30) as plain:
+            connector.tls.wrap_socket(plain, server_hostname="127.0.0.1").close()
+
+    with contextlib.closing(Listener(authority.issue("eu-1", f"subjectAltName={names}"))) as server:
+        words = ["--hosts", f"127.0.0.1:{server.port}", "--tls-ca", str(authority.pem), *options]
+        result = CliRunner().invoke(greet, words)
+    assert type(result.exception) is (type(None) if is_trusted else ssl.SSLCertVerificationError)

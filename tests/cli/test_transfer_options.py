@@ -8,13 +8,14 @@ from random import Random
 import pytest
 from support.ports import free_ports
 
+from ringleader.cli.client_tls import Trust
 from ringleader.cli.transfer.endpoints import Endpoint, from_url
 from ringleader.cli.transfer.job import shown
 from ringleader.errors import SettingError
 
 URLS = {
     "redis://h": Endpoint("redis", (("h", 6379),)),
-    "valkeys://h.example:1/": Endpoint("redis", (("h.example", 1),), ca=""),
+    "valkeys://h.example:1/": Endpoint("redis", (("h.example", 1),), trust=Trust("")),
     "redis://:p%2F@ss@[::1]:2/13": Endpoint("redis", (("::1", 2),), "", "p/@ss", database=13),
     "redis://ann:a:b@h/0": Endpoint("redis", (("h", 6379),), "ann", "a:b", database=0),
     "zookeeper://ann@a,b:3/x/y/": Endpoint(

@@ -18,6 +18,7 @@ from typing import IO, TYPE_CHECKING, Any
 import click
 
 from ringleader.cli.as_json import json_option, print_json
+from ringleader.cli.client_tls import Trust
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError, nearest
@@ -136,6 +137,10 @@ class _Mix(click.ParamType[dict[str, float]]):
     "as in the cluster file]",
 )  # fmt: skip
 @click.option(
+    "--tls-name", metavar="NAME",
+    help="Use TLS, and expect a certificate for NAME, not for the server's host.",
+)  # fmt: skip
+@click.option(
     "--insecure", is_flag=True,
     help="Use TLS without checking the server's certificate. Any server then gets the password.",
 )  # fmt: skip
@@ -151,6 +156,7 @@ def bench(
     requests: int | None,
     rate: float | None,
     ca: str | None,
+    tls_name: str | None,
     **given: Any,
 ) -> None:
     """Measure throughput and latency of a cluster, or of any Redis server.
@@ -163,7 +169,8 @@ def bench(
     from ringleader.cli.tables import console
     from ringleader.runtime.config.password import plain_text
 
-    nodes, password, their_ca, hosts = _nodes(addresses, directory, file)
+    nodes, password, trust, hosts = _nodes(addresses, directory, file)
+    trust = trust.with_options(ca, tls_name)
     if password_env is not None:
         if password_env not in os.environ:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
@@ -173,7 +180,8 @@ def bench(
         nodes=nodes,
         hosts=hosts,
         password=password,
-        ca=ca if ca is not None else their_ca,
+        ca=trust.ca,
+        tls_name=trust.name,
         seconds=seconds if seconds is not None else 0.0 if requests else 10.0,
         requests=requests or 0,
         rate=rate or 0.0,
@@ -199,9 +207,9 @@ def bench(
 
 def _nodes(
     addresses: tuple[str, ...], directory: str | None, file: str | None
-) -> tuple[list[tuple[str, int]], str, str | None, dict[str, str]]:
-    """Return the servers' addresses, their password, their TLS authority (None without TLS), and
-    the value for `BenchPlan.hosts`."""
+) -> tuple[list[tuple[str, int]], str, Trust, dict[str, str]]:
+    """Return the servers' addresses, their password, the certificates to accept, and the value
+    for `BenchPlan.hosts`."""
     if directory is not None or file is not None:
         from ringleader.cli.cluster import client_hosts
         from ringleader.cli.cluster.finding import cluster_of
@@ -213,7 +221,8 @@ def _nodes(
         if is_inside and any(map(client_hosts.has_two_hosts, config.nodes)):
             cluster_id = config.identity().cluster_id
             hosts = {node_id(cluster_id, node.name): node.host for node in config.nodes}
-        return nodes, config.password, config.tls.ca if config.tls.clients else None, hosts
+        trust = Trust.of_cluster(config.tls.ca, has_tls=config.tls.clients)
+        return nodes, config.password, trust, hosts
     found = []
     for address in addresses or (DEFAULT_ADDRESS,):
         host, _, port = address.rpartition(":")
@@ -221,7 +230,7 @@ def _nodes(
         if not host or not port.isdigit() or not 0 < int(port[:6]) < 65_536:
             raise click.UsageError(f"--at {address}: write HOST:PORT.")
         found.append((host, int(port)))
-    return found, "", None, {}
+    return found, "", Trust(), {}
 
 
 # --- processes ----------------------------------------------------------------------------------

@@ -112,7 +112,7 @@ def _terms(client: JoinClient, address: tuple[str, int], tls: Tls) -> JoinTerms:
     except (RefusedError, UnreachableError) as error:
         if isinstance(error, RefusedError) and error.__cause__ is None:
             raise  # a node has refused, with its own reason
-        if message := wrong_port.diagnose(address, resp.tls(None, insecure=bool(tls.cert))):
+        if message := wrong_port.diagnose(address, resp.insecure_tls() if tls.cert else None):
             raise RefusedError(message) from error
         if isinstance(error, UnreachableError) and error.__cause__ is not None:
             raise TransientStartError(

@@ -28,9 +28,10 @@ from typing import Any
 import hiredis
 import numpy as np
 
+from ringleader.cli.client_tls import Trust
 from ringleader.cli.cluster.histogram import Histogram
 from ringleader.cli.cluster.pipelines import Address, Owners, Pipeline, key_of, pipelines
-from ringleader.cli.cluster.resp import Command, RespError, describe_error, packed, tls
+from ringleader.cli.cluster.resp import Command, RespError, describe_error, insecure_tls, packed
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.config.slots import SLOTS
 
@@ -58,7 +59,7 @@ class BenchPlan:
         seconds, requests: stop at the first of these limits; 0: no limit.
         rate: commands per second of this process; 0: as fast as replies arrive.
         warmup: seconds that are not counted.
-        ca: the file of the certificate authority to trust; "": the system's; None: no TLS.
+        ca, tls_name: the certificates to accept, as in `Trust`.
         insecure: use TLS without checking the server's certificate.
     """
 
@@ -75,6 +76,7 @@ class BenchPlan:
     cluster: bool = False
     password: str = ""
     ca: str | None = None
+    tls_name: str | None = ""
     insecure: bool = False
     seed: int = 0
     fill: bool = False
@@ -91,7 +93,7 @@ class BenchPlan:
 
     def tls(self) -> ssl.SSLContext | None:
         """Return the TLS context for the benchmark's connections, or None if they use no TLS."""
-        return tls(self.ca, insecure=self.insecure)
+        return insecure_tls() if self.insecure else Trust(self.ca, self.tls_name).context()
 
 
 @dataclass

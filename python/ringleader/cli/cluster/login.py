@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from ringleader.cli.client_tls import Trust
 from ringleader.cli.cluster.finding import key_directory, newest_key_directory
-from ringleader.cli.cluster.resp import RespConnection, RespError, tls
+from ringleader.cli.cluster.resp import RespConnection, RespError
 from ringleader.errors import RingleaderError
 from ringleader.runtime.base.users import ADMIN
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -34,7 +35,7 @@ class Login:
     def __init__(self, config: ClusterConfig, key_file: Path | None) -> None:
         self.key_file = key_file
         self._password = config.password.encode(errors="surrogateescape")
-        self._tls = tls(config.tls.ca if config.tls.clients else None)
+        self._tls = Trust.of_cluster(config.tls.ca, has_tls=config.tls.clients).context()
 
     def key(self) -> bytes:
         """Return the admin key, or b"" if it cannot be read."""

@@ -10,8 +10,6 @@ from typing import Any, cast
 
 import hiredis
 
-from ringleader.errors import SettingError
-
 Command = tuple[bytes, ...]
 
 _INCOMPLETE = object()
@@ -19,30 +17,10 @@ _INCOMPLETE = object()
 packed: Callable[[Command], bytes] = hiredis.pack_command  # type: ignore[assignment]
 
 
-def tls(ca: str | None, *, insecure: bool = False) -> ssl.SSLContext | None:
-    """Return the TLS context for a client's connections, or None if they use no TLS.
-
-    Args:
-        ca: a PEM file: trust this authority's certificates, for any host name. "": trust the
-            system's authorities, and check the host name. None: no TLS.
-        insecure: use TLS without checking certificates.
-
-    Raises:
-        SettingError: the file cannot be read, or holds no certificate.
-    """
-    if ca == "" and not insecure:
-        return ssl.create_default_context()
-    if ca is None and not insecure:
-        return None
+def insecure_tls() -> ssl.SSLContext:
+    """Return a client's TLS context that accepts any certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    if insecure:
-        context.verify_mode = ssl.CERT_NONE
-    else:
-        try:
-            context.load_verify_locations(ca)
-        except OSError as error:
-            raise SettingError(f"{ca}: cannot read the authority: {error.strerror}") from error
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
 
 
@@ -51,8 +29,8 @@ def describe_error(error: Exception) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"the server's certificate is not trusted: {error.verify_message}: name its authority "
-            "as tls.ca in the cluster file; `bench` takes --tls-ca as well, and --insecure to "
-            "trust any server"
+            "as tls.ca in the cluster file; `bench` takes --tls-ca as well, --tls-name for a "
+            "certificate that is not for the host, and --insecure to trust any server"
         )
     return str(error) or type(error).__name__
 

@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 import click
 
 from ringleader import locks
+from ringleader.cli.client_tls import Trust
 from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
 from ringleader.cli.extras import needed
-from ringleader.errors import SettingError
 from ringleader.locks.options import parse_hosts
 from ringleader.locks.wire import round_s
 
@@ -77,6 +77,11 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         help="Use TLS, and trust this certificate authority; '': the system's authorities.",
     )
     @click.option(
+        "--tls-name",
+        metavar="NAME",
+        help="Use TLS, and expect a certificate for NAME, not for the server's host.",
+    )
+    @click.option(
         "--timeout",
         type=duration,
         metavar="TIME",
@@ -92,6 +97,7 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         user: str,
         password_env: str | None,
         ca: str | None,
+        tls_name: str | None,
         timeout: float,
         **others: Any,
     ) -> None:
@@ -99,19 +105,20 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         if password_env is not None and password_env not in os.environ:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
         password = None if password_env is None else os.environ[password_env]
+        trust = Trust()
         if hosts is None:
-            hosts, password, ca = _from_cluster_file(directory, file, password, ca)
-        tls = None if ca is None else _tls(ca)
+            hosts, password, trust = _from_cluster_file(directory, file, password)
+        tls = trust.with_options(ca, tls_name).context()
         command(Connector(hosts, timeout, password, tls, user), **others)
 
     return found
 
 
 def _from_cluster_file(
-    directory: str | None, file: str | None, password: str | None, ca: str | None
-) -> tuple[str, str | None, str | None]:
-    """Return the hosts of a cluster's lock service, and its password and certificate authority
-    unless these are given."""
+    directory: str | None, file: str | None, password: str | None
+) -> tuple[str, str | None, Trust]:
+    """Return the hosts of a cluster's lock service, its password unless that is given, and the
+    certificates to accept."""
     with needed("node", "reading a cluster file"):
         from ringleader.cli.cluster import client_hosts
         from ringleader.cli.cluster.finding import cluster_of, lock_nodes
@@ -120,25 +127,8 @@ def _from_cluster_file(
     nodes = lock_nodes(config)
     if password is None and (config.password_file or config.password_env):
         password = cluster_of(directory, file, secrets=True).password
-    if ca is None and config.tls.clients:
-        ca = config.tls.ca
     hosts = ",".join(
         f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         for host, port in client_hosts.addresses(nodes, "locks_port")
     )
-    return hosts, password, ca
-
-
-def _tls(ca: str) -> ssl.SSLContext:
-    """Return a TLS context that trusts the authority in the file `ca`, or those of the system if
-    `ca` is empty."""
-    if not ca:
-        return ssl.create_default_context()
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    # A cluster's own authority certifies node names, not host names.
-    context.check_hostname = False
-    try:
-        context.load_verify_locations(ca)
-    except OSError as error:
-        raise SettingError(f"{ca}: cannot read certificates: {error.strerror}") from error
-    return context
+    return hosts, password, Trust.of_cluster(config.tls.ca, has_tls=config.tls.clients)

@@ -170,7 +170,6 @@ def _endpoints(
 ) -> list[Endpoint]:
     """Return the source and the target."""
     from ringleader.cli.transfer.endpoints import from_cluster, from_url
-    from ringleader.runtime.config import names
 
     other = from_url(url)
     if other.protocol == "redis" and len(other.hosts) > 1:  # a scan cannot change the server
@@ -195,12 +194,8 @@ def _endpoints(
             if name not in os.environ:
                 raise click.UsageError(f"--{side}-password-env {name}: this variable is not set.")
             sides[at] = replace(sides[at], password=os.environ[name])
-        if (ca := given[f"{side}_tls_ca"]) is not None:
-            sides[at] = replace(sides[at], ca=ca, tls_name="")
-        if (name := given[f"{side}_tls_name"]) is not None:
-            if not (names.HOST.fullmatch(name) and names.is_host(name)):
-                raise click.UsageError(f"--{side}-tls-name must be a host name or an address.")
-            sides[at] = replace(sides[at], ca=sides[at].ca or "", tls_name=name)
+        trust = sides[at].trust.with_options(given[f"{side}_tls_ca"], given[f"{side}_tls_name"])
+        sides[at] = replace(sides[at], trust=trust)
         if sides[at].user and not sides[at].password:
             raise click.UsageError(
                 f"The {side}'s URL has a user, but no password: write USER:PASSWORD@ or "

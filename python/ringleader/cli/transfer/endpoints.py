@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-import ssl
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, TypeAlias
+from typing import Final, Literal, TypeAlias
 from urllib.parse import unquote
 
+from ringleader.cli.client_tls import Trust
 from ringleader.errors import SettingError
 from ringleader.locks.protocol import calls
 
@@ -32,21 +32,6 @@ _FORMS: Final = (
 )
 
 
-class _Context(ssl.SSLContext):
-    """A client's TLS context that expects the certificate to be for `name`, if that is set."""
-
-    name = ""
-
-    def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
-        return super().wrap_bio(*arguments, **self._named(options))
-
-    def wrap_socket(self, *arguments: Any, **options: Any) -> ssl.SSLSocket:
-        return super().wrap_socket(*arguments, **self._named(options))
-
-    def _named(self, options: dict[str, Any]) -> dict[str, Any]:
-        return options | {"server_hostname": self.name} if self.name else options
-
-
 @dataclass(frozen=True)
 class Endpoint:
     """One side of a transfer.
@@ -54,9 +39,6 @@ class Endpoint:
     Attributes:
         hosts: servers that all have the same data.
         user: "" stands for the default user.
-        ca: the file of the trusted authority, "" for those of the system, or None for no TLS.
-        tls_name: the name that a certificate must have. "" stands for the host, and None for any
-            name, which is only right for a cluster's own authority.
         database, path: the part of the data that is meant, or None if none was named.
     """
 
@@ -64,33 +46,13 @@ class Endpoint:
     hosts: tuple[tuple[str, int], ...]
     user: str = ""
     password: str = field(default="", repr=False)
-    ca: str | None = None
+    trust: Trust = field(default_factory=Trust)
     database: int | None = None
     path: bytes | None = None
-    tls_name: str | None = ""
 
     def __str__(self) -> str:
         host, port = self.hosts[0]
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-    def tls(self) -> ssl.SSLContext | None:
-        """Return the TLS context for this side, or None if it uses no TLS.
-
-        Raises:
-            SettingError: the authority's file cannot be read, or holds no certificate.
-        """
-        if self.ca is None:
-            return None
-        context = _Context(ssl.PROTOCOL_TLS_CLIENT)
-        context.name, context.check_hostname = self.tls_name or "", self.tls_name is not None
-        try:
-            if self.ca:
-                context.load_verify_locations(self.ca)
-            else:
-                context.load_default_certs()
-        except OSError as error:
-            raise SettingError(f"{self.ca}: cannot read the authority: {error.strerror}") from error
-        return context
 
 
 def from_url(url: str) -> Endpoint:
@@ -109,7 +71,7 @@ def from_url(url: str) -> Endpoint:
             raise SettingError(f"a URL has a malformed host or port: {_FORMS}")
         addresses.append((found[1] or found[2], port))
     user, password, path = (unquote(it, errors="surrogateescape") for it in (user, password, path))
-    endpoint = Endpoint(protocol, tuple(addresses), user, password, "" if secure else None)
+    endpoint = Endpoint(protocol, tuple(addresses), user, password, Trust("" if secure else None))
     if not (path := path.rstrip("/")):
         return endpoint
     if protocol == "zookeeper":
@@ -125,7 +87,7 @@ def from_cluster(protocol: Protocol, directory: str | None, file: str | None) ->
     from ringleader.cli.cluster.finding import cluster_of, lock_nodes
 
     config = cluster_of(directory, file, secrets=True)
-    ca = config.tls.ca if config.tls.clients else None
+    trust = Trust.of_cluster(config.tls.ca, has_tls=config.tls.clients)
     user, password = "", config.password
     if protocol == "redis":
         hosts = client_hosts.addresses(config.nodes)
@@ -133,4 +95,4 @@ def from_cluster(protocol: Protocol, directory: str | None, file: str | None) ->
         hosts = client_hosts.addresses(lock_nodes(config), "locks_port")
         if config.super_password:  # no ACL restricts this user
             user, password = "super", config.super_password
-    return Endpoint(protocol, tuple(hosts), user, password, ca, tls_name=None if ca else "")
+    return Endpoint(protocol, tuple(hosts), user, password, trust)

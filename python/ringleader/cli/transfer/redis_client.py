@@ -60,7 +60,7 @@ class Client:
     def __init__(self, side: str, endpoint: Endpoint) -> None:
         self.name = f"the {side} at {endpoint}"
         self._side, self._endpoint, self._turn = side, endpoint, 0
-        self._tls = endpoint.tls()
+        self._tls = endpoint.trust.context()
         self._connection: RespConnection | None = None
         self._connecting = asyncio.Lock()
         self._database = 0

@@ -167,7 +167,7 @@ def _credential(endpoint: Endpoint) -> bytes:
 def _session(name: str, endpoint: Endpoint, *credentials: bytes) -> Iterator[Session]:
     options = Options(
         [*endpoint.hosts], b"", TRANSFER_SILENCE_SECONDS, TRANSFER_OUTAGE_SECONDS, None,
-        endpoint.tls(), credentials=tuple(filter(None, credentials)),
+        endpoint.trust.context(), credentials=tuple(filter(None, credentials)),
     )  # fmt: skip
     try:
         session = opened(options, TRANSFER_SILENCE_SECONDS)

@@ -108,7 +108,7 @@ class Tls:
     ca: str = setting("", (),
         "The PEM file with the authority's certificate, for TLS among the nodes. Commands that "
         "send the password, such as `bench` and `up`, first check the node's certificate against "
-        "it.", is_file=True, join="--ca", serve="--tls-ca")
+        "it, whatever name it has.", is_file=True, join="--ca", serve="--tls-ca")
     clients: bool = setting(False, (), "Whether clients must use TLS.")
     peers: bool = setting(False, (), "Whether nodes must use TLS among themselves.")
 
