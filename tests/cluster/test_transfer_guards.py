@@ -90,12 +90,39 @@ def before_step(monkeypatch: pytest.MonkeyPatch, step: str, action: Callable[[],
 
 def test_a_database_that_the_source_does_not_use_is_spared(source: Redis, target: Redis) -> None:
     target("MSET order:1 1 order:2 2", db=2)
-    assert "database 2 with 2 keys" in copy(source.url, target)["warnings"][0]
+    assert "end the URL with /0" in reasons(copy(source.url, target, code=1))["*"]
     source("DEL a")
     result = CliRunner().invoke(app, ["import", source.url, "--to", target.url, *LAST_STEP])
-    assert result.exit_code == 0
     assert result.stderr.startswith("Deleting 1 of the 3 keys in database 0 of the target")
+    copy(f"{source.url}/0", target, *LAST_STEP)
     assert (target("DBSIZE"), target("DBSIZE", db=2)) == (2, 2)
+
+
+def test_a_queue_that_has_drained_does_not_come_back(source: Redis, target: Redis) -> None:
+    source("RPUSH jobs pay", db=1)
+    copy(source.url, target)
+    source("LPOP jobs", db=1)
+    for words in (LAST_STEP, ["--check"]):
+        (problem,) = copy(source.url, target, *words, code=1)["problems"]
+        assert (problem["database"], "FLUSHDB" in problem["reason"]) == (1, True)
+    target("FLUSHDB", db=1)
+    copy(source.url, target, *LAST_STEP)
+
+
+def test_functions_are_no_success(source: Redis, target: Redis) -> None:
+    source(["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() end)"])
+    for url in (source.url, source.limited_url):
+        assert "FUNCTION FLUSH" in reasons(copy(url, target, "--resume", code=1))["*"]
+    source("ACL SETUSER ann -function")
+    assert "may not list them" in copy(source.limited_url, target, "--check")["warnings"][0]
+    source("FUNCTION FLUSH")
+    assert not copy(source.url, target, *LAST_STEP)["warnings"]
+
+
+def test_one_common_name_of_two_is_no_earlier_copy(source: Redis, target: Redis) -> None:
+    target("MSET a 9 order 1")
+    assert "end the URL with /0" in copy(source.url, target, *LAST_STEP, code=2)["message"]
+    assert target("MGET a order") == [b"9", b"1"]
 
 
 def test_another_applications_database_must_be_named(source: Redis, target: Redis) -> None:

@@ -237,8 +237,8 @@ def test_a_forbidden_database_and_functions_are_reported(
     do(redis, ["FUNCTION", "LOAD", library], "SELECT 3", "SET k 1")
     do(redis, "ACL SETUSER ann on >pw ~* +@all -select")
     result = transfer("import", f"redis://ann:pw@127.0.0.1:{port}", cluster, code=1)
-    assert [(it["database"], it["name"]) for it in result["problems"]] == [(3, "*")]
-    assert "functions" in result["warnings"][0]
+    assert [(it["database"], it["name"]) for it in result["problems"]] == [(3, "*"), (None, "*")]
+    assert "functions" in result["problems"][1]["reason"]
 
 
 def test_users_without_the_right_to_info(

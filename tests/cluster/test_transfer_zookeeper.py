@@ -98,14 +98,14 @@ def test_a_whole_tree_there_and_back(
     assert transfer("import", "", "--resume")["copied"] == 0
     ours.create("/other/order", makepath=True)
     ours.create("/app/old")
-    result = transfer("import", "", "--resume", "--delete")
+    result = transfer("import", "", "--resume", "--delete", code=1)
     assert (result["deleted"], ours.get_children("/other")) == (1, ["order"])
-    assert "the target keeps them: /other." in result["warnings"][0]
-    ours.create("/other/invoice")
+    assert [*result["problems"]] == ["/other"]
+    assert "the target keeps it" in result["problems"]["/other"]
     theirs.create("/other", b"theirs")
     result = transfer("import", "", "--resume", "--delete", code=2)
     assert "end the URL with /other" in result["message"]
-    assert transfer("import", "/other", "--resume", "--delete")["deleted"] == 2
+    assert transfer("import", "/other", "--resume", "--delete")["deleted"] == 1
     source = f"zookeeper://:common@127.0.0.1:{cell.ports['eu-1']}/jobs"
     transfer("export", "/back/jobs", "--from", source)
     assert content(theirs, "/back/jobs") == content(theirs, "/jobs")

@@ -182,7 +182,8 @@ def drain() -> None:
     "--gone",
     is_flag=True,
     help="Declare that NODE is down and lost for good. Where it has one of two replicas, the "
-    "other continues alone. This cannot be cancelled.",
+    "other continues alone, and any number of replicas that the remaining nodes cannot hold is "
+    "lowered. This cannot be cancelled.",
 )
 @_dry_run
 @_wait

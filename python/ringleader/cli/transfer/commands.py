@@ -44,8 +44,8 @@ def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., Non
         ),
         click.option(
             "--delete", "deletes", is_flag=True,
-            help="With --resume, also delete from the target what the source lacks. Unless URL "
-            "names them, this spares the databases and top-level znodes that the source lacks.",
+            help="With --resume, also delete from the target what the source lacks. A whole "
+            "database or top-level znode that the source lacks is only listed.",
         ),
         click.option("--check", "only_checks", is_flag=True, help="Compare, and change nothing."),
         click.option(

@@ -71,13 +71,13 @@ class Job:
 
 def check_is_copy(place: str, others: int, total: int, naming: str) -> None:
     """Refuse to resume in a part of the target that the user has not named, unless it looks like an
-    earlier copy. A transfer stores no state, so the evidence is that the source has the same names.
+    earlier copy. A transfer stores no state, so the evidence is that the source has most names.
 
     Args:
         others: how many of the `total` keys or znodes there the source lacks.
         naming: tells how to name that part.
     """
-    if 2 * others > total:
+    if others and 2 * others >= total:
         raise RefusedError(
             f"{place} of the target may belong to another application, because the source lacks "
             f"{others:,} of the {total:,} names in it. If it is an earlier copy, first transfer it "

@@ -1,7 +1,8 @@
 """Checks both Redis servers of a transfer, and chooses the databases. It changes nothing.
 
 Unless the user names a database, the transfer concerns only those in which the source has keys. The
-target's other databases may belong to other applications.
+target's other databases may belong to other applications, so they are left alone. But they may as
+well hold an earlier copy of keys that are gone, such as finished jobs, so they are problems.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ async def plan(sides: Sides, named: list[int], job: Job) -> list[Pair]:
     """
     _check_replicas(sides, job)
     pairs = [await _named_pair(sides, named)] if named else await _all_pairs(sides, job)
-    await _warn_of_functions(sides.source, job)
+    await _list_functions(sides.source, job)
     await _compare_clocks(sides, job)
     full = [f"database {it.target} has {it.target_keys:,} keys" for it in pairs if it.target_keys]
     job.check_target(not any(it.source_keys for it in pairs), ", ".join(full), _ELSEWHERE)
@@ -78,7 +79,7 @@ async def _all_pairs(sides: Sides, job: Job) -> list[Pair]:
     """Return the databases in which the source has keys. If it has none at all, return those in
     which the target has, so that a source which has lost its data does not pass for complete."""
     source, target = sides
-    sizes, pairs, spared = await _sizes(source, job), [], []
+    sizes, pairs = await _sizes(source, job), []
     for number in sorted({*range(DATABASES), *sizes}):
         count = sizes.get(number, 0)
         if error := await target.select(number):
@@ -86,14 +87,14 @@ async def _all_pairs(sides: Sides, job: Job) -> list[Pair]:
                 reason = f"its {count:,} keys are not copied, because the target answers: {error}"
                 job.problems.append(Problem(number, "*", reason))
         elif (found := await target.call(b"DBSIZE")) and sizes and not count:
-            spared.append(f"database {number} with {found:,} keys")
+            reason = (
+                f"the source has no keys in it, but the target keeps its {found:,}. If an earlier "
+                "run has copied them, delete them with FLUSHDB. If they belong to another "
+                f"application, transfer one database at a time: end the URL with /{min(sizes)}"
+            )
+            job.problems.append(Problem(number, "*", reason))
         elif count or found:
             pairs.append(Pair(number, number, count, found))
-    if spared:
-        job.warnings.append(
-            f"The source has no keys in these, so the target keeps them: {', '.join(spared)}. "
-            "If an earlier run has copied those keys, delete them with FLUSHDB."
-        )
     return pairs
 
 
@@ -116,12 +117,20 @@ async def _sizes(source: Client, job: Job) -> dict[int, int]:
     return sizes
 
 
-async def _warn_of_functions(source: Client, job: Job) -> None:
+async def _list_functions(source: Client, job: Job) -> None:
     """Ask in two ways, because a user may have the right to only one of them."""
     replies = await source.run([(b"FUNCTION", b"LIST"), (b"INFO", b"memory")])
     libraries, info = (None if has_error([reply]) else reply for reply in replies)
     if libraries or re.search(rb"number_of_libraries:[1-9]", info or b""):
-        job.warnings.append("The source has functions (FUNCTION LIST), which are not copied.")
+        reason = (
+            "the source has functions, which are not copied. Once the application calls none, "
+            "save them with FUNCTION DUMP, and remove them with FUNCTION FLUSH"
+        )
+        job.problems.append(Problem(None, "*", reason))
+    elif info is None and str(replies[0]).startswith("NOPERM") and not source.server.is_ours:
+        job.warnings.append(
+            "Any functions of the source are not copied, and its user may not list them."
+        )
 
 
 async def _compare_clocks(sides: Sides, job: Job) -> None:

@@ -56,6 +56,10 @@ _FILLERS_MAX: Final = 250
 #: The length of a SHA-1 hash in Base64. The lock service knows no other hash of passwords.
 _DIGEST_BYTES: Final = 28
 _ELSEWHERE: Final = "end the URL with the path of the subtree that you want"
+_SPARED: Final = (
+    "the source lacks it, but the target keeps it. If an earlier run has copied it, delete it "
+    f"yourself. If it belongs to another application, {_ELSEWHERE}"
+)
 
 
 @dataclass(slots=True)
@@ -208,7 +212,7 @@ class _Copy:
         self._first_acl = acl.encode([(_ALL_RIGHTS, b"digest", identity)] if owner else _OPEN)
         #: Why a write to a znode has failed.
         self._refused: dict[bytes, str] = {}
-        #: The top-level znodes of the target that are no part of the transfer.
+        #: The top-level znodes of the target that are listed, but never deleted.
         self._spared: set[bytes] = set()
 
     def transfer(self, *, is_named: bool) -> None:
@@ -240,12 +244,6 @@ class _Copy:
                 self._spared.add(top)
             elif self._job.resumes:
                 check_is_copy(shown(top), count, totals[top], f"end the URL with {shown(top)}")
-        if self._spared:
-            names = ", ".join(map(shown, sorted(self._spared)))
-            self._job.warnings.append(
-                f"The source lacks these, so the target keeps them: {names}. "
-                "If an earlier run has copied them, delete them yourself."
-            )
 
     def _others(self, wanted: _Tree, found: _Tree) -> list[bytes]:
         """Return the znodes that the target should not have, with parents first."""
@@ -349,6 +347,7 @@ class _Copy:
                 job.verified += 1
         for path in self._others(wanted, found):
             problems[source.path(path)] = self._refused.get(path, ONLY_IN_TARGET)
+        problems |= dict.fromkeys(self._spared, _SPARED)
         listed = [*problems.items(), *self._quota_problems()]
         job.problems += (Problem(None, shown(at), why) for at, why in sorted(listed))
         if source.session.is_ours:
