@@ -5,6 +5,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader.keys import Key
+from ringleader.limits import SUBSETS_CACHED_MAX as SUBSETS_CACHED_MAX
 
 @final
 class State:
