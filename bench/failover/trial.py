@@ -19,10 +19,11 @@ from bench.failover.systems import DCS, HOME, NEAR, SYSTEMS, WITNESS, System
 #: The clients' machine. It is in HOME, but has a network of its own, so that it outlives its node.
 MACHINE = "clients"
 ROUND_TRIP_MS = 10
-#: A client works if it has not paused for PAUSE_SECONDS in the last STEADY_SECONDS.
-PAUSE_SECONDS, STEADY_SECONDS = 1.5, 3.0
+#: A client works if it has completed so many writes or jobs in the last RECENT_SECONDS. On a busy
+#: machine, a worker of RQ needs seconds for one job.
+RECENT_COUNT_MIN, RECENT_SECONDS = 2, 5.0
 #: A fault lasts until all clients work, but within these limits.
-FAULT_SECONDS_MIN, FAULT_SECONDS_MAX = 7.0, 25.0
+FAULT_SECONDS_MIN, FAULT_SECONDS_MAX = 8.0, 25.0
 #: How long the workers get for the jobs that they have taken when the writers stop.
 DRAIN_SECONDS = 1.0
 
@@ -72,8 +73,9 @@ def longest_pause(times: Iterable[float], since: float, until: float) -> float:
 
 
 def _works(progress: Iterable[dict[str, float]], now: float) -> bool:
-    since = now - STEADY_SECONDS
-    return all(longest_pause(each.values(), since, now) < PAUSE_SECONDS for each in progress)
+    since = now - RECENT_SECONDS
+    counts = (sum(since < when <= now for when in each.values()) for each in progress)
+    return min(counts) >= RECENT_COUNT_MIN
 
 
 def outcome(
@@ -116,7 +118,7 @@ def run(
         if logs := [log for each in applications for log in each.exited()]:
             raise RuntimeError(f"A client has exited: {Path(logs[0]).read_text('utf-8')}")
         if names := idle(time.time()):
-            raise TimeoutError(f"{', '.join(names)} made no steady progress")
+            raise TimeoutError(f"{', '.join(names)} made no progress")
         return system.is_led_as_planned()
 
     with ExitStack() as stack:

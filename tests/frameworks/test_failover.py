@@ -25,7 +25,7 @@ def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str,
     if reason := clients.missing(names):
         give_up(reason)
     # No speed is asserted, so a busy machine gets much more time than the benchmark gives.
-    seconds_max = 90 if system == table.OURS else 8
+    seconds_max = 90 if system == table.OURS else 10
     return trial.run(directory, system, FAULTS[fault], names, seconds_max=seconds_max)
 
 
