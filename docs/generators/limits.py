@@ -150,6 +150,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "what one command changes": "{OBJECT_CHANGE_BYTES_MAX}",
             "the containers within each other in a value of `Any`": "{OBJECT_NESTING_MAX}",
             "an idempotency key": "{OBJECT_KEY_BYTES_MAX}, and it is kept for {OBJECT_KEY_MS}",
+            "the key of an alarm": "{OBJECT_KEY_BYTES_MAX}",
             "the deadline of a method": "{OBJECT_DEADLINE_S_MAX}",
             "the clients of one member": "{OBJECT_CLIENTS_MAX}",
         },

@@ -320,6 +320,8 @@ PAGES = (
                     Entry("ringleader.replicated.now"),
                     Entry("ringleader.replicated.random"),
                     Entry("ringleader.replicated.object_name"),
+                    Entry("ringleader.replicated.set_alarm"),
+                    Entry("ringleader.replicated.cancel_alarm"),
                     Entry("ringleader.replicated.StoredAs"),
                     Entry("ringleader.replicated.Member", ALL, constructor=False),
                     Entry("ringleader.replicated.Watch", "close", constructor=False),
@@ -337,6 +339,7 @@ PAGES = (
                 (
                     Entry("ringleader.replicated.testing.check"),
                     Entry("ringleader.replicated.testing.local_members"),
+                    Entry("ringleader.replicated.testing.advance_clock"),
                     Entry("ringleader.replicated.fixtures"),
                 ),
             ),

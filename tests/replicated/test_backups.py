@@ -255,7 +255,7 @@ def test_a_snapshot_with_a_doubled_piece_is_not_verified(
     add = BackupWriter.add
 
     def add_twice(writer: BackupWriter, piece: bytes) -> None:
-        add(writer, 2 * piece if piece.startswith(snapshots.ROWS_MAGIC) else piece)
+        add(writer, 2 * piece if piece.startswith(snapshots.INDEXED_MAGIC) else piece)
 
     monkeypatch.setattr(BackupWriter, "add", add_twice)
     with replicate(Tally) as member, pytest.raises(FormatError, match="bytes after its end"):

@@ -8,7 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import Annotated, Any, ClassVar, Self
@@ -37,7 +37,7 @@ from ringleader.replicated import (
     replicate,
 )
 from ringleader.runtime.datadir import level
-from ringleader.services.objects import copies, jobs, machine, readers, rows
+from ringleader.services.objects import jobs, machine, readers, rows
 
 #: `Account.wait` and `Account.watch` block until this is set. `STARTS` gets their names.
 RELEASED = threading.Event()
@@ -212,19 +212,6 @@ def test_a_long_query_through_a_follower_runs_once(tmp_path: Path, released: Any
         assert (account.watch(), STARTS) == (0, ["watch"])
 
 
-def test_objects_beyond_the_cache_are_loaded_again(
-    member: Member[Account], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(copies, "OBJECT_COPIES_MAX", 4)
-    accounts = [member.get(f"{{cached}} {number}") for number in range(12)]
-
-    async def add_to_all() -> list[int]:
-        return await asyncio.gather(*(account.add.aio(1) for account in accounts * 2))
-
-    assert asyncio.run(add_to_all()) == [1] * 12 + [2] * 12
-    assert [account.show.local()[0] for account in accounts * 2] == [2] * 24
-
-
 # --- classes, names and keys ---------------------------------------------------------------------
 
 
@@ -276,6 +263,61 @@ def test_a_key_holds_across_restarts_until_it_expires(
                 patch.setattr(rows, "OBJECT_KEY_MS", -1)
                 account.add(4)
             assert account.add.with_key("order 1")(7) == 7
+
+
+def shop(*fields: Any, **more: Any) -> Any:
+    """Return a version of a class whose command takes a record, and maybe further parameters."""
+    order = make_dataclass("Order", [("buyer", str), *fields], namespace=more.pop("record", {}))
+
+    def buy(self: Any, order: Any, count: int = 1, gift: bool = False) -> int:
+        self.sold += count + 100 * gift
+        return self.sold  # type: ignore[no-any-return]
+
+    def old_buy(self: Any, order: Any, count: int = 1) -> int:
+        return buy(self, order, count)
+
+    function = buy if "gift" in more else old_buy
+    function.__annotations__ = {"order": order, "count": int, "return": int} | more
+    namespace = {"buy": command(function), "Order": order}
+    return make_dataclass("Shop", [("sold", int, 0)], namespace=namespace)
+
+
+SHOPS = [
+    shop(("note", str, ""), ("size", int, 1)),
+    shop(("note", str, ""), ("size", int, 1), ("more", int, 0), gift=bool),
+    shop(("size", float, 2.0), gift=bool, count=int | None, record={"__removed__": ("note",)}),
+]
+
+
+def test_callers_and_keys_outlast_changes_of_a_signature(tmp_path: Path) -> None:
+    [port] = free_ports(1)
+    for at, cls in enumerate(SHOPS):
+        with replicate(cls, directory=tmp_path, port=port) as member:
+            keyed = member.get().buy.with_key("order 17")
+            assert keyed(cls.Order("Ann")) == 1
+            for other in ((cls.Order("Bob"),), (cls.Order("Ann"), 2), (cls.Order("Ann", size=9),)):
+                with pytest.raises(ArgumentError, match="used for another call"):
+                    keyed(*other)
+            with connect(SHOPS[0], f"127.0.0.1:{port}") as client:
+                assert client.get("old").buy(SHOPS[0].Order("Eve"), 2) == 2 * (at + 1)
+                assert client.get().buy.with_key("order 17")(SHOPS[0].Order("Ann")) == 1
+
+
+@dataclass
+class Tally(Counter):
+    @command
+    def add(self, number: int, times: int = 1) -> int:
+        return super().add(number * times)
+
+
+def test_a_new_parameter_is_left_out_for_a_leader_that_lacks_it() -> None:
+    [port] = free_ports(1)
+    with replicate(Counter, port=port), connect(Tally, f"127.0.0.1:{port}") as client:
+        add = client.get().add
+        assert (add(1), asyncio.run(add.aio(1)), add.with_key("key")(1)) == (1, 2, 3)
+        with pytest.raises(VersionError, match="no method with that signature"):
+            add(1, times=2)
+        assert add(2**80) == 2**80 + 3
 
 
 def test_bad_keys_are_refused(member: Member[Account]) -> None:

@@ -248,7 +248,10 @@ def test_without_replay_only_a_value_that_would_be_lost_is_a_mistake() -> None:
     assert "NotReplayed.groups['all'] is the same list" in failure(
         NotReplayed, calling("share_list")
     )
-    assert "changes the field `groups` unnoticed" in failure(NotReplayed, calling("bypass"))
+    sizes = []
+    grown: Any = lambda it: sizes.append(len(it.groups.get("all", ())))  # noqa: E731
+    check(NotReplayed, calling("bypass"), invariant=grown, **QUICK)
+    assert max(sizes)
 
 
 def test_a_query_that_writes_is_found() -> None:

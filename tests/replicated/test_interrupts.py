@@ -55,8 +55,8 @@ def test_inside_a_local_query(member: Member[Slow]) -> None:
 
 
 def test_as_a_local_query_gets_the_lock(member: Member[Slow]) -> None:
-    holder = "read_local" if member._service.catalog.wants_replay else "query"
-    interrupt_after("acquire", holder, member.get().value.local)
+    place = ("acquire", "read_local") if member._service.catalog.wants_replay else ("copy", "view")
+    interrupt_after(*place, member.get().value.local)
     with pytest.raises(RuntimeError, match="un-acquired"):
         member._calls.machines[0].lock.release()
     assert (member.get().add(1), member.get().value.local()) == (2, 2)

@@ -32,6 +32,7 @@ from ringleader.services.locks import machine as cell_machine
 from ringleader.services.locks import tree as cell_tree
 from ringleader.services.objects import entries as object_entries
 from ringleader.services.objects import models as object_models
+from ringleader.services.objects import rows as object_rows
 from ringleader.services.objects import snapshots as object_snapshots
 from ringleader.services.objects.hosting import backup_gateway
 from ringleader.services.objects.hosting import backups as object_backups
@@ -79,6 +80,8 @@ MSGPACK: dict[str, Any] = {
     "lock znode": cell_tree.Znode,
     "object batch": object_entries.Batch,
     "object switch": object_entries.Switch,
+    "object key": object_rows.KeyRow,
+    "object alarm": object_rows.Alarm,
     "object outline": object_models.Outline,
     "object snapshot header": object_snapshots.Header,
     "lock listing": console_locks.Message,

@@ -1,7 +1,7 @@
 """Writes a log of replicated objects, and the snapshot at its end.
 
-objects.json records format 1, and objects_changes.json format 2. A file that exists stays as it is,
-so give a new format a new name.
+objects.json records format 1, objects_changes.json format 2, and objects_indexed.json the rows of
+feature level 7. A file that exists stays as it is, so give a new format a new name.
 
     PYTHONPATH=tests python tests/vectors/make_objects.py
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from services.objects.test_rows import recorded
+from services.objects.test_rows import indexed, recorded
 from support.object_shard import every_verb
 
 
@@ -21,7 +21,11 @@ def main() -> None:
         "entries": [entry.hex() for entry in shard.log],
         "snapshot": shard.leader.snapshot().hex(),
     }
-    for name, vectors in (("objects.json", replayed), ("objects_changes.json", recorded())):
+    for name, vectors in (
+        ("objects.json", replayed),
+        ("objects_changes.json", recorded()),
+        ("objects_indexed.json", indexed()),
+    ):
         if not (path := Path(__file__).with_name(name)).exists():
             path.write_text(json.dumps(vectors, indent=1) + "\n", "utf-8")
 

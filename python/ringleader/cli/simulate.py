@@ -98,12 +98,14 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 )
 @click.option(
     "--machine",
-    type=click.Choice(("map", "store", "cell", "objects", "cluster", "queues", "transactions")),
+    type=click.Choice(
+        ("map", "store", "cell", "objects", "alarms", "cluster", "queues", "transactions")
+    ),
     default="map",
     show_default=True,
     help="What is replicated: a small map, a node's store, the lock service's cell, Python "
-    "objects with their sessions, a whole cluster that grows, shrinks and splits, or task "
-    "queues or transactions across shards in such a cluster.",
+    "objects with their sessions or their alarms, a whole cluster that grows, shrinks and splits, "
+    "or task queues or transactions across shards in such a cluster.",
 )
 @click.option(
     "--seeds",
@@ -292,6 +294,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
         return ObjectScenario()
+    if machine == "alarms":
+        from ringleader.sim.scenarios.objects.alarms import AlarmScenario
+
+        return AlarmScenario()
     if machine == "cluster":
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 

@@ -44,6 +44,14 @@ OBJECT_RETRY_DOUBLINGS_MAX: Final = 4
 #: A page of a list, set or dict has at most this many items, and several only up to this size.
 OBJECT_PAGE_ITEMS: Final = 32
 OBJECT_PAGE_BYTES: Final = 2**11
+#: A block of a directory has the pages whose ids differ in these bits. It is a part of the format.
+OBJECT_BLOCK_BITS: Final = 12
+#: An index grows so that a bucket has this many keys on average.
+OBJECT_BUCKET_KEYS: Final = 24
+#: A deque, set or dict within a value gets a table of its own once it has more items than this.
+OBJECT_INLINE_ITEMS: Final = 64
+#: A method gets an ordinary container if that has one page, and at most this many items.
+OBJECT_ORDINARY_ITEMS: Final = 16
 #: The containers within each other in a value of the type `Any`.
 OBJECT_NESTING_MAX: Final = 50
 #: The rows that one command changes.
@@ -66,15 +74,17 @@ OBJECT_QUICK_BYTES: Final = 2**12
 OBJECT_QUICK_CALLS: Final = 4
 #: The threads that run a member's queries. Further queries wait.
 OBJECT_QUERY_THREADS_MAX: Final = 32
-#: A query waits this long for another one that uses the object's live copy, and longer for each
-#: row, before it loads a copy of its own.
-OBJECT_COPY_WAIT_S: Final = 0.02
-OBJECT_ROW_LOAD_S: Final = 0.0001
-#: The live copies that a replica keeps for commands, and again for queries. Copies with more than
-#: the second number of rows stay, because they take long to load.
-OBJECT_COPIES_MAX: Final = 4096
-OBJECT_SMALL_ROWS_MAX: Final = 256
-#: An idempotency key, and how long its result is kept. The time is a part of the format.
+#: The decoded pages of lists and of keys that a class keeps, apart from those of the last table.
+OBJECT_CACHED_PAGES_MAX: Final = 2**15
+#: With more rows than this, an object is large: each of its tables gets a directory.
+OBJECT_SMALL_ROWS_MAX: Final = 64
+#: An alarm that has had no effect runs again after this time, which doubles up to the second.
+OBJECT_ALARM_RETRY_MS: Final = 1000
+OBJECT_ALARM_RETRY_MS_MAX: Final = 600_000
+#: The earlier signatures of one method that a leader recognizes.
+OBJECT_EARLIER_FORMS_MAX: Final = 32
+#: An idempotency key or that of an alarm, and how long the result of the former is kept.
+#: The time is a part of the format.
 OBJECT_KEY_BYTES_MAX: Final = 256
 OBJECT_KEY_MS: Final = 24 * 3600 * 1000
 #: A shard with this many objects drops each further one that a command leaves at its defaults.

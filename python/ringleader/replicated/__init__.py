@@ -39,6 +39,7 @@ from ringleader.replicated.leading import AsyncLead, Lead
 from ringleader.replicated.member import Member, replicate
 from ringleader.replicated.settings import TlsFiles
 from ringleader.runtime.config.cluster_secret import new_secret
+from ringleader.services.objects.alarms import cancel_alarm, set_alarm
 from ringleader.services.objects.context import now, object_name, random
 from ringleader.services.objects.decorators import Watch, command, query
 from ringleader.services.objects.hosting.client_tls import client_token
@@ -62,6 +63,7 @@ __all__ = [
     "Unavailable",
     "VersionError",
     "Watch",
+    "cancel_alarm",
     "client_token",
     "command",
     "connect",
@@ -71,4 +73,5 @@ __all__ = [
     "query",
     "random",
     "replicate",
+    "set_alarm",
 ]

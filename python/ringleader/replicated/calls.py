@@ -5,25 +5,33 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 from asyncio import _get_running_loop
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from time import monotonic
 from typing import Any
 
-from ringleader.errors import LeadershipLost, MisuseError, OutcomeUnknown, Unavailable
+from ringleader.errors import (
+    LeadershipLost,
+    MisuseError,
+    OutcomeUnknown,
+    SettingError,
+    SettingTypeError,
+    Unavailable,
+)
 from ringleader.limits import (
     OBJECT_CALL_GRACE_S,
     OBJECT_CALL_TIMEOUT_S,
     OBJECT_DEADLINE_S,
     OBJECT_FALLBACK_S,
     OBJECT_PENDING_CALLS_MAX,
+    OBJECT_TIMEOUT_S_MAX,
 )
 from ringleader.replicated.channel import Channel
 from ringleader.replicated.loop_calls import loop_calls
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.context import current, in_command
 from ringleader.services.objects.hosting.dispatcher import release
-from ringleader.services.objects.methods import KeyedMethod
+from ringleader.services.objects.methods import KeyedMethod, shorter_calls
 from ringleader.services.objects.results import NO_METHOD
 from ringleader.services.objects.signatures import Signature
 
@@ -34,6 +42,17 @@ class Claim:
 
     generation: int
     is_lost: Callable[[], bool]
+
+
+def checked_timeout(timeout: float | None) -> float | None:
+    """Return a timeout in seconds that locks accept, or raise if it is not a positive number."""
+    if timeout is None:
+        return None
+    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
+        raise SettingTypeError(f"timeout must be a number of seconds, not {timeout!r}")
+    if not timeout > 0:
+        raise SettingError(f"timeout must be above 0 seconds, not {timeout!r}")
+    return min(timeout, OBJECT_TIMEOUT_S_MAX)
 
 
 class BoundMethod:
@@ -87,6 +106,8 @@ class BoundMethod:
         await future
         if (reply := future.reply) is None:
             raise self._error(future.call, future.is_finished)
+        if reply == NO_METHOD:
+            reply = await self._shortened_aio(arguments)
         return method.unpack(reply)
 
     def with_key(self, key: str, /) -> BoundMethod:
@@ -116,6 +137,11 @@ class BoundMethod:
                 "other objects from the caller"
             )
 
+    def within(self, timeout_s: float) -> BoundMethod:
+        """Return this method with a timeout that is no longer than the given one."""
+        timeout_s = min(timeout_s, self._timeout_s)
+        return BoundMethod(self.channel, self.method, self.name, timeout_s, self._claim)
+
     def older_form(self, arguments: bytes) -> tuple[BoundMethod, bytes]:
         """Return this query in the form that a replaying shard knows, and its arguments."""
         method, timeout_s = self.method, self._timeout_s if self._has_timeout else None
@@ -129,8 +155,21 @@ class BoundMethod:
             self.method.fallback_until_s = monotonic() + OBJECT_FALLBACK_S
         return reply
 
+    def _shorter_calls(self, arguments: bytes) -> Iterator[tuple[BoundMethod, bytes]]:
+        """Yield this call without new parameters, for a leader that still has an earlier class."""
+        timeout_s = self._timeout_s if self._has_timeout else None
+        for form, packed in shorter_calls(self.method, arguments):
+            yield BoundMethod(self.channel, form, self.name, timeout_s, self._claim), packed
+
     def reply(self, arguments: bytes) -> bytes:
         """Send packed arguments, block until the call has an outcome, and return its raw result."""
+        if (reply := self._exact_reply(arguments)) == NO_METHOD:
+            for shorter, packed in self._shorter_calls(arguments):
+                if (reply := shorter._exact_reply(packed)) != NO_METHOD:
+                    break
+        return reply
+
+    def _exact_reply(self, arguments: bytes) -> bytes:
         if self.method.fallback is None or self.method.is_command:  # a session falls back in order
             return self._reply(arguments)
         is_known = self.method.fallback_until_s < monotonic()
@@ -151,8 +190,18 @@ class BoundMethod:
             return call.reply
         raise self._error(call, is_finished)
 
-    def reply_aio(self, arguments: bytes) -> Awaitable[bytes]:
+    async def reply_aio(self, arguments: bytes) -> bytes:
         """Send packed arguments, await the call's outcome, and return its raw result."""
+        reply = await self._exact_reply_aio(arguments)
+        return await self._shortened_aio(arguments) if reply == NO_METHOD else reply
+
+    async def _shortened_aio(self, arguments: bytes) -> bytes:
+        for shorter, packed in self._shorter_calls(arguments):
+            if (reply := await shorter._exact_reply_aio(packed)) != NO_METHOD:
+                return reply
+        return NO_METHOD
+
+    def _exact_reply_aio(self, arguments: bytes) -> Awaitable[bytes]:
         if self.method.fallback is None or self.method.is_command:
             return self._reply_aio(arguments)
         return self._in_any_form(arguments)

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Any, NoReturn
 
-from ringleader.errors import HandleError, SettingError, SettingTypeError, nearest
-from ringleader.limits import OBJECT_TIMEOUT_S_MAX
-from ringleader.replicated.calls import BoundMethod, Claim
+from ringleader.errors import HandleError, nearest
+from ringleader.replicated.calls import BoundMethod, Claim, checked_timeout
 from ringleader.replicated.channel import Channel
 from ringleader.replicated.watches import QueryWatch
 from ringleader.services.objects.context import current
@@ -34,7 +33,7 @@ class BoundQuery(BoundMethod):
             if reply == NO_METHOD and method.fallback is not None:
                 older, packed = method.fallback.fingerprint, self.older_form(arguments)[1]
                 reply = channel.read_local(older, self.name, packed, self._timeout_s)
-            if reply:
+            if reply and reply != NO_METHOD:
                 return method.unpack(reply)
         return method.unpack(self.reply(arguments))
 
@@ -42,17 +41,6 @@ class BoundQuery(BoundMethod):
         """Return an iterator that yields the query's current result, and then each changed one."""
         self.refuse_in_command()
         return QueryWatch(self, self.method.pack(args, kwargs))
-
-
-def checked_timeout(timeout: float | None) -> float | None:
-    """Return a timeout in seconds that locks accept, or raise if it is not a positive number."""
-    if timeout is None:
-        return None
-    if isinstance(timeout, bool) or not isinstance(timeout, int | float):
-        raise SettingTypeError(f"timeout must be a number of seconds, not {timeout!r}")
-    if not timeout > 0:
-        raise SettingError(f"timeout must be above 0 seconds, not {timeout!r}")
-    return min(timeout, OBJECT_TIMEOUT_S_MAX)
 
 
 class Handle:

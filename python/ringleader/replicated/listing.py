@@ -7,9 +7,8 @@ from typing import Any
 
 from ringleader.errors import ArgumentError, VersionError
 from ringleader.limits import OBJECT_NAMES_MAX
-from ringleader.replicated.calls import BoundMethod
+from ringleader.replicated.calls import BoundMethod, checked_timeout
 from ringleader.replicated.channel import Channel
-from ringleader.replicated.handles import checked_timeout
 from ringleader.services.objects.declarations import Declaration, check_name
 from ringleader.services.objects.models import Model
 

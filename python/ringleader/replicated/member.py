@@ -31,8 +31,9 @@ from ringleader.limits import (
 from ringleader.node.console.service import ConsoleService
 from ringleader.replicated import backups, listing, operations, saving
 from ringleader.replicated.blocking import in_thread, with_aio
+from ringleader.replicated.calls import checked_timeout
 from ringleader.replicated.embedded import EmbeddedNode
-from ringleader.replicated.handles import Handle, checked_timeout
+from ringleader.replicated.handles import Handle
 from ringleader.replicated.leading import AsyncLead, Lead, LoopTask, ThreadTask
 from ringleader.replicated.settings import (
     Settings,
@@ -199,7 +200,8 @@ class Member(Generic[T]):
 
     # --- start and stop -------------------------------------------------------------------------
 
-    def start(self) -> Self:
+    @with_aio
+    def start(self) -> Member[T]:
         """Load this member's data, open its ports, and return it. `with` calls this.
 
         This method does not wait for the other members. The first calls of commands and queries
@@ -232,6 +234,7 @@ class Member(Generic[T]):
         self._is_serving = True
         return self
 
+    @with_aio
     def stop(self) -> None:
         """Hand over leadership and stop this member, which stays in the cluster. `with` calls this.
 
@@ -250,7 +253,8 @@ class Member(Generic[T]):
             stopper.join(POLL_PERIOD_S)
 
     def __enter__(self) -> Self:
-        return self.start()
+        self.start()
+        return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
@@ -262,10 +266,11 @@ class Member(Generic[T]):
     async def __aenter__(self) -> Self:
         self._calls.loops.add(asyncio.get_running_loop())
         try:
-            return await in_thread(self.start)
+            await in_thread(self.start)
         except asyncio.CancelledError:
             await in_thread(self.stop)
             raise
+        return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         loop = asyncio.get_running_loop()

@@ -15,9 +15,11 @@ import inspect
 import math
 import socket
 import tempfile
+import time
 import warnings
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any, NoReturn, TypeVar, cast
@@ -29,6 +31,7 @@ from ringleader.errors import (
     MisuseError,
     SettingError,
     SettingTypeError,
+    Unavailable,
 )
 from ringleader.replicated import new_secret
 from ringleader.replicated.handles import Handle
@@ -39,12 +42,13 @@ from ringleader.services.objects.models import Catalog
 from ringleader.sim.scenarios.objects.replay import compare_processes
 from ringleader.sim.scenarios.objects.user import ChangesRun, ClassRun, ReplayRun, Stopped
 
-__all__ = ["CheckFailed", "CheckWarning", "check", "local_members"]
+__all__ = ["CheckFailed", "CheckWarning", "advance_clock", "check", "local_members"]
 
 T = TypeVar("T")
 
 #: How long `local_members` waits for each member to be ready.
 _READY_TIMEOUT_S = 60
+_ADVANCE_S_MAX = 100 * 366 * 86_400
 
 
 def check(
@@ -59,8 +63,8 @@ def check(
     """Run a class on three simulated members with faults, and raise if it is unsafe to replicate.
 
     The members run the production machine and sessions through crashes, partitions, snapshots and
-    jumps of their clocks. No command may raise `StateError`. After each one, the invariant must
-    hold, and the leader's whole object must equal what the replicas have stored.
+    jumps of their clocks. No command may raise `StateError`. After each one, and after each alarm,
+    the invariant must hold.
 
     With `__replay__ = True`, the replicas must agree after every command, and no query may change
     the object. At the end, new processes with other hash seeds and clocks apply the same log.
@@ -253,3 +257,24 @@ def local_members(cls: type[T], count: int = 3, **options: Any) -> Iterator[list
         for member in members:
             member.wait_ready(_READY_TIMEOUT_S)
         yield members
+
+
+def advance_clock(members: Member[Any] | Iterable[Member[Any]], seconds: float) -> None:
+    """Set `now()` forward on running members, and wait until the alarms that are due have run.
+
+    Pass all members of the cluster. Its time never goes back, so use this only on test data.
+
+    Raises:
+        SettingError: `seconds` is not a number from 0 to a hundred years.
+        Unavailable: alarms were still due after a minute, as they are without a leader.
+    """
+    if type(seconds) not in (int, float) or not 0 <= seconds <= _ADVANCE_S_MAX:
+        raise SettingError(f"seconds must be a number from 0 to {_ADVANCE_S_MAX}, not {seconds!r}")
+    running = [members] if isinstance(members, Member) else [*members]
+    for member in running:
+        member._node.call(partial(member._service.advance_clock, math.ceil(seconds * 1000)))
+    until_s = time.monotonic() + _READY_TIMEOUT_S
+    while any(member._node.call(member._service.has_due_alarms) for member in running):
+        if time.monotonic() > until_s:
+            raise Unavailable(f"alarms are still due after {_READY_TIMEOUT_S} s")
+        time.sleep(0.005)

@@ -12,10 +12,11 @@ import contextlib
 import threading
 import weakref
 from asyncio import _get_running_loop
+from time import monotonic
 from typing import Any, Self
 
 from ringleader.errors import Unavailable
-from ringleader.replicated.calls import BoundMethod
+from ringleader.replicated.calls import BoundMethod, checked_timeout
 from ringleader.services.objects.context import current
 
 
@@ -78,17 +79,32 @@ class QueryWatch:
         return self
 
     def __next__(self) -> Any:
-        query = self._query
+        return self.next()
+
+    def next(self, timeout: float | None = None) -> Any:
+        """Block until there is a new result, and return it.
+
+        Raises:
+            TimeoutError: there was none in `timeout` seconds. The watch can be read further.
+            StopIteration: the watch has ended.
+        """
+        query, timeout_s = self._query, checked_timeout(timeout)
         if current.is_worker or _get_running_loop() in query.channel.loops:
             query.refuse_blocking("`async for`")
+        until_s = None if timeout_s is None else monotonic() + timeout_s
         while not self._is_closed:
+            left_s = None if until_s is None else until_s - monotonic()
+            if left_s is not None and left_s <= 0:
+                raise TimeoutError(f"{query.method.name}() had no new result in {timeout:g} s")
             try:
                 if not self._may_have_changed():
-                    self._signal.flag.wait()
-                elif self._is_news(reply := query.reply(self._arguments)):
+                    self._signal.flag.wait(left_s)
+                    continue
+                asked = query if left_s is None else query.within(left_s)
+                if self._is_news(reply := asked.reply(self._arguments)):
                     return query.method.unpack(reply)
             except Unavailable:
-                if not self._outlasts_failure():
+                if not self._outlasts_failure() and (until_s is None or monotonic() < until_s):
                     raise
         raise StopIteration
 

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import enum
+from array import array
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
+from ipaddress import IPv4Address, IPv4Interface, IPv6Address, IPv6Network
+from pathlib import Path, PurePath, PureWindowsPath
 from random import Random
 from typing import (
     Annotated,
     Any,
+    ClassVar,
     Generic,
     Literal,
     NamedTuple,
@@ -31,13 +35,15 @@ import pytest
 from services.objects.test_live_copies import Stored
 
 from ringleader import HashRing, Node
-from ringleader.errors import ArgumentError, SchemaError, VersionError
+from ringleader.errors import ArgumentError, SchemaError, StateError, VersionError
 from ringleader.services.objects import results
 from ringleader.services.objects.codec import Misfit, codec_of
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
+from ringleader.services.objects.keys import stable_hash
 from ringleader.services.objects.models import Catalog, Model
 from ringleader.services.objects.records import StoredAs
+from ringleader.services.objects.rows import RowView
 
 T = TypeVar("T")
 UserId = NewType("UserId", int)
@@ -134,7 +140,6 @@ VALUES: list[tuple[Any, Any]] = [
 def stored_and_loaded(kind: Any, value: Any) -> Any:
     stored = Stored(Model(holding(kind | None, lambda: None), ""))
     stored.call("put", value)
-    stored.writer = stored.loaded()
     return stored.call("get")
 
 
@@ -143,6 +148,80 @@ def test_a_value_survives_as_an_argument_in_the_state_and_as_a_result(
     kind: Any, value: Any
 ) -> None:
     assert repr(stored_and_loaded(kind, value)) == repr(value)
+
+
+#: The values that feature level 7 has added.
+NEWER_VALUES: list[tuple[Any, Any]] = [
+    (list[int], [2**64 - 1, 2**64, -(2**63), -(2**63) - 1, 7**200]),
+    (int, -(2**100)),
+    (dict[int, Any], {2**70: [2**71]}),
+    (tuple[Path, PurePath, PureWindowsPath], (Path("/a/b"), PurePath("c"), PureWindowsPath("d:/"))),
+    (
+        list[IPv4Address | IPv6Address | IPv6Network | IPv4Interface],
+        [IPv4Address(1), IPv6Address(1), IPv6Network("::/8"), IPv4Interface("10.0.0.1/8")],
+    ),
+]
+
+
+@pytest.mark.parametrize(("kind", "value"), NEWER_VALUES, ids=lambda it: str(it)[:30])
+def test_a_newer_value_survives(kind: Any, value: Any) -> None:
+    assert repr(stored_and_loaded(kind, value)) == repr(value)
+
+
+def test_a_large_integer_is_not_stored_before_level_7() -> None:
+    for kind, value in ((int, 2**64), (list[int], [2**64]), (tuple[int, ...], (2**64,))):
+        stored = Stored(Model(holding(kind, kind), ""), has_level_7=False)
+        with pytest.raises(StateError, match="more than 64 bits, which needs feature level 7"):
+            stored.call("put", value)
+
+
+def test_the_types_of_pydantic_are_accepted() -> None:
+    pydantic = pytest.importorskip("pydantic")
+    at = datetime(2027, 1, 1, tzinfo=BERLIN)
+    for kind, value in (
+        (pydantic.EmailStr, "ann@example.org"),
+        (pydantic.AwareDatetime, at),
+        (pydantic.PastDate, date(2000, 1, 1)),
+        (pydantic.PositiveInt, 5),
+        (pydantic.IPvAnyAddress, IPv6Address(1)),
+        (pydantic.SecretStr, pydantic.SecretStr("word")),
+        (pydantic.HttpUrl, pydantic.TypeAdapter(pydantic.HttpUrl).validate_python("http://a.org")),
+    ):
+        assert stored_and_loaded(kind, value) == value
+    model = pydantic.create_model("Visit", at=(pydantic.AwareDatetime, ...))
+    assert stored_and_loaded(model, model(at=at)) == model(at=at)
+    with pytest.raises(ArgumentError, match="must have a time zone"):
+        stored_and_loaded(pydantic.AwareDatetime, datetime(2027, 1, 1))
+
+
+def test_equal_keys_have_the_same_stable_hash() -> None:
+    noon = datetime(2027, 1, 1, 12, tzinfo=UTC)
+    groups: list[list[Any]] = [
+        [1, 1.0, True, Decimal("1.00"), 1 + 0j, np.int8(1)],
+        [0, -0.0, Decimal("-0")],
+        [-17, -17.0],
+        [0.5, Decimal("0.5")],
+        [2**60 + 1, Decimal(2**60 + 1)],
+        [2**199, 2.0**199],
+        [2**200 - 1, Decimal(2**200 - 1)],
+        [2**300, 2.0**300],
+        [10**400, Decimal(10**400)],
+        [noon, noon.astimezone(BERLIN)],
+        [time(12, tzinfo=UTC), time(13, tzinfo=timezone(timedelta(hours=1)))],
+        [("a", frozenset([1, 2])), ("a", frozenset([2.0, 1]))],
+    ]
+    hashes = [{*map(stable_hash, group)} for group in groups]
+    assert [len(each) for each in hashes] == [1] * len(groups) == [1] * len(set().union(*hashes))
+
+
+@pytest.mark.parametrize("shared", [deque(), array("i"), Paid(1), np.zeros(2), [], ([],)])
+def test_a_mutable_attribute_without_an_annotation_is_refused(shared: Any) -> None:
+    nested = make_dataclass("Item", [("size", int, 0)], namespace={"recent": shared})
+    for cls in (holding(int, int, recent=shared), holding(nested, nested)):
+        with pytest.raises(SchemaError, match=r"\.recent has no annotation"):
+            Catalog(cls)
+    constants = [("table", ClassVar[Any], field(default=None))]
+    Catalog(make_dataclass("Thing", constants, bases=(Base,), namespace={"LIMITS": shared}))
 
 
 @pytest.mark.parametrize("placement", ["hashed", "balanced"])
@@ -206,10 +285,10 @@ def test_damaged_arguments_are_refused_or_have_the_annotated_types() -> None:
         for _ in range(40):
             data = bytearray(method.pack((value,), {}))
             data[random.randrange(len(data))] = random.randrange(256)
-            result, edits = LiveCopy(stored.model, None).command("", method, bytes(data))
+            result, edits = stored.copy().call(method, bytes(data))
             assert (edits is None) == result.startswith(results.FAILED)
             if edits is not None:
-                LiveCopy(stored.model, edits)  # type: ignore[arg-type]
+                LiveCopy(stored.model, "", RowView(edits)).instance()  # type: ignore[arg-type]
 
 
 @dataclass
@@ -320,10 +399,12 @@ def test_a_class_may_add_and_only_a_running_member_may_lag(old: type, new: type)
     ("old", "new", "reason"),
     [
         (thing(SIZE), thing(("count", int, 0)), r'Thing\.size is stored.*StoredAs\("size"\)'),
-        (thing(SIZE), thing(("size", float, 0.0)), "stored as int, and is now float"),
-        (thing(SIZE), thing(("size", int, 100)), "another default"),
+        (thing(("size", float, 0.0)), thing(SIZE), "stored as float, and is now int"),
         (thing(SIZE), thing(SIZE, version=2), "version None"),
-        (thing(("x", int | None, 0)), thing(("x", int | str | None, 0)), "was stored as"),
+        (thing(("x", int | None, 0)), thing(("x", int | str, 0)), "no longer be None"),
+        (thing(("x", tuple[str, ...], ())), thing(("x", tuple[str, ...] | str, ())), "stored as"),
+        (listing(SIZE), thing(("items", list[Config] | None, None)), "stored as"),  # type: ignore[valid-type]
+        (thing(__removed__=("size",)), thing(SIZE), "needs another name"),
         (thing(("role", Role, Role.GUEST)), thing(("role", Smaller, Smaller.GUEST)), "ADMIN"),
         (listing(SIZE), listing(("name", str), SIZE), r"items\.name is new"),
         (
@@ -338,12 +419,70 @@ def test_any_other_change_is_refused_with_its_reason(old: type, new: type, reaso
         raise VersionError(problem(old, new))
 
 
+def restart(stored: Stored, cls: type, outline: bytes, **more: Any) -> bytes:
+    """Let another class take over an object, and return the outline that its leader stores."""
+    binding = Catalog(cls).bind({"": outline}, may_lag=False, **more)
+    if binding.problem:
+        raise VersionError(binding.problem)
+    stored.model = binding.models[""]
+    return binding.news.get("", outline)
+
+
+def items(*fields: Any, **namespace: Any) -> type:
+    item = make_dataclass("Item", fields, namespace=namespace)
+    return holding(dict[str, item], dict, Item=item)  # type: ignore[valid-type]
+
+
+def test_stored_values_outlast_new_defaults_removed_fields_and_wider_types() -> None:
+    first: Any = items(SIZE, ("note", str, ""), ("id", int, 0))
+    stored = Stored(Model(first, ""))
+    stored.call("put", {"a": first.Item(3, "old", 7)})
+    outline = restart(
+        stored,
+        items(SIZE, ("note", str, ""), ("id", int, 0), ("rank", int, 1)),
+        stored.model.stored,
+    )
+    wider = ("size", float | None, 0.0), ("id", int | str, 0), ("rank", int, 2)
+    last: Any = items(*wider, __removed__=("note",))
+    with pytest.raises(VersionError, match="needs feature level 7"):
+        restart(stored, last, outline, has_level_7=False)
+    outline = restart(stored, last, outline)
+    assert repr(stored.call("get")) == "{'a': Item(size=3.0, id=7, rank=1)}"
+    assert restart(stored, items(*wider), outline) == outline  # the shard remembers the removal
+    assert repr(stored.call("get")) == "{'a': Item(size=3.0, id=7, rank=1)}"
+    assert Catalog(first).bind({"": outline}, may_lag=True).news == {}
+    with pytest.raises(VersionError, match="does not fit"):
+        restart(stored, first, outline)
+
+
+def test_a_new_default_is_for_new_objects_only() -> None:
+    stored = Stored(Model(thing(SIZE), ""))
+    stored.rows = dict(stored.model.default_rows)
+    outline = restart(stored, thing(SIZE, ("rank", int, 1)), stored.model.stored)
+    newest = thing(("size", int, 5), ("rank", int, 2))
+    assert restart(stored, newest, outline, has_level_7=False) == outline
+    assert vars(stored.loaded()) == {"size": 0, "rank": 1}
+    assert vars(Stored(stored.model).loaded()) == {"size": 5, "rank": 2}
+    assert not stored.model.may_drop
+    with pytest.raises(VersionError, match="objects would get that were dropped"):
+        restart(stored, newest, outline, dropped=[""])
+
+
+def test_a_factory_is_called_when_the_object_begins() -> None:
+    days = [date(2027, 1, 1)]
+    model = Model(cls := holding(date, lambda: days[-1]), "")
+    days.append(date(2027, 1, 2))
+    assert Stored(model).call("get") == days[-1]
+    restart(Stored(model), cls, model.stored, dropped=[""])
+
+
 def test_a_lagging_class_drops_no_stored_field() -> None:
     more = make_dataclass("Item", [SIZE, ("more", int, 0)])
     stored = Stored(Model(holding(list[more], list), ""))  # type: ignore[valid-type]
     stored.call("put", [more(1, 2)])
+    stored.model = Model(holding(list[Config], list), "")  # type: ignore[valid-type]
     with pytest.raises(VersionError, match=r"Thing\.part has the field 'more', which Config lacks"):
-        LiveCopy(Model(holding(list[Config], list), ""), stored.rows)  # type: ignore[valid-type]
+        stored.call("get")
 
 
 def test_a_rename_takes_one_annotation() -> None:
@@ -351,7 +490,8 @@ def test_a_rename_takes_one_annotation() -> None:
     stored.call("put", 5)
     renamed = thing(("balance", Annotated[int, StoredAs("part")], 0), name="Account")
     assert problem(stored.model.cls, renamed) == ""
-    assert LiveCopy(Model(renamed, ""), stored.rows).instance.balance == 5
+    stored.model = Model(renamed, "")
+    assert stored.loaded().balance == 5
     with pytest.raises(SchemaError, match="two fields as `size`"):
         Model(thing(SIZE, ("other", Annotated[int, StoredAs("size")], 0)), "")
 

@@ -11,7 +11,7 @@ import dataclasses
 import heapq
 import json
 import pickle
-from collections import Counter, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -19,17 +19,18 @@ from functools import cached_property
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 from support.scale import seeds
 
 from ringleader.errors import StateError
-from ringleader.services.objects import copies, pages
-from ringleader.services.objects.copies import LiveCopy, RowEdits
+from ringleader.services.objects import copies, fields, keys, pages, rows, tables
+from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
-from ringleader.services.objects.rows import ObjectRows, changed
+from ringleader.services.objects.rows import ObjectRows, RowEdits, RowView, changed
 
-#: What `State.run` and `State.look` do next.
+#: What `State.run` and `State.look` do. A call may run twice.
 STEPS: list[Callable[[Any], Any]] = []
 
 
@@ -37,6 +38,19 @@ STEPS: list[Callable[[Any], Any]] = []
 class Job:
     rank: int
     notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Point:
+    x: int
+    y: int = 0
+
+
+@dataclass
+class Inner:
+    counts: dict[int, int] = field(default_factory=dict)
+    seen: set[int] = field(default_factory=set)
+    line: deque[Job] = field(default_factory=deque)
 
 
 @dataclass
@@ -54,6 +68,12 @@ class State:
     rates: set[Decimal] = field(default_factory=set)
     tally: Counter[int] = field(default_factory=Counter)
     loose: dict[str, Any] = field(default_factory=dict)
+    used: OrderedDict[int, Job] = field(default_factory=OrderedDict)
+    line: deque[Job] = field(default_factory=deque)
+    inner: Inner = field(default_factory=Inner)
+    nested: dict[int, dict[int, Inner]] = field(default_factory=dict)
+    points: list[Point] = field(default_factory=list)
+    places: dict[Point, Point] = field(default_factory=dict)
 
     @cached_property
     def total(self) -> int:
@@ -61,15 +81,19 @@ class State:
 
     @command
     def run(self) -> None:
-        STEPS.pop()(self)
+        STEPS[-1](self)
+
+    @command(atomic=True)
+    def attempt(self) -> None:
+        STEPS[-1](self)
 
     @command
     def number(self) -> int:
-        return STEPS.pop()(self)  # type: ignore[no-any-return]
+        return STEPS[-1](self)  # type: ignore[no-any-return]
 
     @query
     def look(self) -> str:
-        return str(STEPS.pop()(self))
+        return str(STEPS[-1](self))
 
     @query
     def all_counts(self) -> dict[int, int]:
@@ -80,40 +104,57 @@ MODEL = Model(State, "")
 
 
 class Stored:
-    """One object's rows, with the copy that commands use and one that follows them."""
+    """One object's rows, on which calls run as they do on a leader."""
 
-    def __init__(self, model: Model = MODEL) -> None:
-        self.model = model
+    def __init__(self, model: Model = MODEL, *, has_level_7: bool = True) -> None:
+        self.model, self.has_level_7 = model, has_level_7
         self.rows: ObjectRows | None = None
-        self.writer = LiveCopy(model, None)
         self.edits: RowEdits | None = None
 
+    def copy(self) -> LiveCopy:
+        view = None if self.rows is None else RowView(self.rows)
+        return LiveCopy(self.model, "", view, self.has_level_7)
+
     def call(self, name: str, *args: Any) -> Any:
-        if not self.writer.is_valid:
-            self.writer = self.loaded()
         method = self.model.methods[name]
-        if not method.is_command:
-            return method.unpack(self.writer.query("", method, method.pack(args, {})))
-        result, self.edits = self.writer.command("", method, method.pack(args, {}))
+        result, self.edits = self.copy().call(method, method.pack(args, {}))
         if self.edits is not None:
             self.rows = changed(self.rows, ("", "", False, self.edits))
+            if self.has_level_7 and RowView(self.rows or {}).is_large:
+                changed(self.rows, ("", "", False, self.copy().upkeep(True)))
         return method.unpack(result)
 
     def do(self, step: Callable[[Any], Any], name: str = "run") -> Any:
-        STEPS.append(step)
+        STEPS[:] = [step]
         return self.call(name)
 
-    def loaded(self) -> LiveCopy:
-        return LiveCopy(self.model, self.rows)
+    def loaded(self) -> Any:
+        return self.copy().instance()
 
     def written_bytes(self) -> int:
         return sum(len(data or b"") for data in (self.edits or {}).values())
 
 
-def text(state: State) -> str:
-    """Show a state with the order of its dicts. This marks no key as read."""
-    values = [value for _, value in sorted(vars(state).items())]
-    return repr([sorted(it) if type(it) is set else it for it in values])
+def text(value: Any) -> Any:
+    """Show a value with the order of its dicts, and with its sets sorted."""
+    if isinstance(value, State | Inner):
+        return {name: text(it) for name, it in vars(value).items()}
+    if isinstance(value, dict):
+        return type(value).__name__, [(repr(key), text(it)) for key, it in value.items()]
+    return repr(sorted(value) if type(value) is set else value)
+
+
+def inner(state: State, n: int) -> Inner:
+    return state.inner if n % 2 else state.nested.setdefault(n % 3, {}).setdefault(n % 7, Inner())
+
+
+def move_inner(state: State, n: int) -> None:
+    """Swap containers between two records, and between a record and the fields."""
+    one, other = inner(state, n), inner(state, n + 1)
+    one.counts, other.counts = other.counts, one.counts
+    one.seen, state.seen = state.seen, one.seen
+    if n % 5 == 0:
+        one.line, state.line = state.line, one.line
 
 
 def rerank(state: State, n: int) -> None:
@@ -198,41 +239,106 @@ CHANGES: list[Callable[[State, int], Any]] = [
     lambda s, n: setattr(s, "seen", s.seen ^ {n}),
     lambda s, n: s.tally.update([n % 4]),
     lambda s, n: s.loose.setdefault(str(n % 3), {"a": []})["a"].append((n, None)),
+    lambda s, n: s.loose.setdefault("big", {}).update({(n, at): {at} for at in range(n % 6)}),
+    lambda s, n: s.counts.update((key % 50, s.counts.get(key % 50, 0) + 1) for key in [n, n, 3]),
+    lambda s, n: (
+        s.counts.get(float(n)),
+        Decimal(n) in s.counts,
+        True in s.counts,
+        "a" in s.counts,
+    ),
+    lambda s, n: [s.counts.pop(next(iter(s.counts))) for _ in range(min(3, len(s.counts)))],
+    lambda s, n: (sum(s.counts.values()), list(reversed(s.counts)), s.counts == dict(s.counts)),
+    lambda s, n: note(msgspec.convert(s.jobs, dict[int, Job]).values(), n),
+    lambda s, n: n < 9 and dict.update(s.jobs, {n: Job(n)}),
+    lambda s, n: n < 9 and note(dict.values(s.jobs), n),
+    lambda s, n: n < 9 and (json.dumps(s.counts, default=str), isinstance(s.recent, deque)),
+    lambda s, n: s.tally.update(range(n, n + 3)),
+    lambda s, n: s.tally.subtract({n: 2}) or s.tally[n + 1],
+    lambda s, n: (s.tally.most_common(2), s.tally.total(), s.tally.__delitem__(n)),
+    lambda s, n: n < 4 and s.tally.__isub__(Counter([n])) and None,
+    lambda s, n: s.used.update({key: Job(key) for key in range(n, n + 3)}),
+    lambda s, n: n in s.used and s.used.move_to_end(n),
+    lambda s, n: [s.used.move_to_end(key, last=False) for key in (n, n + 1, n) if key in s.used],
+    lambda s, n: len(s.used) > 5 and s.used.popitem(last=n % 2),
+    lambda s, n: note(s.used.values(), n),
+    lambda s, n: s.line.extend(map(Job, range(n % 7))),
+    lambda s, n: s.line.extendleft(map(Job, range(n % 4))),
+    lambda s, n: len(s.line) > 2 and (s.line.popleft(), s.line.pop()),
+    lambda s, n: s.line and s.line[n % len(s.line)].notes.append("in line"),
+    lambda s, n: s.line and s.line.__delitem__(n % len(s.line)),
+    lambda s, n: Job(n) in s.line and s.line.remove(Job(n)),
+    lambda s, n: s.line.insert(n, Job(n)) if n % 2 else s.line.reverse(),
+    lambda s, n: s.line.rotate(n - 20),
+    lambda s, n: n < 2 and (s.line.clear(), s.line.appendleft(Job(n)), s.seen.clear()),
+    lambda s, n: (sorted({n, n + 1} - s.seen), sorted(s.seen & {n, 2}), s.seen >= {n}),
+    lambda s, n: s.seen.symmetric_difference_update([n, n + 1]),
+    lambda s, n: s.seen.intersection_update(range(n // 4, 99)),
+    lambda s, n: inner(s, n).counts.update(dict.fromkeys(range(n, n + 6), n)),
+    lambda s, n: inner(s, n).counts.pop(n + 1, None),
+    lambda s, n: inner(s, n).seen.update(range(n, n + 6)),
+    lambda s, n: inner(s, n).line.extendleft(map(Job, range(n % 7))),
+    lambda s, n: note(inner(s, n).line, n),
+    lambda s, n: s.nested.setdefault(0, {}).update({key: Inner() for key in range(10, 10 + n % 9)}),
+    lambda s, n: n < 9 and s.nested.__setitem__(n % 3, s.nested.pop(n % 2, {})),
+    lambda s, n: n < 4 and s.nested.get(n, {}).clear(),
+    move_inner,
+    lambda s, n: s.points.extend(map(Point, range(n % 5))),
+    lambda s, n: s.points and object.__setattr__(s.points[n % len(s.points)], "y", n),
+    lambda s, n: s.places.setdefault(Point(n % 9, n % 2), Point(n)),
+    lambda s, n: object.__setattr__(s.places.get(Point(n % 9), Point(0)), "y", n),
 ]
 
 
-@pytest.mark.parametrize("seed", seeds(range(3), soak=40))
-def test_rows_and_all_copies_equal_a_plain_instance(
-    seed: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.fixture
+def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a few items need many pages, blocks, buckets and tables."""
     monkeypatch.setattr(pages, "OBJECT_PAGE_ITEMS", 4)
     monkeypatch.setattr(pages, "OBJECT_PAGE_BYTES", 60)
-    random, plain, stored = Random(seed), State(), Stored()
-    reader, pending = stored.loaded(), RowEdits()
-    for _ in range(200):
-        steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(5))]
+    monkeypatch.setattr(pages, "OBJECT_BLOCK_BITS", 3)
+    monkeypatch.setattr(keys, "OBJECT_BUCKET_KEYS", 3)
+    monkeypatch.setattr(fields, "OBJECT_INLINE_ITEMS", 4)
+    monkeypatch.setattr(tables, "OBJECT_ORDINARY_ITEMS", 1)
 
-        def change(state: State, steps: Any = steps) -> None:
-            for step, n in steps:
-                step(state, n)
+
+@pytest.mark.parametrize("seed", seeds(range(2), soak=60))
+def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> None:
+    """Each call begins with the rows alone, as after a restart. The level rises on the way."""
+    random, plain, stored = Random(seed), State(), Stored(has_level_7=False)
+    numbers = Counter[str]()
+    for turn in range(200):
+        stored.has_level_7 = turn >= 120 * (seed % 2)
+        steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(7))]
+        outcomes: list[Any] = []
+
+        def change(state: State, steps: Any = steps, outcomes: Any = outcomes) -> None:
+            found = [step(state, n) for step, n in steps]
+            outcomes.append(repr([it for it in found if type(it) in (tuple, list, int)]))
 
         if (kind := random.random()) < 0.1:
             stored.do(change, "look")
-        elif kind < 0.2:
+        elif kind < 0.15:
             with pytest.raises(StateError, match=r"State\.name is None"):
                 stored.do(lambda it, change=change: (change(it), setattr(it, "name", None)))
+        elif kind < 0.2:
+            with pytest.raises(ZeroDivisionError):
+                stored.do(lambda it, change=change: (change(it), 1 / 0), "attempt")
         else:
             change(plain)
             stored.do(change)
-            pending.update(stored.edits or {})
-        assert text(stored.loaded().instance) == text(stored.writer.instance) == text(plain)
-        if random.random() < 0.3:
-            reader.follow(pending)
-            pending = {}
-            assert reader.is_valid
-            assert text(reader.instance) == text(plain)
-        if random.random() < 0.05:  # the leader changes
-            stored.writer = stored.loaded()
+            assert outcomes[0] == outcomes[-1]
+        assert text(stored.loaded()) == text(plain)
+        if not stored.has_level_7:  # released replicas follow these rows
+            for name in ("counts", "seen", "line", "recent"):
+                head = pages.decode((stored.rows or {}).get((name, rows.HEAD), b"\0"))
+                number = head if type(head) is int else head[0]
+                assert numbers[name] <= number
+                numbers[name] = number
+            assert {name for name, _ in stored.rows or ()} <= {*MODEL.fields}
+            assert min((id for _, id in stored.rows or ()), default=0) >= rows.HEAD
+    stored.do(lambda it: it.__init__())
+    assert not [row for row in stored.rows or () if row[0].startswith("@") and row[0] != "@"]
+    assert len(stored.rows or ()) < 4 * len(MODEL.fields)
 
 
 @dataclass
@@ -254,7 +360,6 @@ def spoil(value: Any) -> Callable[[State], None]:
         (lambda s: setattr(s, "name", None), r"State\.name is None, but its annotation says str"),
         (lambda s: s.jobs[1].notes.append(5), r"State\.jobs\[1\]\.notes\[0\] is of the type int"),
         (lambda s: s.counts.update({"1": 1}), r"State\.counts\['1'\] is of the type str"),
-        (lambda s: s.counts.update({1: 2**64}), r"State\.counts cannot be saved"),
         (lambda s: s.numbers.__setitem__(0, 1.0), r"State\.numbers\[0\] is of the type float"),
         (lambda s: s.numbers.__setitem__(0, True), r"State\.numbers\[0\] is of the type bool"),
         (lambda s: s.seen.add("1"), r"State\.seen\['1'\]"),
@@ -277,11 +382,11 @@ def spoil(value: Any) -> Callable[[State], None]:
 def test_a_mistake_names_its_field_and_changes_nothing(step: Any, message: str) -> None:
     stored = Stored()
     stored.do(lambda it: it.jobs.update({1: Job(1)}))
-    before, rows = text(stored.writer.instance), dict(stored.rows or {})
+    before, rows = text(stored.loaded()), dict(stored.rows or {})
     with pytest.raises(StateError, match=rf"State\.run changed nothing: .*{message}"):
         stored.do(lambda it: (it.recent.append(1), it.counts.update({5: 5}), step(it)))
     stored.do(lambda it: None)
-    assert (text(stored.writer.instance), stored.rows) == (before, rows)
+    assert (text(stored.loaded()), stored.rows) == (before, rows)
 
 
 def test_a_wrong_result_or_too_large_a_change_is_undone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -301,7 +406,7 @@ def test_an_exception_undoes_nothing_but_alone_makes_no_object() -> None:
     assert stored.rows is None
     with pytest.raises(KeyError):
         stored.do(lambda it: it.numbers.append(3) or it.jobs[1])
-    assert stored.loaded().instance.numbers == [1, 2, 3]
+    assert stored.loaded().numbers == [1, 2, 3]
 
 
 def test_a_reference_that_outlives_its_command_changes_nothing() -> None:
@@ -310,8 +415,7 @@ def test_a_reference_that_outlives_its_command_changes_nothing() -> None:
     stored.do(lambda it: (it.jobs.update({1: job}), setattr(it, "numbers", numbers)))
     stored.do(lambda it: kept.append(it.jobs[1]))
     stored.do(lambda it: (job.notes.append("a"), kept[0].notes.append("b"), numbers.append(8)))
-    assert text(stored.writer.instance) == text(stored.loaded().instance)
-    assert (stored.writer.instance.jobs, stored.writer.instance.numbers) == ({1: Job(1)}, [7])
+    assert (stored.loaded().jobs, stored.loaded().numbers) == ({1: Job(1)}, [7])
 
 
 def test_a_value_becomes_at_once_what_every_member_loads() -> None:
@@ -334,7 +438,7 @@ def test_fields_may_swap_their_values() -> None:
     stored = Stored(Model(Pair, ""))
     for _ in range(3):
         stored.call("run")
-    assert stored.loaded().instance == stored.writer.instance == Pair({1: [2, 2]}, {1: [1, 2]})
+    assert stored.loaded() == Pair({1: [2, 2]}, {1: [1, 2]})
 
 
 class Words:
@@ -366,7 +470,7 @@ def test_a_class_with_its_own_snapshot_has_the_same_guarantees() -> None:
         stored.call("add", word)
     with pytest.raises(StateError, match="cannot be read"):
         stored.call("add", None)
-    assert stored.call("take") == stored.call("take") == stored.loaded().instance.text == "a b c "
+    assert stored.call("take") == stored.call("take") == stored.loaded().text == "a b c "
 
 
 class Indexed:
@@ -390,7 +494,7 @@ def test_what_restore_has_built_is_renewed_after_a_command_without_changes() -> 
     stored = Stored(Model(Indexed, ""))
     for note in ("", "a", "", "b"):
         stored.call("note", note)
-    assert stored.loaded().instance.jobs == {1: Job(7, ["a", "b"])}
+    assert stored.loaded().jobs == {1: Job(7, ["a", "b"])}
 
 
 @dataclass
@@ -406,12 +510,12 @@ def test_an_undone_call_leaves_no_shared_value_behind() -> None:
         stored.do(lambda it: setattr(it.first, "notes", it.second.notes))
     stored.do(lambda it: setattr(it.second, "notes", it.first.notes), "look")
     stored.do(lambda it: it.first.notes.append("a"))
-    assert stored.loaded().instance == Twins(Job(1, ["a"]), Job(2))
+    assert stored.loaded() == Twins(Job(1, ["a"]), Job(2))
 
 
 def test_the_cost_of_a_switch_counts_the_mutable_values_of_dicts() -> None:
     def cost(step: Any) -> int:
-        stored = Stored()
+        stored = Stored(has_level_7=False)
         stored.do(step)
         return MODEL.compared_bytes(stored.rows or {})
 
@@ -419,45 +523,147 @@ def test_the_cost_of_a_switch_counts_the_mutable_values_of_dicts() -> None:
     assert cost(lambda it: it.counts.update(dict.fromkeys(range(5000), 0))) < 100
 
 
-def test_a_tracked_dict_passes_for_a_dict() -> None:
+def fill(state: State, count: int = 1000) -> None:
+    state.jobs.update({key: Job(key) for key in range(count)})
+    state.counts.update(dict.fromkeys(range(count), 0))
+    state.numbers += range(count)
+    state.seen.update(range(count))
+    state.groups.update({key: [key] for key in range(count)})
+    state.tally.update(range(count))
+    state.used.update({key: Job(key) for key in range(count)})
+    state.line.extend(map(Job, range(count)))
+    state.nested[1] = {1: Inner(dict.fromkeys(range(count), 0))}
+    state.places.update({Point(key): Point(key) for key in range(count)})
+
+
+def caught(use: Callable[[], Any]) -> Any:
+    try:
+        return use()
+    except BaseException as error:
+        return repr(error)
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda s: [type(it) for it in (copy.deepcopy(s.jobs), copy.copy(s.line), s.tally.copy())],
+        lambda s: pickle.loads(pickle.dumps((s.groups, s.used, s.line, s.tally, s.counts))),
+        lambda s: ((4, []) in s.groups.items(), Job(1) in s.jobs.values(), len(s.jobs.items())),
+        lambda s: (isinstance(s.jobs, dict), isinstance(s.seen, set), f"{s.line}"),
+        lambda s: json.dumps(s.groups),
+        lambda s: json.dumps(s.counts, default=str),
+        lambda s: caught(lambda: json.dumps(s.counts)),
+        lambda s: msgspec.json.encode(s.counts),
+        lambda s: msgspec.json.encode([s.nested[1][1].counts]),
+        lambda s: (dict.get(s.jobs, 5), deque.__len__(s.line), type(s.counts)()),
+        lambda s: (dataclasses.asdict(Job(1, s.jobs)), [*vars(s)], s == copy.deepcopy(s)),
+        lambda s: (s.__class__, type(s).__name__, type(type(s)()), dataclasses.replace(s) == s),
+    ],
+)
+def test_a_lazy_container_passes_for_an_ordinary_one(use: Any) -> None:
     stored, plain = Stored(), State()
-
-    def fill(state: State) -> None:
-        state.jobs[1], state.groups[2] = Job(1), [3]
-
-    def use(it: State) -> Any:
-        copied = copy.deepcopy(it.jobs), pickle.loads(pickle.dumps(it.groups)), it.groups.copy()
-        kinds = [type(each) for each in copied], isinstance(it.jobs, dict)
-        views = (4, []) in it.groups.items(), Job(1) in it.jobs.values(), len(it.jobs.items())
-        return copied, kinds, views, json.dumps(it.groups), dataclasses.asdict(Job(1, it.jobs))  # type: ignore[arg-type]
-
-    fill(plain)
-    stored.do(fill)
+    fill(plain, 70)
+    stored.do(lambda it: fill(it, 70))
     assert stored.do(use, "look") == str(use(plain))
-    assert stored.call("all_counts") == {0: 1}
+    assert stored.call("all_counts") == plain.counts
+
+
+def test_a_container_ends_with_its_call() -> None:
+    stored, kept = Stored(), []
+    stored.do(lambda it: fill(it, 70))
+    stored.do(lambda it: kept.append(it.jobs))
+    with pytest.raises(RuntimeError, match="after its call had ended"):
+        kept[0][1]
+
+
+class CountedRows(dict[Any, Any]):
+    """Counts the bytes that are read, and fails if all rows are listed."""
+
+    bytes_read = 0
+
+    def get(self, row: Any, default: Any = None) -> Any:
+        self.bytes_read += len(data := super().get(row) or b"")
+        return data or None
+
+    __iter__ = None  # type: ignore[assignment]
+
+
+@pytest.fixture(scope="module")
+def large() -> ObjectRows:
+    stored = Stored()
+    stored.do(lambda it: fill(it, 5000))
+    assert stored.written_bytes() > 500_000
+    return stored.rows or {}
 
 
 @pytest.mark.parametrize(
     "step",
     [
+        lambda s: setattr(s, "name", "other"),
         lambda s: s.jobs[500].notes.append("x"),
         lambda s: s.counts.pop(500),
-        lambda s: setattr(s, "counts", {**s.counts, -1: 0}),
-        lambda s: s.numbers.append(s.numbers.pop(0)),
+        lambda s: s.counts.pop(next(iter(s.counts))),
         lambda s: s.seen.add(-1),
+        lambda s: s.tally.update([7]),
+        lambda s: s.used.move_to_end(700),
+        lambda s: s.used.move_to_end(700, last=False),
+        lambda s: s.used.popitem(last=False),
+        lambda s: s.line.appendleft(s.line.pop()),
+        lambda s: s.nested[1][1].counts.update({5: 5}),
+        lambda s: s.nested.update({2: s.nested.pop(1)}),
+        lambda s: s.places.pop(Point(5)),
     ],
 )
-def test_a_small_change_of_a_large_field_writes_little(step: Any) -> None:
-    def fill(state: State) -> None:
-        state.jobs.update({key: Job(key) for key in range(1000)})
-        state.counts.update(dict.fromkeys(range(1000), 0))
-        state.numbers += range(1000)
-        state.seen.update(range(1000))
+def test_one_item_of_a_large_object_reads_and_writes_little(step: Any, large: ObjectRows) -> None:
+    method, counted, STEPS[:] = MODEL.methods["run"], CountedRows(large), [step]
+    _, edits = LiveCopy(MODEL, "", RowView(counted), True).call(method, method.pack((), {}))
+    assert 0 < sum(len(data or b"") for data in (edits or {}).values()) < 2500
+    assert counted.bytes_read < 12_000
 
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        lambda s: setattr(s, "counts", {**s.counts, -1: 0}),
+        lambda s: s.numbers.append(s.numbers.pop(0)),
+        lambda s: json.dumps(s.tally) and s.tally.update([7]),
+    ],
+)
+def test_a_small_change_of_an_ordinary_container_writes_little(step: Any, large: Any) -> None:
     stored = Stored()
-    stored.do(fill)
-    assert stored.written_bytes() > 30_000
+    stored.rows = dict(large)
     stored.do(step)
-    assert 0 < stored.written_bytes() < 1000
+    assert 0 < stored.written_bytes() < 1500
     stored.do(lambda it: [job.rank for job in it.jobs.values()])
     assert stored.edits == {}
+
+
+class Name(str):
+    __hash__ = str.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        return str(self) == other
+
+
+@dataclass(frozen=True)
+class Tag:
+    id: int
+    label: str = field(default="", compare=False)
+
+
+def test_a_key_with_its_own_equality_is_found() -> None:
+    cls = dataclasses.make_dataclass(
+        "Tagged",
+        [(name, dict[kind, int], field(default_factory=dict)) for name, kind in KEYED.items()],  # type: ignore[valid-type]
+        namespace={"run": State.run, "look": State.look},
+    )
+    stored = Stored(Model(cls, ""))
+    for first in (0, 50):
+        numbers = range(first, first + 50)
+        stored.do(lambda it, own=numbers: it.tags.update({Tag(at, "a"): at for at in own}))
+        stored.do(lambda it, own=numbers: it.names.update({str(at): at for at in own}))
+    found = stored.do(lambda it: (it.tags[Tag(70)], len(it.tags), it.names[Name(7)]), "look")
+    assert found == "(70, 100, 7)"
+
+
+KEYED = {"tags": Tag, "names": str}

@@ -151,8 +151,8 @@ def test_entries_and_snapshots_keep_their_bytes() -> None:
 def test_newer_formats_are_refused() -> None:
     with pytest.raises(VersionError, match="format 3"):
         entries.decode_entry(encode((3, "anything")))
-    with pytest.raises(VersionError, match="format 3"):
-        snapshots.count_objects(BytesSource(b"RLOBJ\x03"))
+    with pytest.raises(VersionError, match="format 4"):
+        snapshots.count_objects(BytesSource(b"RLOBJ\x04"))
 
 
 # --- fuzzing -----------------------------------------------------------------------------------

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import json
+import zlib
 from dataclasses import dataclass
+from datetime import date
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
-from services.objects.test_codec import VALUES
+from services.objects.test_codec import NEWER_VALUES, VALUES
+from services.objects.test_live_copies import MODEL, Stored, fill, text
 from support.object_shard import Item, Shard, Shop, restored
 
 from ringleader.consensus.ready import BytesSource
@@ -24,13 +27,16 @@ from ringleader.services.objects.decorators import command
 from ringleader.services.objects.entries import Batch
 from ringleader.services.objects.guard import Guard
 from ringleader.services.objects.jobs import CommandJob, Draft, Run
+from ringleader.services.objects.keys import stable_hash
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.methods import KeyedMethod
 from ringleader.services.objects.models import Catalog
 from ringleader.services.objects.pages import decode
+from ringleader.services.objects.rows import ALARMS, Alarm, Rows, Schedule
 from ringleader.services.objects.values import encode
 
 VECTORS = Path(__file__).parents[2] / "vectors" / "objects_changes.json"
+INDEXED = VECTORS.with_name("objects_indexed.json")
 
 
 @dataclass
@@ -91,10 +97,63 @@ def test_the_recorded_bytes_are_written_and_read() -> None:
     assert recorded() == vectors
     machine = restored(ObjectMachine(Catalog(Shop)), bytes.fromhex(vectors["snapshot"]))
     assert machine.rows is not None
-    shop = LiveCopy(machine.binding.models[""], machine.rows.get("", "")).instance
+    shop = LiveCopy(machine.binding.models[""], "", machine.rows.view("", "")).instance()
     assert (shop, machine.count) == (Shop(5, {}, [Item("tea", 2.5), Item("milk")]), 2)
     for (kind, value), data in zip(VALUES, vectors["values"], strict=True):
         assert repr(codec_of(kind, "x").load(decode(bytes.fromhex(data)))) == repr(value)
+
+
+def indexed() -> dict[str, Any]:
+    """Return an object with directories, indexes and nested tables, and what else level 7 adds."""
+    stored = Stored()
+    stored.do(lambda it: fill(it, 65) or (it.jobs.clear(), it.groups.clear(), it.used.clear()))
+    stored.do(lambda it: it.line.appendleft(it.line.pop()))
+    return {
+        "rows": zlib.compress(encode([*(stored.rows or {}).items()])).hex(),
+        "alarm": encode(Alarm(1_000_000, "add(number: int)", encode([5]))).hex(),
+        "hashes": [stable_hash(key) for key in ("é", b"a", -17, 0.5, (1, None), date(2027, 1, 2))],
+        "values": [encode(codec_of(kind, "x").dump(it, {})).hex() for kind, it in NEWER_VALUES],
+    }
+
+
+def test_the_recorded_rows_of_level_7_are_written_and_read() -> None:
+    vectors, written = json.loads(INDEXED.read_text("utf-8")), indexed()
+    rows, own = (zlib.decompress(bytes.fromhex(it.pop("rows"))) for it in (vectors, written))
+    assert (written, own) == (vectors, rows)
+    stored = Stored()
+    stored.rows = {tuple(row): data for row, data in decode(rows)}
+    found = stored.do(lambda it: (it.line[0].rank, it.nested[1][1].counts[64], it.tally[9]), "look")
+    assert found == "(64, 0, 1)"
+
+
+@pytest.mark.parametrize("count", [3, 5000])
+def test_a_query_sees_its_object_as_it_was_at_the_start(count: int) -> None:
+    stored, rows = Stored(), Rows({})
+    stored.do(lambda it: it.counts.update(dict.fromkeys(range(count), 0)))
+    rows.apply([("", "", True, stored.edits and dict(stored.rows or {}))])
+    before, view = text(stored.loaded()), rows.view("", "")
+    for step in (lambda it: it.counts.update({1: 1, -1: 1}), lambda it: it.counts.clear()):
+        stored.do(step)
+        rows.apply([("", "", False, stored.edits)])
+        assert text(LiveCopy(MODEL, "", view).instance()) == before
+    del view
+    assert not rows._views
+
+
+def test_the_schedule_keeps_its_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Schedule, "_RUN_MAX", 4)
+    random, rows, times = Random(1), Rows({}), dict[str, int]()
+    for _ in range(500):
+        key, due_ms = str(random.randrange(60)), random.randrange(-20, 50)
+        data = None if due_ms < 0 else encode(Alarm(due_ms, "", b""))
+        rows.apply([(ALARMS, "owner", False, {(key, -1): data})])
+        times[key] = due_ms
+        expected = sorted((at, "owner", key) for key, at in times.items() if 0 <= at <= 30)
+        assert rows.schedule.due(30, 99) == expected
+    with pytest.raises(FormatError, match="alarm is invalid"):
+        Rows({}).apply([(ALARMS, "owner", False, {("bad", -1): b"\xc1"})])
+    rows.apply([(ALARMS, "owner", True, None)])
+    assert (rows.schedule.first_ms, rows.size) == (None, 0)
 
 
 def test_a_run_stops_at_a_gap_and_at_the_end_of_the_window() -> None:

@@ -2,6 +2,7 @@
 
 decorators    `@command` and `@query`
 context       `now()`, `random()` and `object_name()` inside a method
+alarms        `set_alarm()` and `cancel_alarm()` inside a command
 declarations  the fields, methods and versions that a class declares
 signatures    the signatures of methods, and their packed calls
 results       return values and exceptions as bytes
@@ -18,9 +19,13 @@ shapes        whether one version of a type can read what another has stored
 methods       the arguments and results of methods
 models        a member's classes, and which of them fit a shard
 rows          the stored objects
-fields        finds the changes of a field, with `pages` and `tracking`
+pages, keys   the pages of a container's items, their directory, and the index of their keys
+tables        what a call has read and changed of a container, with `cache` for whole lists
+containers    the dicts, sets and deques that load their items one by one
+fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object
-readers       the copies of queries
+readers       runs queries on the committed rows
+repeats       whether a call with an idempotency key repeats the first one
 jobs          the work that runs on other threads, under the deadlines of `guard`
 bounded       the methods that need no other thread
 leader        the replica that runs jobs, and proposes their changes

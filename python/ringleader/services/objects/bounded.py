@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import builtins
 import dis
-import inspect
 from collections.abc import Callable, Collection, Iterator
 from types import FunctionType, MemberDescriptorType
 from typing import Any, Final
 
 from ringleader.services.objects.context import now, object_name
+from ringleader.services.objects.records import is_generated
 
 _SCALARS: Final = frozenset(("None", "bool", "int", "float", "str", "bytes"))
 _CONTAINERS: Final = frozenset(("list", "tuple", "fixed", "dict", "set", "frozenset", "deque"))
@@ -52,8 +52,7 @@ def _type_names(shape: list[Any]) -> Iterator[str]:
 def _is_harmless_special(name: str, method: Any) -> bool:
     if name not in _GENERATED_METHODS:
         return name in _SPECIAL_METHODS
-    code = getattr(inspect.unwrap(method), "__code__", None)
-    return code is not None and code.co_qualname.startswith("__create_fn__.")
+    return is_generated(method)
 
 
 def _is_plain_class(cls: type, fields: Collection[str]) -> bool:

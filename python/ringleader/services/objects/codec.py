@@ -13,7 +13,9 @@ from __future__ import annotations
 import collections
 import collections.abc as abc
 import enum
+import ipaddress
 import operator
+import pathlib
 import sys
 import threading
 import types
@@ -21,15 +23,18 @@ import typing
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 import msgspec
+from msgspec.msgpack import Ext
 
 from ringleader.errors import SchemaError
 from ringleader.limits import OBJECT_NESTING_MAX
-from ringleader.services.objects import records
+from ringleader.services.objects import records, shapes
+from ringleader.services.objects.containers import LAZY_CLASSES, kind_of
 from ringleader.services.objects.values import encode
 
 #: The mutable values that a check of the state has met, by `id`. It is None for arguments and
@@ -41,6 +46,13 @@ Load: TypeAlias = Callable[[Any], Any]
 _NONE: Final = type(None)
 #: A default from one of these factories is the same in every process.
 _CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, Decimal)
+#: The MessagePack extension for the integers that MessagePack lacks.
+_LARGE_INT: Final = 2
+_INTS: Final = range(-(2**63), 2**64)
+LEVEL_7_ADVICE: Final = (
+    "needs feature level 7: start all members with this release, and run `ringleader cluster "
+    "upgrade --finish`"
+)
 
 
 class Misfit(ValueError):
@@ -63,6 +75,23 @@ class Misfit(ValueError):
         return f"{self.path} {self.problem}".lstrip()
 
 
+class Saving(dict[int, Any]):
+    """A `Seen` that also says how the state may be stored.
+
+    Attributes:
+        spill: may store a container in a table of its own, and then returns a reference to that.
+    """
+
+    has_level_7 = True
+    spill: Callable[[Codec, Any], Ext | None] | None = None
+
+
+class Reference(NamedTuple):
+    """The plain form of a container that is stored in a table of its own."""
+
+    open: Callable[[Codec], Any]
+
+
 class Codec(NamedTuple):
     """Converts the values of one type.
 
@@ -73,6 +102,9 @@ class Codec(NamedTuple):
         is_immutable: whether nothing within a value can change.
         parts: the codecs of the items, or of the keys and the values, if this is a container whose
             items may be stored one by one.
+        inside: for immutable values with frozen records, returns the attributes of those records.
+            `object.__setattr__` can still change them.
+        factory: the `default_factory` of a defaultdict.
     """
 
     shape: list[Any]
@@ -81,10 +113,57 @@ class Codec(NamedTuple):
     classes: tuple[type, ...]
     is_immutable: bool = True
     parts: tuple[Codec, ...] = ()
+    inside: Callable[[list[Any]], list[Any]] | None = None
+    factory: Any = None
+
+    @property
+    def is_sealed(self) -> bool:
+        """Whether not even force can change a value."""
+        return self.is_immutable and self.inside is None
+
+    @property
+    def has_stable_keys(self) -> bool:
+        """Whether the keys of a mapping, or the items of a set, can be stored one by one."""
+        return self.parts[0].is_immutable or self.parts[0].shape == ["Any"]
+
+
+def _inside(
+    columns: Iterable[tuple[Callable[[list[Any]], list[Any]], Codec]], *, is_record: bool = False
+) -> Callable[[list[Any]], list[Any]] | None:
+    """Return `Codec.inside`, given the codec of each part and what takes it from some values."""
+    needed = [(take, codec.inside) for take, codec in columns if is_record or codec.inside]
+
+    def inside(values: list[Any]) -> list[Any]:
+        found: list[Any] = []
+        for take, deeper in needed:
+            found += (parts := take(values))
+            found += deeper(parts) if deeper else ()
+        return found
+
+    return inside if needed else None
+
+
+def _flattened(values: list[Any]) -> list[Any]:
+    return [*chain.from_iterable(values)]
+
+
+def _column(getter: Callable[[Any], Any]) -> Callable[[list[Any]], list[Any]]:
+    return lambda values: [*map(getter, values)]
+
+
+def _inline(dump: Dump, value: Any, seen: Any) -> Any:
+    """Dump a value without giving any container in it a table of its own."""
+    if (spill := getattr(seen, "spill", None)) is None:
+        return dump(value, seen)
+    seen.spill = None
+    try:
+        return dump(value, seen)
+    finally:
+        seen.spill = spill
 
 
 def _wrong(value: Any, expected: str) -> NoReturn:
-    found = "None" if value is None else f"of the type {type(value).__name__}"
+    found = "None" if value is None else f"of the type {kind_of(value).__name__}"
     raise Misfit(f"is {found}, but its annotation says {expected}")
 
 
@@ -93,8 +172,8 @@ def note(value: Any, seen: Seen) -> None:
     if seen is not None:
         if id(value) in seen:
             raise Misfit(
-                f"is the same {type(value).__name__} as another part of the object, and would be "
-                "saved as two: store a copy, or refer to it by its key"
+                f"is the same {kind_of(value).__name__} as another part of the object, and would "
+                "be saved as two: store a copy, or refer to it by its key"
             )
         seen[id(value)] = value
 
@@ -128,6 +207,34 @@ def _native(kind: type, *alike: type, convert: Callable[[Any], Any] | None = Non
         return plain if type(plain) is kind else _wrong(plain, name)
 
     return Codec([name], dump, load, (kind,))
+
+
+_SMALL_INT: Final = _native(int)
+
+
+def _dump_int(value: Any, seen: Seen) -> Any:
+    if type(value) is not int:
+        value = _SMALL_INT.dump(value, seen)
+    if value.bit_length() < 64 or value in _INTS:
+        return value
+    if not getattr(seen, "has_level_7", True):
+        raise Misfit(f"has more than 64 bits, which {LEVEL_7_ADVICE}")
+    return Ext(_LARGE_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True))
+
+
+def _load_int(plain: Any) -> Any:
+    if type(plain) is int:
+        return plain
+    if type(plain) is not Ext or plain.code != _LARGE_INT:
+        _wrong(plain, "int")
+    return int.from_bytes(plain.data, signed=True)
+
+
+def _load_float(plain: Any) -> Any:
+    """Load a float, or an int that was stored before its type was widened."""
+    if type(plain) is float:
+        return plain
+    return float(_load_int(plain)) if type(plain) in (int, Ext) else _wrong(plain, "float")
 
 
 def _converted(
@@ -177,7 +284,9 @@ def _moment(kind: Any) -> Codec:
     return _converted(kind, _dump_moment, load)
 
 
-_DECIMAL: Final = _converted(Decimal, str, lambda plain: Decimal(_expect(str, plain)))
+_DECIMAL: Final = _converted(
+    Decimal, str, lambda plain: Decimal(plain if type(plain) is str else _load_int(plain))
+)
 
 
 def _dump_decimal(value: Any, seen: Seen) -> Any:
@@ -187,8 +296,8 @@ def _dump_decimal(value: Any, seen: Seen) -> Any:
 _SINGLE: Final[dict[Any, Codec]] = {
     _NONE: _native(_NONE),
     bool: _native(bool),
-    int: _native(int),
-    float: _native(float, int),
+    int: _SMALL_INT._replace(dump=_dump_int, load=_load_int),
+    float: _native(float, int)._replace(load=_load_float),
     str: _native(str, convert=str.__str__),
     bytes: _native(bytes, bytearray, memoryview),
     bytearray: _converted(
@@ -205,15 +314,69 @@ _SINGLE: Final[dict[Any, Codec]] = {
     ),
 }
 _NATIVE: Final = frozenset((_NONE, bool, int, float, str, bytes))
+_NATIVE_CODECS: Final = frozenset(id(_SINGLE[kind]) for kind in _NATIVE)
+
+
+def _as_text(kind: Any, name: str = "") -> Codec:
+    """Return the codec of a class whose values are rebuilt from their text."""
+    codec = _converted(kind, str, lambda plain: kind(_expect(str, plain)))
+    return codec._replace(shape=[name or kind.__name__])
+
+
+def _local_path(kind: type[pathlib.PurePath]) -> Codec:
+    """Return the codec of a class whose instances are those of a subclass for this system."""
+    codec = _converted(kind, kind.as_posix, lambda plain: kind(_expect(str, plain)))
+    return codec._replace(classes=(type(kind()),))
+
+
+#: The codecs of the further classes that an annotation can name, but that `Any` does not cover.
+_NAMED: Final[dict[Any, Codec]] = {
+    **{
+        kind: _as_text(kind)
+        for version in (4, 6)
+        for name in ("Address", "Network", "Interface")
+        for kind in [getattr(ipaddress, f"IPv{version}{name}")]
+    },
+    **{kind: _as_text(kind) for kind in (pathlib.PurePosixPath, pathlib.PureWindowsPath)},
+    **{kind: _local_path(kind) for kind in (pathlib.PurePath, pathlib.Path)},
+}
+
+
+def _zoned(is_aware: bool) -> Codec:
+    """Return the codec of a datetime that must have a time zone, or must have none."""
+
+    def dump(value: Any, seen: Seen) -> Any:
+        plain = _SINGLE[datetime].dump(value, seen)
+        if (value.utcoffset() is not None) != is_aware:
+            raise Misfit(f"must have {'a' if is_aware else 'no'} time zone", is_final=True)
+        return plain
+
+    return _SINGLE[datetime]._replace(dump=dump)
+
+
+def _pydantic_type(kind: Any) -> Any:
+    """Return the codec or the annotation for one of pydantic's own types, or None."""
+    name = kind.__name__
+    if name in ("AwareDatetime", "NaiveDatetime"):
+        return _zoned(name == "AwareDatetime")
+    if name.startswith("IPvAny"):
+        four, six = (getattr(ipaddress, name.replace("Any", version)) for version in "46")
+        return four | six
+    if name.endswith(("Url", "Dsn")):
+        return _as_text(kind, "Url")
+    if name in ("SecretStr", "SecretBytes"):
+        inner = str if name == "SecretStr" else bytes
+        return _converted(kind, kind.get_secret_value, lambda plain: kind(_expect(inner, plain)))
+    plain = {"EmailStr": str, "PastDate": date, "FutureDate": date}
+    return (plain | dict.fromkeys(("PastDatetime", "FutureDatetime"), datetime)).get(name)
 
 
 def is_native(codec: Codec) -> bool:
-    """Return whether every value of the codec's only class is its own plain form."""
-    return (
-        codec.shape[0] != "Any"
-        and codec.classes[0] in _NATIVE
-        and codec is _SINGLE[codec.classes[0]]
-    )
+    """Return whether the values of the codec's only class are their own plain forms.
+
+    That holds for all of them but the integers of more than 64 bits.
+    """
+    return id(codec) in _NATIVE_CODECS
 
 
 def _enum(kind: type[enum.Enum]) -> Codec:
@@ -297,7 +460,11 @@ def dump_all(codec: Codec, items: Iterable[Any], seen: Seen, keys: Any = None) -
     """Dump the items of a container. An error names the position, or the key among `keys`."""
     if is_native(codec):
         items = list(items)
-        if {*map(type, items)} <= {*codec.classes}:
+        if {*map(type, items)} <= {*codec.classes} and (
+            codec.classes[0] is not int
+            or not items
+            or (min(items) in _INTS and max(items) in _INTS)
+        ):
             return items
     dump = codec.dump
     plains: list[Any] = []
@@ -323,8 +490,39 @@ def _sequence(kind: type, item: Codec) -> Codec:
     def load(plain: Any) -> Any:
         return kind(map(item.load, _expect(list, plain)))
 
-    is_immutable = kind is tuple and item.is_immutable
-    return Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,))
+    is_immutable, inside = kind is tuple and item.is_immutable, _inside([(_flattened, item)])
+    return Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,), inside)
+
+
+def check_container(codec: Codec, value: Any, seen: Seen) -> None:
+    """Raise `Misfit` unless a value may stand for a container. Its items need not be checked."""
+    kind = codec.classes[0]
+    if kind_of(value) is not kind:
+        codec.dump(value, {})  # this raises, unless it is something like a tuple for a list
+        return
+    note(value, seen)
+    if kind is collections.defaultdict:
+        _check_factory(value, codec.factory, codec.parts[1])
+
+
+def _spilling(codec: Codec) -> Codec:
+    """Return a codec that lets a long container have a table of its own, and accepts a lazy one."""
+    may_spill = codec.classes[0] is collections.deque or codec.has_stable_keys
+
+    def dump(value: Any, seen: Seen) -> Any:
+        spill = getattr(seen, "spill", None) if may_spill else None
+        if spill is not None and (reference := spill(spilling, value)) is not None:
+            return reference
+        if type(value) in LAZY_CLASSES:
+            note(value, seen)
+            value = value.copy()
+        return codec.dump(value, seen)
+
+    def load(plain: Any) -> Any:
+        return plain.open(spilling) if type(plain) is Reference else codec.load(plain)
+
+    spilling = codec._replace(dump=dump, load=load)
+    return spilling
 
 
 def _deque(item: Codec) -> Codec:
@@ -338,7 +536,7 @@ def _deque(item: Codec) -> Codec:
         items, maxlen = plain
         return collections.deque(map(item.load, _expect(list, items)), maxlen)
 
-    return Codec(["deque", item.shape], dump, load, (collections.deque,), False, (item,))
+    return _spilling(Codec(["deque", item.shape], dump, load, (collections.deque,), False, (item,)))
 
 
 def _set(kind: type, item: Codec) -> Codec:
@@ -352,8 +550,9 @@ def _set(kind: type, item: Codec) -> Codec:
     def load(plain: Any) -> Any:
         return kind(map(item.load, _expect(list, plain)))
 
-    is_immutable = kind is frozenset and item.is_immutable
-    return Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,))
+    is_immutable, inside = kind is frozenset and item.is_immutable, _inside([(_flattened, item)])
+    codec = Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,), inside)
+    return _spilling(codec) if kind is set else codec
 
 
 def _fixed_tuple(items: list[Codec]) -> Codec:
@@ -372,18 +571,11 @@ def _fixed_tuple(items: list[Codec]) -> Codec:
         return tuple([it.load(each) for it, each in zip(items, _expect(list, plain), strict=True)])
 
     shape = ["fixed", *(item.shape for item in items)]
-    return Codec(shape, dump, load, (tuple,), all(item.is_immutable for item in items))
+    inside = _inside((_column(operator.itemgetter(at)), item) for at, item in enumerate(items))
+    return Codec(shape, dump, load, (tuple,), all(it.is_immutable for it in items), (), inside)
 
 
-def check_mapping(value: Any, kind: type, seen: Seen) -> None:
-    """Raise unless a value is a mapping that behaves like one of this class. Then `note` it."""
-    own = getattr(type(value), "untracked_class", type(value))
-    if own is not kind and (seen is not None or not isinstance(value, Mapping)):
-        _wrong(value, kind.__name__)
-    note(value, seen)
-
-
-def check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
+def _check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
     """Raise unless a defaultdict makes the same values as `factory`, which its copies will use."""
     own = value.default_factory
     if own is not factory and (own is None or item.dump(own(), {}) != item.dump(factory(), {})):
@@ -396,9 +588,11 @@ def check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
 
 def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None) -> Codec:
     def dump(value: Any, seen: Seen) -> list[Any]:
-        check_mapping(value, kind, seen)
+        if type(value) is not kind and (seen is not None or not isinstance(value, Mapping)):
+            _wrong(value, kind.__name__)
+        note(value, seen)
         if factory is not None and seen is not None:
-            check_factory(value, factory, item)
+            _check_factory(value, factory, item)
         try:
             keys = dump_all(key, value, seen, value)
         except Misfit as error:
@@ -414,7 +608,8 @@ def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None) -> Codec:
             return kind(factory, loaded)
         return loaded if kind is dict else kind(loaded)
 
-    return Codec([kind.__name__, key.shape, item.shape], dump, load, (kind,), False, (key, item))
+    shape = [kind.__name__, key.shape, item.shape]
+    return _spilling(Codec(shape, dump, load, (kind,), False, (key, item), None, factory))
 
 
 def _factory_of(item: Codec) -> Callable[[], Any]:
@@ -424,13 +619,21 @@ def _factory_of(item: Codec) -> Callable[[], Any]:
     return item.classes[0]
 
 
-def _union(options: dict[str, Codec]) -> Codec:
-    """Return the codec of a union. None is itself, and one other type needs no tag."""
+def _union(options: dict[str, Codec], bare: str | None = None) -> Codec:
+    """Return the codec of a union. None is itself, and one other type needs no tag.
+
+    Args:
+        bare: the type of the values that were stored before the union had tags.
+    """
     shape = ["union", {tag: options[tag].shape for tag in sorted(options)}]
     classes = tuple(kind for each in options.values() for kind in each.classes)
     is_immutable = all(each.is_immutable for each in options.values())
     tagged = {tag: each for tag, each in options.items() if tag != "None"}
     has_none = len(tagged) < len(options)
+    inside = _inside(
+        (lambda values, own=each.classes: [it for it in values if type(it) in own], each)  # type: ignore[misc]
+        for each in tagged.values()
+    )
     if len(tagged) == 1:
         [only] = tagged.values()
         return Codec(
@@ -439,16 +642,19 @@ def _union(options: dict[str, Codec]) -> Codec:
             lambda plain: None if plain is None else only.load(plain),
             classes,
             is_immutable,
+            inside=inside,
         )
     tags_of = {kind: [tag for tag in tagged if kind in tagged[tag].classes] for kind in classes}
 
     def dump(value: Any, seen: Seen) -> Any:
         if value is None and has_none:
             return None
-        own, count = tags_of.get(type(value)), len(seen or ())
+        own, count = tags_of.get(kind_of(value)), len(seen or ())
         for tag in own or tagged:
             try:
-                return [tag, tagged[tag].dump(value, seen)]
+                if own and len(own) == 1:
+                    return [tag, tagged[tag].dump(value, seen)]
+                return [tag, _inline(tagged[tag].dump, value, seen)]  # a trial must store nothing
             except Misfit:
                 if own and tag == own[-1]:
                     raise
@@ -459,12 +665,12 @@ def _union(options: dict[str, Codec]) -> Codec:
     def load(plain: Any) -> Any:
         if plain is None and has_none:
             return None
-        tag, inner = _expect(list, plain)
+        tag, inner = (bare, plain) if bare and type(plain) is not list else _expect(list, plain)
         if tag not in tagged:
             raise Misfit(f"is a {tag!r:.60}, but its annotation says {' | '.join(options)}")
         return tagged[tag].load(inner)
 
-    return Codec(shape, dump, load, classes, is_immutable)
+    return Codec(shape, dump, load, classes, is_immutable, inside=inside)
 
 
 def _any() -> Codec:
@@ -472,10 +678,9 @@ def _any() -> Codec:
     depth_key = 0  # no value has this `id`
 
     def dump(value: Any, seen: Seen) -> Any:
-        kind = type(value)
-        if kind in _NATIVE:
-            return value
-        codec = by_class.get(getattr(kind, "untracked_class", kind))
+        if type(value) in _NATIVE:
+            return _dump_int(value, seen) if type(value) is int else value
+        codec = by_class.get(kind := kind_of(value))
         if codec is None:
             raise Misfit(
                 f"is of the type {kind.__name__}, which `Any` does not cover, because it could not "
@@ -495,7 +700,7 @@ def _any() -> Codec:
     def load(plain: Any) -> Any:
         if type(plain) in _NATIVE:
             return plain
-        tag, inner = _expect(list, plain)
+        tag, inner = ("int", plain) if type(plain) is Ext else _expect(list, plain)
         return by_tag[tag].load(inner)
 
     own = Codec(["Any"], dump, load, (), False)
@@ -509,16 +714,22 @@ def _any() -> Codec:
 ANY: Final = _any()
 
 
-def _record(record: records.Record, codecs: list[Codec]) -> Codec:
-    """Return the codec of a class with named fields, such as a dataclass."""
+def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any]) -> Codec:
+    """Return the codec of a class with named fields, such as a dataclass.
+
+    Args:
+        stored: the fields of its stored shape, whose defaults are those of older values.
+    """
     cls, name, missing = record.cls, record.name, records.MISSING
     pairs = list(zip(record.fields, codecs, strict=True))
     dumps = [(field.name, field.key, field.is_required, codec.dump) for field, codec in pairs]
     loads = {field.key: (field.name, codec.load) for field, codec in pairs}
+    removed = {*record.removed, *(key for key, it in stored.items() if it == shapes.REMOVED)}
+    defaults = {key: entry[1] for key, entry in stored.items() if entry[1:] and entry[1]}
     get, has_identity, names = record.get, not record.is_frozen, {it.name for it in record.fields}
 
     def dump(value: Any, seen: Seen) -> dict[str, Any]:
-        if type(value) is not cls:
+        if type(value) is not cls and not _is_live(value, cls):
             _wrong(value, name)
         if has_identity:
             note(value, seen)
@@ -547,21 +758,34 @@ def _record(record: records.Record, codecs: list[Codec]) -> Codec:
                     raise error.within(f".{found[0]}") from None
             elif key == "":
                 unset = {loads[each][0] for each in item if each in loads}
-            elif not _UNKNOWN_FIELDS.are_skipped:
+            elif key not in removed and not _UNKNOWN_FIELDS.are_skipped:
                 raise Misfit(f"has the field {key!r:.60}, which {name} lacks")
         if len(values) < len(loads):
-            for field in record.fields:
+            for field, codec in pairs:
                 if field.name not in values and field.is_required:
-                    if field.factory is None:
+                    if field.key in defaults:
+                        values[field.name] = codec.load(msgspec.msgpack.decode(defaults[field.key]))
+                    elif field.factory is None:
                         raise Misfit("is missing").within(f".{field.name}")
-                    values[field.name] = field.factory()
+                    else:
+                        values[field.name] = field.factory()
                     unset.add(field.name)
         return record.build(values, unset)
 
     described = {field.key: [codec.shape, *_default_of(field, codec)] for field, codec in pairs}
+    described |= dict.fromkeys(record.removed, shapes.REMOVED)
     shape = ["record", dict(sorted(described.items()))]
     is_immutable = record.is_frozen and all(codec.is_immutable for codec in codecs)
-    return Codec(shape, dump, load, (cls,), is_immutable)
+    inside = _inside(
+        ((_column(operator.attrgetter(field.name)), codec) for field, codec in pairs),
+        is_record=not issubclass(cls, tuple),
+    )
+    return Codec(shape, dump, load, (cls,), is_immutable, inside=inside if is_immutable else None)
+
+
+def _is_live(value: Any, cls: type) -> bool:
+    """Return whether a value is the `self` of a running method of this class."""
+    return hasattr(type(value), "__live_copy__") and value.__class__ is cls
 
 
 class _UnknownFields(threading.local):
@@ -605,7 +829,7 @@ def _constrained(codec: Codec, metas: list[msgspec.Meta]) -> Codec:
         return value
 
     def dump(value: Any, seen: Seen) -> Any:
-        plain = codec.dump(value, seen)
+        plain = _inline(codec.dump, value, seen)
         checked(value)
         return plain
 
@@ -624,14 +848,18 @@ _CONTAINERS: Final[dict[Any, type]] = {
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
 
 
-def codec_of(annotation: Any, where: str) -> Codec:
-    """Compile an annotation. `where` names the field or parameter in an error.
+def codec_of(annotation: Any, where: str, stored: list[Any] | None = None) -> Codec:
+    """Compile an annotation.
+
+    Args:
+        where: names the field or parameter in an error.
+        stored: the shape that a shard has stored for it, which says how to read older values.
 
     Raises:
         SchemaError: the type cannot be replicated.
     """
     try:
-        return _Compiler(where, {}, ()).compile(annotation)
+        return _Compiler(where, {}, (), stored).compile(annotation)
     except SchemaError:
         raise
     except (TypeError, NameError, ValueError, RecursionError) as error:
@@ -645,8 +873,12 @@ class _Compiler(NamedTuple):
     """Compiles the annotations inside the records `outer`, whose type variables are `bound`."""
 
     where: str
-    bound: dict[Any, Codec]
+    bound: dict[Any, tuple[_Compiler, Any]]
     outer: tuple[type, ...]
+    stored: list[Any] | None
+
+    def _part(self, annotation: Any, kind: str, step: int | str) -> Codec:
+        return self._replace(stored=shapes.part_of(self.stored, kind, step)).compile(annotation)
 
     def compile(self, annotation: Any) -> Codec:
         """Return the codec of an annotation."""
@@ -657,7 +889,8 @@ class _Compiler(NamedTuple):
             metas = [each for each in args[1:] if isinstance(each, msgspec.Meta)]
             return _constrained(self.compile(args[0]), metas) if metas else self.compile(args[0])
         if isinstance(annotation, typing.TypeVar) and annotation in self.bound:
-            return self.bound[annotation]
+            compiler, argument = self.bound[annotation]
+            return compiler._replace(stored=self.stored).compile(argument)
         if isinstance(annotation, typing.NewType):
             return self.compile(annotation.__supertype__)
         if getattr(origin, "_name", None) in _QUALIFIERS and args:
@@ -688,18 +921,27 @@ class _Compiler(NamedTuple):
                 return ANY
             is_named = codec.shape[0] in ("record", "enum", "flags")
             tag = (typing.get_origin(arg) or arg).__name__ if is_named else codec.shape[0]
+            if tag == "union" and isinstance(arg, type):  # such as pydantic's `IPvAnyAddress`
+                pending += typing.get_args(_pydantic_type(arg))
+                continue
             if tag == "Annotated":
                 pending.append(typing.get_args(arg)[0])
-            elif options.setdefault(tag, codec) is not codec:
+                continue
+            if (stored := shapes.part_of(self.stored, "union", tag)) is not None:
+                codec = self._replace(stored=stored).compile(arg)
+            if options.setdefault(tag, codec) is not codec:
                 raise SchemaError(
                     f"{self.where} has a union with two kinds of {tag}, which cannot be told "
                     "apart: join them, as in `list[int | str]`"
                 )
-        return _union(options)
+        is_union = self.stored is not None and self.stored[0] == "union"
+        return _union(options, *(self.stored[2:] if self.stored and is_union else ()))
 
     def _class(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec | None:
-        if kind in _SINGLE:
-            return _SINGLE[kind]
+        if kind in _SINGLE or kind in _NAMED:
+            return _SINGLE.get(kind) or _NAMED[kind]
+        if kind.__module__.startswith("pydantic") and (known := _pydantic_type(kind)):
+            return known if isinstance(known, Codec) else self.compile(known)
         if kind in _CONTAINERS:
             return self._container(_CONTAINERS[kind], args, annotation)
         if issubclass(kind, enum.Enum):
@@ -715,23 +957,26 @@ class _Compiler(NamedTuple):
                 f"{self.where} makes {record.name} contain itself, so its depth has no limit: keep "
                 f"the {record.name} values in a dict, and refer to them by key"
             )
-        bound = dict(
-            zip(getattr(kind, "__parameters__", ()), map(self.compile, args), strict=False)
-        )
+        variables = getattr(kind, "__parameters__", ())
+        bound = {name: (self, arg) for name, arg in zip(variables, args, strict=False)}
+        stored = shapes.fields_of(self.stored)
         codecs = [
-            _Compiler(f"{self.where}.{it.name}", bound, (*self.outer, kind)).compile(it.annotation)
+            _Compiler(
+                f"{self.where}.{it.name}", bound, (*self.outer, kind), stored.get(it.key, [None])[0]
+            ).compile(it.annotation)
             for it in record.fields
         ]
         try:
-            return _record(record, codecs)
+            return _record(record, codecs, stored)
         except SchemaError as error:
             raise SchemaError(f"in {self.where}, {error}: correct one of the two") from None
 
     def _container(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec:
         is_bare = annotation in (tuple, typing.Tuple)  # noqa: UP006
         if kind is tuple and not is_bare and ... not in args:
-            return _fixed_tuple([*map(self.compile, args)])
-        first, second = [*(self.compile(arg) for arg in args if arg is not ...), ANY, ANY][:2]
+            return _fixed_tuple([self._part(arg, "fixed", at) for at, arg in enumerate(args)])
+        parts = [self._part(it, kind.__name__, at) for at, it in enumerate(args) if it is not ...]
+        first, second = [*parts, ANY, ANY][:2]
         if kind in (list, tuple):
             return _sequence(kind, first)
         if kind in (set, frozenset):

@@ -134,11 +134,13 @@ class _Current(threading.local):
     Attributes:
         context: that of the commands that run, or None.
         name: the name of the object whose method runs, or None.
+        copy: the live copy on which a command runs, or None.
         is_worker: whether the thread exists to run methods, and so must not wait for any.
     """
 
     context: CommandContext | None = None
     name: str | None = None
+    copy: Any = None
     is_worker = False
 
 

@@ -5,44 +5,44 @@ from ringleader.services.objects.signatures cimport Signature
 
 
 @cython.final
-cdef class _LiveField:
-    cdef readonly object field
-    cdef object slot
-    cdef object name
-    cdef object key
-    cdef tuple head
-    cdef bint is_immutable
-    cdef object scalar
+cdef class LiveCopy:
+    cdef readonly object model
+    cdef readonly object name
+    cdef readonly bint has_level_7
+    cdef public dict alarms
+    cdef dict _attributes
+    cdef object _base
+    cdef dict _edits
+    cdef object _fields
+    cdef object _initial
+    cdef readonly bint has_run
+    cdef readonly bint is_unreadable
+    cdef public bint saves_queries
+    cdef object _instance_id
+    cdef bint _is_lazy
+    cdef list _is_loaded
+    cdef object _rows
+    cdef list _slots
 
-    cdef compare(self, value, dict seen)
-    @cython.locals(rows=dict, size=Py_ssize_t)
-    cdef Py_ssize_t save(self, value, difference, dict edits) except -1
+    cdef _begin(self)
+    cdef _end(self)
+    cdef _stored(self)
+    cdef _row(self, row)
+    cpdef load(self, Py_ssize_t at)
+    cpdef tuple call(self, Signature method, arguments)
+    cdef _blames_laziness(self, error)
+    @cython.locals(running=dict, has_raised=bint)
+    cdef tuple _attempt(self, Signature method, arguments)
+    cdef tuple _result(self, Signature method, value)
+    @cython.locals(attributes=dict, edits=dict, at=Py_ssize_t, found=Py_ssize_t, size=Py_ssize_t)
+    cdef dict _save(self, instance)
 
 
 @cython.final
-cdef class LiveCopy:
-    cdef readonly object model
-    cdef readonly object instance
-    cdef readonly bint exists
-    cdef readonly bint is_complete
-    cdef readonly bint is_large
-    cdef readonly bint is_valid
-    cdef bint _is_custom
-    cdef frozenset _declared
-    cdef list _fields
-    cdef dict _unsaved
+cdef class _Loader:
+    cdef object _cls
+    cdef object _name
+    cdef Py_ssize_t _at
 
-    cdef _built(self)
-    @cython.locals(live=_LiveField)
-    cdef list _attributes(self)
-    cdef bint _has_other_attributes(self) except -1
-    @cython.locals(edits=dict)
-    cpdef tuple command(self, name, Signature method, arguments)
-    @cython.locals(running=dict)
-    cpdef tuple invoke(self, name, Signature method, arguments)
-    @cython.locals(live=_LiveField, values=list, at=Py_ssize_t, size=Py_ssize_t)
-    cpdef dict save(self)
-    @cython.locals(live=_LiveField)
-    cpdef undo(self)
-    @cython.locals(live=_LiveField)
-    cpdef follow(self, edits)
+    @cython.locals(copy=LiveCopy)
+    cdef _load(self, instance)

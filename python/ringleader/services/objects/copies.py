@@ -1,306 +1,423 @@
 # cython: auto_pickle=False
-"""A live copy of an object, on which methods run. It is a cache of the object's rows."""
+"""Runs one call on a live copy of an object, which is loaded for that call and ends with it.
+
+The copy is an instance of a subclass whose attributes load the fields at their first use. So a
+field that a call does not use costs nothing, and undoing a call means not saving it.
+"""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Mapping
-from typing import Any, Final, TypeAlias
+from types import MemberDescriptorType
+from typing import Any, Final
 
-from ringleader.errors import RemoteError, StateError, VersionError
-from ringleader.limits import (
-    OBJECT_CHANGE_BYTES_MAX,
-    OBJECT_COPIES_MAX,
-    OBJECT_RESULT_BYTES_MAX,
-    OBJECT_SMALL_ROWS_MAX,
-)
+from ringleader.errors import RemoteError, SnapshotRefused, StateError, VersionError
+from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_RESULT_BYTES_MAX
 from ringleader.services.objects import results
-from ringleader.services.objects.codec import Misfit, is_native
+from ringleader.services.objects.codec import LEVEL_7_ADVICE, Misfit
+from ringleader.services.objects.containers import is_caused_by_laziness
 from ringleader.services.objects.context import current
-from ringleader.services.objects.fields import HEAD
-from ringleader.services.objects.models import Model, Slot
-from ringleader.services.objects.pages import Edits
-from ringleader.services.objects.rows import ObjectRows
+from ringleader.services.objects.fields import Fields, Interrupted, is_derived
+from ringleader.services.objects.models import Model
+from ringleader.services.objects.pages import decode
+from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
 
-#: The new bytes of rows, or None for those that are deleted.
-RowEdits: TypeAlias = dict[tuple[str, int], bytes | None]
-
+_ABSENT: Final = object()
+_INT_MIN, _INT_MAX = -(2**63), 2**64 - 1
+_new: Final = object.__new__
 _set: Final = object.__setattr__
+_get: Final = object.__getattribute__
 
 
 class Abandoned(BaseException):
     """Ends a thread whose method has exceeded its deadline."""
 
 
-class _LiveField:
-    """A field of a live copy, with a short way for values that need no check and no loading.
+# --- the class of a live copy ---------------------------------------------------------------------
 
-    Attributes:
-        scalar: the field's class if MessagePack has it, as it has `int`. Otherwise it is None.
-    """
 
-    __slots__ = ("field", "head", "is_immutable", "key", "name", "scalar", "slot")
+class _Attributes:
+    """Gives the instances of a live class a dict, and hides that class from `__init_subclass__`."""
 
-    def __init__(self, slot: Slot, rows: dict[int, bytes]) -> None:
-        codec = slot.codec
-        self.field: Any = slot.make(codec, rows)
-        self.slot, self.name, self.key, self.head = slot, slot.name, slot.key, (slot.key, HEAD)
-        self.is_immutable = codec.is_immutable
-        self.scalar = codec.classes[0] if is_native(codec) else None
+    def __init_subclass__(cls) -> None:
+        pass
 
-    def compare(self, value: Any, seen: dict[int, Any]) -> Any:
-        """Do the same as `Field.compare`."""
-        if self.is_immutable and value is self.field.value:
-            return None
-        return encode(value) if type(value) is self.scalar else self.field.compare(value, seen)
 
-    def save(self, value: Any, difference: Any, edits: RowEdits) -> int:
-        """Adopt a value's difference, add the changed rows to `edits`, and return their bytes."""
-        field = self.field
-        if type(value) is self.scalar:
-            field.value = value
-            if difference == field.data:
-                return 0
-            field.data = edits[self.head] = difference
-            return len(difference)
-        size, rows = 0, field.save(difference)
-        for id, data in rows.items():
-            edits[self.key, id] = data
-            size += len(data) if data else 0
-        return size
+_set_attributes: Final = vars(_Attributes)["__dict__"].__set__
+
+
+class _Loader:
+    """Loads a field when it is first read. After that, the instance's own attribute hides this."""
+
+    __slots__ = ("_at", "_cls", "_name")
+
+    def __init__(self, cls: type, name: str, at: int) -> None:
+        self._cls, self._name, self._at = cls, name, at
+
+    def __get__(self, instance: Any, owner: Any) -> Any:
+        if instance is None:
+            return getattr(self._cls, self._name)
+        return self._load(instance)
+
+    def _load(self, instance: Any) -> Any:
+        copy = _get(instance, "__live_copy__")
+        return copy.load(self._at)
+
+
+def _live_class(model: Model) -> type:
+    """Return a subclass that passes for a model's class, and loads its fields on demand."""
+    cls = model.cls
+
+    def attributes(instance: Any) -> dict[str, Any]:
+        return _get(instance, "__live_copy__").all_attributes()  # type: ignore[no-any-return]
+
+    def replace_attributes(instance: Any, new: dict[str, Any]) -> None:
+        own, new = attributes(instance), dict(new)
+        own.clear()
+        own.update(new)
+
+    def delete(instance: Any, name: str) -> None:
+        attributes(instance)
+        cls.__delattr__(instance, name)
+
+    def reduce(instance: Any, protocol: Any) -> Any:
+        return model.build(model.state(instance)).__reduce_ex__(protocol)
+
+    namespace: dict[str, Any] = {
+        "__slots__": ("__live_copy__",),
+        "__module__": cls.__module__,
+        "__qualname__": cls.__qualname__,
+        "__doc__": cls.__doc__,
+        "__new__": lambda _, *args, **kwargs: cls(*args, **kwargs),
+        "__class__": property(lambda _: cls),
+        "__dict__": property(attributes, replace_attributes),
+        "__delattr__": delete,
+        "__reduce_ex__": reduce,
+    }
+    for at, name in enumerate(model.fields):
+        own = next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None)
+        if hasattr(type(own), "__set__") and not isinstance(own, MemberDescriptorType):
+            continue  # the field's own descriptor finds its value in `__dict__`
+        namespace[name] = _Loader(cls, name, at)
+    return type(cls)(cls.__name__, (_Attributes, cls), namespace)  # type: ignore[no-any-return]
+
+
+# --- calls ----------------------------------------------------------------------------------------
 
 
 class LiveCopy:
-    """An instance of a model's class that equals the rows of one object. One thread may use it.
+    """An object for one call. One thread may use it.
 
     Args:
-        rows: the object's rows, or None if it does not exist. A field without rows has its default.
-            The rows of a field that the model lacks are ignored, and so stay as they are.
+        rows: the object's rows, or None if it does not exist. The rows of a field that the model
+            lacks are ignored, and so stay as they are.
+        has_level_7: whether the cluster has reached that feature level.
 
     Attributes:
-        is_valid: becomes False when the copy must be loaded again, instead of being used.
-        is_large: whether loading it takes long.
-        is_complete: whether the model knows all stored fields.
-
-    Raises:
-        VersionError: the rows hold a value that this version of the class does not know.
+        alarms: the encoded alarms that the method has set, or None for those it has cancelled.
+        has_run: whether a call without an effect has raised on an object that does not exist.
+        is_unreadable: whether the call has met a stored value that the class cannot load.
+        saves_queries: set this to get the changes of a query too.
     """
 
     __slots__ = (
-        "_declared",
+        "_attributes",
+        "_base",
+        "_edits",
         "_fields",
-        "_is_custom",
-        "_unsaved",
-        "exists",
-        "instance",
-        "is_complete",
-        "is_large",
-        "is_valid",
+        "_initial",
+        "_instance_id",
+        "_is_lazy",
+        "_is_loaded",
+        "_rows",
+        "_slots",
+        "alarms",
+        "has_level_7",
+        "has_run",
+        "is_unreadable",
         "model",
+        "name",
+        "saves_queries",
     )
 
-    def __init__(self, model: Model, rows: ObjectRows | None) -> None:
-        self.model, self._is_custom = model, model.is_custom
-        self._declared = model.declared
-        self.exists, self.is_valid = rows is not None, True
-        self.is_large = len(rows or ()) > OBJECT_SMALL_ROWS_MAX
-        stored = _by_field(rows or {})
-        self.is_complete = stored.keys() <= {slot.key for slot in model.slots}
-        #: The rows of the defaults that are not stored yet.
-        self._unsaved: RowEdits = {}
-        self._fields: list[_LiveField] = []
-        for slot in model.slots:
-            if slot.key not in stored:
-                self._unsaved.update({(slot.key, id): data for id, data in slot.default.items()})
-            try:
-                self._fields.append(_LiveField(slot, stored.get(slot.key, slot.default)))
-            except MemoryError:
-                raise
-            except Exception as error:
-                raise VersionError(
-                    f"the stored {model.misfit(slot, error)}: restart the members with the newest "
-                    "class"
-                ) from None
-        self.instance = self._built()
+    def __init__(
+        self, model: Model, name: str, rows: RowView | None, has_level_7: bool = False
+    ) -> None:
+        self.model, self.name, self.has_level_7 = model, name, has_level_7
+        self._slots = model.heads
+        self._rows: Any = rows
+        #: The rows with which the object begins, if it does not exist.
+        self._initial: Any = None
+        self._is_lazy = True
+        self.has_run = self.is_unreadable = self.saves_queries = False
+        self._fields: Any = None
+        self.alarms: dict[str, bytes | None] | None = None
 
-    def _built(self) -> Any:
-        """Return a new instance with the values of the fields."""
-        return self.model.build([live.field.value for live in self._fields])
+    def _begin(self) -> Any:
+        """Return a new instance of which nothing is loaded, and forget any earlier one."""
+        model = self.model
+        self._end()
+        if self._rows is None:
+            self._initial = model.new_rows()
+            self._rows = RowView(self._initial)
+        self._base: Any = self._rows.base
+        self._edits: Any = self._rows.edits
+        self.alarms = None
+        self._attributes: dict[str, Any] = {}
+        self._is_loaded = [False] * len(self._slots)
+        if model.is_custom:
+            return model.build([self.load(0)])
+        if (live_class := model.live_class) is None:
+            live_class = model.live_class = _live_class(model)
+        instance: Any = _new(live_class)
+        _set_attributes(instance, self._attributes)
+        _set(instance, "__live_copy__", self)
+        return instance
 
-    def _attributes(self) -> list[Any]:
-        """Return the instance's attribute for each field."""
-        values = []
-        for live in self._fields:
-            values.append(getattr(self.instance, live.name))
-        return values
+    def _end(self) -> None:
+        if self._fields is not None:
+            self._fields.close()
+            self._fields = None
 
-    def _has_other_attributes(self) -> bool:
-        """Return whether the instance has an attribute that is not a field."""
-        attributes = getattr(self.instance, "__dict__", None)
-        if attributes:
-            for name in attributes:
-                if name not in self._declared:
-                    return True
-        return False
+    def _stored(self) -> Fields:
+        if self._fields is None:
+            self._fields = Fields(
+                self._rows,
+                self.model.cache,
+                self.name,
+                is_lazy=self._is_lazy,
+                has_level_7=self.has_level_7,
+            )
+        return self._fields  # type: ignore[no-any-return]
 
-    def command(
-        self, name: str, method: Signature, arguments: bytes
-    ) -> tuple[bytes, RowEdits | None]:
-        """Run a command. Return its result, and its changes or None if the call has no effect."""
-        result, has_run = self.invoke(name, method, arguments)
-        if has_run:
-            try:
-                edits = self.save()
-            except Misfit as error:
-                result = results.refusal(StateError, f"{method.where} changed nothing: {error}")
-            else:
-                if self.exists or edits or not result.startswith(results.FAILED):
-                    if self._unsaved or not self.exists:
-                        edits, self._unsaved, self.exists = self._unsaved | edits, {}, True
-                    return result, edits
-                return result, None  # a command that only raises makes no object
-        self.undo()
-        return result, None
+    def _row(self, row: tuple[str, int]) -> Any:
+        """Do the same as `RowView.get`, without a call of Python code."""
+        return self._edits.get(row, self._base.get(row))
 
-    def query(self, name: str, method: Signature, arguments: bytes) -> bytes:
-        """Run a query, discard what it has changed, and return its result."""
-        result, _ = self.invoke(name, method, arguments)
-        self.undo()
-        return result
+    def load(self, at: int) -> Any:
+        """Load a field, and make it an attribute of the instance."""
+        name, row, scalar, slot = self._slots[at]
+        if self._is_loaded[at]:
+            raise AttributeError(f"{self.model.name!r} object has no attribute {name!r}")
+        data = None if scalar is None else self._row(row)
+        if data is None or type(value := decode(data)) is not scalar:
+            value = self._stored().load(slot)
+        self._is_loaded[at], self._attributes[name] = True, value
+        return value
 
-    def invoke(self, name: str, method: Signature, arguments: bytes) -> tuple[bytes, bool]:
-        """Run a method. Return its result, and whether its changes may be kept."""
+    def all_attributes(self) -> dict[str, Any]:
+        """Load all fields, and return the instance's dict."""
+        attributes = self._attributes
+        if not all(self._is_loaded):
+            for at, name in enumerate(self.model.fields):
+                if not self._is_loaded[at] and name not in attributes:
+                    self.load(at)
+                self._is_loaded[at] = True
+            others = attributes.copy()
+            attributes.clear()  # the fields come first, in their order
+            attributes.update({it: others[it] for it in self.model.fields if it in others} | others)
+        return attributes
+
+    def is_instance(self, value: Any) -> bool:
+        """Return whether a value is the `self` of the running method."""
+        return id(value) == self._instance_id
+
+    def call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
+        """Run a method. Return its result, and its changes or None if the call has no effect."""
         try:
-            args = method.arguments(arguments)
+            while True:
+                try:
+                    outcome = self._attempt(method, arguments)
+                except Interrupted:
+                    outcome = None
+                if (fields := self._fields) is None or not (
+                    fields.needs_ordinary or fields.problem
+                ):
+                    assert outcome is not None
+                    return outcome
+                if not fields.needs_ordinary:
+                    self.is_unreadable = True
+                    return results.refusal(VersionError, _unreadable(self.model, fields)), None
+                self._is_lazy = False
+        finally:
+            self._end()
+
+    def _blames_laziness(self, error: BaseException) -> None:
+        """Have the call run again if it has failed because a container is not an ordinary one."""
+        if self._fields is not None and self._fields.has_lazy and is_caused_by_laziness(error):
+            self._fields.need_ordinary()
+
+    def _attempt(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
+        try:
+            args = method.read_arguments(arguments)
         except Misfit as error:
             why = f"an argument{error.path} {error.problem}: use the same class as the leader"
-            return results.refusal(VersionError, why), False
+            return results.refusal(VersionError, why), None
         except Exception:
-            return results.INVALID_ARGUMENTS, False
-        running = current.__dict__  # each use of `current` would look for this thread's part
-        outer, running["name"] = running.get("name"), name
+            return results.INVALID_ARGUMENTS, None
         try:
-            value = method.invoke(self.instance, *args)
+            instance = self._begin()
+        except (SnapshotRefused, Misfit) as error:
+            self._blames_laziness(error)
+            return results.refusal(VersionError, str(error)), None
+        self._instance_id = id(instance)  # a reference would make a cycle
+        running = current.__dict__  # each use of `current` would look for this thread's part
+        outer = running.get("name"), running.get("copy")
+        running["name"], running["copy"] = self.name, self if method.is_command else None
+        has_raised = False
+        try:
+            value = method.invoke(instance, *args)
         except BaseException as error:
-            if isinstance(error, Abandoned) or (not method.is_command and may_be_signal(error)):
+            if isinstance(error, Abandoned | Interrupted) or (
+                not method.is_command and may_be_signal(error)
+            ):
                 raise
             if isinstance(error, MemoryError):
                 why = f"{method.where} ran out of memory, and changed nothing"
-                return results.refusal(StateError, why), False
-            return results.failure(error, method.exceptions), True
+                return results.refusal(StateError, why), None
+            self._blames_laziness(error)
+            result, has_raised = results.failure(error, method.exceptions), True
         finally:
-            running["name"] = outer
-        try:
-            result = method.encode_result(value)
-            if method.check_result is not None:
-                method.check_result(result)
-        except Exception as error:
-            problem = f"does not have the annotated type ({results.message_of(error)})"
+            running["name"], running["copy"] = outer
+        if not has_raised:
+            result, problem = self._result(method, value)
+            if problem and method.is_command:
+                why = f"{method.where} changed nothing: its result {problem}"
+                return results.refusal(StateError, why), None
+            if problem:
+                why = f"{method.where} ran, but its result {problem}"
+                return results.refusal(RemoteError, why), None
+        if not (method.is_command or self.saves_queries):
+            return result, None
+        if has_raised and method.is_atomic:
+            edits: RowEdits = {}
+            self.alarms = None
+        elif self.alarms and not self.has_level_7:
+            return results.refusal(VersionError, f"it uses an alarm, which {LEVEL_7_ADVICE}"), None
         else:
-            if len(result) <= OBJECT_RESULT_BYTES_MAX:
-                return result, True
-            problem = f"has {len(result)} bytes, and the limit is {OBJECT_RESULT_BYTES_MAX}"
-        if method.is_command:
-            why = f"{method.where} changed nothing: its result {problem}"
-            return results.refusal(StateError, why), False
-        return results.refusal(RemoteError, f"{method.where} ran, but its result {problem}"), False
+            try:
+                edits = self._save(instance)
+            except Misfit as error:
+                why = f"{method.where} changed nothing: {error}"
+                return results.refusal(StateError, why), None
+        if self._initial is None:
+            return result, edits
+        if has_raised and not edits and not self.alarms:
+            self.has_run = True
+            return result, None  # a command that only raises makes no object
+        return result, {row: it for row, it in (self._initial | edits).items() if it is not None}
 
-    def save(self) -> RowEdits:
-        """Check the instance after a call, and return the rows that the call has changed.
-
-        Raises:
-            Misfit: the instance cannot be saved. Call `undo` then.
-        """
-        model, instance = self.model, self.instance
+    def _result(self, method: Signature, value: Any) -> tuple[bytes, str]:
+        """Return the encoding of a method's result, or else what is wrong with that."""
         try:
-            values = model.state(instance) if self._is_custom else self._attributes()
+            result = method.write_result(value)
         except Exception as error:
-            raise Misfit(f"the state of {model.name} cannot be read ({error!r})") from None
-        if self._has_other_attributes():
-            model.check_attributes(instance)
-        seen: dict[int, Any] = {}
-        changed = []
-        edits: RowEdits = {}
+            self._blames_laziness(error)
+            return b"", f"does not have the annotated type ({results.message_of(error)})"
+        if len(result) > OBJECT_RESULT_BYTES_MAX:
+            return b"", f"has {len(result)} bytes, and the limit is {OBJECT_RESULT_BYTES_MAX}"
+        return result, ""
+
+    def _save(self, instance: Any) -> RowEdits:
+        """Check the instance after a call, and return the rows that the call has changed."""
+        model, attributes = self.model, self._attributes
+        if model.is_custom:
+            try:
+                attributes = {model.fields[0]: model.state(instance)[0]}
+            except Exception as error:
+                self._blames_laziness(error)
+                raise Misfit(f"the state of {model.name} cannot be read ({error!r})") from None
+        edits: RowEdits = {} if self._fields is None else self._fields.edits
+        found = 0
+        value: Any
+        data: Any
+        for at, (name, row, scalar, slot) in enumerate(self._slots):
+            if (value := attributes.get(name, _ABSENT)) is _ABSENT:
+                if self._is_loaded[at]:
+                    raise Misfit(f"the state of {model.name} cannot be read (`{name}` was deleted)")
+                continue
+            found += 1
+            try:
+                is_scalar = type(value) is scalar
+                if is_scalar and (scalar is not int or _INT_MIN <= value <= _INT_MAX):
+                    if (data := encode(value)) != self._row(row):
+                        edits[row] = data
+                else:
+                    fields = self._stored()
+                    fields.edits = edits
+                    fields.save(slot, value)
+            except Exception as error:
+                raise model.misfit(slot, error) from None
+        if found < len(attributes):
+            model.check_attributes(instance, attributes)
+        if self._fields is not None:
+            edits = self._fields.changes()
         size = 0
-        try:
-            for at, live in enumerate(self._fields):
-                if (difference := live.compare(values[at], seen)) is not None:
-                    changed.append((live, values[at], difference))
-            self.is_valid = False
-            for live, value, difference in changed:
-                size += live.save(value, difference, edits)
-                if not self._is_custom and live.field.value is not value:
-                    _set(instance, live.name, live.field.value)
-                if size > OBJECT_CHANGE_BYTES_MAX:
-                    raise Misfit(
-                        f"changes by more than {OBJECT_CHANGE_BYTES_MAX} bytes: use several "
-                        "commands, and keep large data in a dict that is a field of its own"
-                    )
-            if self._is_custom and changed:  # `restore` may refer to the replaced values
-                self.instance = self._built()
-        except Exception as error:
-            raise model.misfit(live.slot, error) from None
-        self.is_valid = True
-        if len(edits) > OBJECT_SMALL_ROWS_MAX:
-            self.is_large = True
+        for data in edits.values():
+            size += 0 if data is None else len(data)
+        if size > OBJECT_CHANGE_BYTES_MAX:
+            _check_size(model, edits)
         return edits
 
-    def undo(self) -> None:
-        """Discard what a call has changed, or else clear `is_valid`."""
-        instance = self.instance
-        if not self.is_valid:
-            return
-        if self._is_custom:
-            try:
-                self.is_valid = not self.save()
-            except Misfit:
-                self.is_valid = False
-            return
-        seen: dict[int, Any] = {}
-        for live in self._fields:
-            field = live.field
-            try:
-                value = getattr(instance, live.name)
-                if (live.is_immutable and value is field.value) or field.is_clean(value, seen):
-                    continue
-            except Exception:
-                pass
-            field.undo()
-            _set(instance, live.name, field.value)
-        if self._has_other_attributes():
-            self.instance = self._built()
+    def upkeep(self, indexes: bool) -> RowEdits:
+        """Return the rows that erase an existing object's removed fields, and index its tables.
 
-    def follow(self, edits: RowEdits) -> None:
-        """Adopt the changes that commands have made to other copies, or else clear `is_valid`."""
-        self.is_valid = False
-        if self._is_custom:
-            return
-        changed: dict[str, Edits] = _by_field(edits)
+        That is done once, can take long, and is no part of any command. It needs feature level 7.
+        """
+        model, rows = self.model, self._rows
         try:
-            for live in self._fields:
-                if live.key in changed:
-                    live.field.follow(changed[live.key])
-                    _set(self.instance, live.name, live.field.value)
-        except Exception:  # loading the copy again reports the cause
-            return
-        self.is_valid = True
+            for key in model.removed:
+                if rows.get((key, HEAD)) is not None:
+                    self._stored().erase(key)
+            for slot in model.slots if indexes else ():
+                if slot.is_paged and rows.get((slot.key, HEAD)) is not None:
+                    self._stored().index(slot)
+            return {} if self._fields is None else self._fields.changes()
+        except Interrupted:  # the call that uses such a field reports the cause
+            return {}
+        finally:
+            self._end()
+
+    def instance(self) -> Any:
+        """Return an ordinary instance with all fields, which has nothing to do with the rows.
+
+        Raises:
+            VersionError: the rows hold a value that this version of the class does not know.
+            SnapshotRefused: the class's own `restore` failed.
+        """
+        if self._rows is None:
+            return self.model.new()
+        self._is_lazy = False
+        try:
+            return self.model.build([*map(self._stored().load, self.model.slots)])
+        except Interrupted:
+            raise VersionError(_unreadable(self.model, self._fields)) from None
+        finally:
+            self._end()
 
 
-def _by_field(rows: Mapping[tuple[str, int], Any]) -> dict[str, dict[int, Any]]:
-    grouped: dict[str, dict[int, Any]] = {}
-    for (key, id), data in rows.items():
-        grouped.setdefault(key, {})[id] = data
-    return grouped
+def _unreadable(model: Model, fields: Fields) -> str:
+    assert fields.problem is not None
+    key, error = fields.problem
+    slot = next((slot for slot in model.slots if slot.key == key), None)
+    return f"the stored {model.misfit(slot, error)}: restart the members with the newest class"
 
 
-def evict(cache: dict[Any, Any]) -> None:
-    """Bound a cache of things that have `is_large`, by dropping its oldest small ones."""
-    if len(cache) > OBJECT_COPIES_MAX:
-        for key in [*cache][: OBJECT_COPIES_MAX // 4]:
-            if (oldest := cache.pop(key)).is_large:
-                cache[key] = oldest
+def _check_size(model: Model, edits: RowEdits) -> None:
+    """Raise `Misfit` if the values that a command has changed are too large."""
+    sizes: dict[str, int] = {}
+    for (name, _), data in edits.items():
+        if data is not None and not is_derived(name):
+            sizes[name] = sizes.get(name, 0) + len(data)
+    if sum(sizes.values()) > OBJECT_CHANGE_BYTES_MAX:
+        largest = max(sizes, key=sizes.__getitem__)
+        where = "".join(f".{slot.name}" for slot in model.slots if slot.key == largest)
+        raise Misfit(
+            f"{model.name}{where} changes by more than {OBJECT_CHANGE_BYTES_MAX} bytes: use "
+            "several commands, and keep large data in dicts"
+        )
 
 
 def may_be_signal(error: BaseException) -> bool:

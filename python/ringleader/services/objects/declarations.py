@@ -19,7 +19,7 @@ from ringleader.errors import (
 )
 from ringleader.kernels import hashing
 from ringleader.limits import OBJECT_NAME_BYTES_MAX
-from ringleader.services.objects import results
+from ringleader.services.objects import records, results
 from ringleader.services.objects.decorators import Command, Marked
 from ringleader.services.objects.signatures import Signature, hints_of
 
@@ -115,14 +115,7 @@ class Declaration:
                     f"{self.name}.{name} is not a field, so it would not be saved: put "
                     f"`@dataclass` on {self.name} itself, and use no `InitVar`"
                 )
-        for base in self.cls.__mro__:
-            for name, value in vars(base).items():
-                is_shared = isinstance(value, list | dict | set | bytearray)
-                if is_shared and name not in hints and not name.startswith("__"):
-                    raise SchemaError(
-                        f"{self.name}.{name} has no annotation, so it would not be saved: make it "
-                        "a field, or annotate it with `ClassVar` if it never changes"
-                    )
+        records.check_class_attributes(self.cls, hints)
         return {name: hints[name] for name in names}
 
     def _find_methods(self) -> dict[str, Marked[..., Any]]:

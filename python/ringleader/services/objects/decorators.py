@@ -21,6 +21,9 @@ class Watch(Protocol[R_co]):
 
     def __next__(self) -> R_co: ...
 
+    def next(self, timeout: float | None = None) -> R_co:
+        """Block until there is a new result, or raise `TimeoutError` after `timeout` seconds."""
+
     def __aiter__(self) -> Self: ...
 
     async def __anext__(self) -> R_co: ...
@@ -56,17 +59,17 @@ class BoundQuery(BoundCall[P, R_co], Protocol[P, R_co]):
         """Return an iterator over the current result and each changed one."""
 
 
-class _PlainMethod:
+class PlainMethod:
     """A marked method of an ordinary instance. Every form of call runs the function directly."""
 
-    __slots__ = ("_function", "_instance")
+    __slots__ = ("function", "instance", "is_command")
 
-    def __init__(self, function: Callable[..., Any], instance: object) -> None:
-        self._function = function
-        self._instance = instance
+    def __init__(self, function: Callable[..., Any], instance: object, is_command: bool) -> None:
+        self.function, self.is_command = function, is_command
+        self.instance = instance
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        return self._function(self._instance, *args, **kwargs)
+        return self.function(self.instance, *args, **kwargs)
 
     local = __call__
 
@@ -81,7 +84,7 @@ class _PlainMethod:
     def watch(self, /, *args: Any, **kwargs: Any) -> Any:
         """Refuse, because nothing reports the changes of an ordinary object."""
         raise MisuseError(
-            f"this {type(self._instance).__name__} is an ordinary object, which cannot be watched: "
+            f"this {type(self.instance).__name__} is an ordinary object, which cannot be watched: "
             "use the handle that `member.get()` returns"
         )
 
@@ -90,8 +93,13 @@ class Marked(Generic[P, R]):
     """The base class of the descriptors that `@command` and `@query` return."""
 
     def __init__(
-        self, function: Callable[Concatenate[Any, P], R], deadline: float = OBJECT_DEADLINE_S
+        self,
+        function: Callable[Concatenate[Any, P], R],
+        deadline: float = OBJECT_DEADLINE_S,
+        atomic: bool = False,
     ) -> None:
+        if type(atomic) is not bool:
+            raise SchemaError(f"atomic must be True or False, not {atomic!r}")
         if type(deadline) not in (int, float) or not deadline > 0:
             raise SchemaError(f"deadline must be a number of seconds above 0, not {deadline!r}")
         if isinstance(function, Marked | staticmethod | classmethod | property):
@@ -100,6 +108,7 @@ class Marked(Generic[P, R]):
                 f"@{type(function).__name__.lower()}: put it on an ordinary method"
             )
         update_wrapper(self, function)
+        self.is_atomic = atomic
         self.deadline_s = min(deadline, OBJECT_DEADLINE_S_MAX)
         self.function: Callable[Concatenate[Any, P], R] = function
 
@@ -118,7 +127,7 @@ class Command(Marked[P, R]):
     def __get__(self, instance: object, owner: type | None = None) -> BoundCommand[P, R]: ...
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self if instance is None else _PlainMethod(self.function, instance)
+        return self if instance is None else PlainMethod(self.function, instance, True)
 
 
 class Query(Marked[P, R]):
@@ -131,25 +140,31 @@ class Query(Marked[P, R]):
     def __get__(self, instance: object, owner: type | None = None) -> BoundQuery[P, R]: ...
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self if instance is None else _PlainMethod(self.function, instance)
+        return self if instance is None else PlainMethod(self.function, instance, False)
 
 
 @overload
 def command(function: Callable[Concatenate[Any, P], R]) -> Command[P, R]: ...
 @overload
-def command(*, deadline: float) -> Callable[[Callable[Concatenate[Any, P], R]], Command[P, R]]: ...
-def command(function: Any = None, *, deadline: float = OBJECT_DEADLINE_S) -> Any:
+def command(
+    *, deadline: float = ..., atomic: bool = ...
+) -> Callable[[Callable[Concatenate[Any, P], R]], Command[P, R]]: ...
+def command(
+    function: Any = None, *, deadline: float = OBJECT_DEADLINE_S, atomic: bool = False
+) -> Any:
     """Mark a method that changes the object, so that each call takes effect exactly once.
 
     The leader runs the method, and replicates what it has changed. After a failure, the next leader
     may run it again, so it should change nothing but its object. Its parameters and its result need
-    annotations. An exception reaches the caller, and the changes made before it remain.
+    annotations. An exception reaches the caller, and by default the changes made before it remain.
 
     Args:
         deadline: the seconds after which the method is stopped, as in `@command(deadline=30)`.
             If you raise it, the default timeout of its calls rises by as much.
+        atomic: whether an exception undoes all changes of the call, including those of alarms.
     """
-    return partial(Command, deadline=deadline) if function is None else Command(function, deadline)
+    mark = partial(Command, deadline=deadline, atomic=atomic)
+    return mark if function is None else mark(function)
 
 
 @overload

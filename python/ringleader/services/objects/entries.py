@@ -23,6 +23,8 @@ REPLAYED: Final = 1
 CHANGES: Final = 2
 #: The feature level from which entries may have the second format.
 CHANGES_LEVEL: Final = 6
+#: The feature level from which rows may hold indexes, nested tables, alarms and large integers.
+INDEXES_LEVEL: Final = 7
 
 
 class Verb(NamedTuple):

@@ -15,7 +15,12 @@ cdef class CommandJob:
     cdef readonly object claim
     cdef object _machine
     cdef object _draft
-    cdef dict _copies
+    cdef readonly object alarms
+    cdef readonly list failures
+    cdef Py_ssize_t _alarms_done
+    cdef bint _has_level_7
+    cdef dict _views
+    cdef object _kept_up
     cdef dict _forms
     cdef object _counted
     cdef MethodCounters _counters
@@ -30,8 +35,10 @@ cdef class CommandJob:
     cdef bint _is_full(self) except -1
     @cython.locals(stored=dict, new=dict, replies=list)
     cdef _run_calls(self, run, session, Guard guard, context)
-    @cython.locals(copies=dict, copy=LiveCopy, edits=dict, ticket=tuple, seconds=double,
-                   method=Signature, found=tuple)
-    cdef tuple _run_command(self, name, fingerprint, arguments, Guard guard)
+    cdef tuple _find(self, fingerprint)
+    @cython.locals(copy=LiveCopy, edits=dict, ticket=tuple, seconds=double)
+    cdef tuple _run_command(self, model, Signature method, name, arguments, Guard guard, alarm)
+    cdef _keep_up(self, model, tuple key, view)
+    cdef _view(self, tuple key)
     @cython.locals(earlier=tuple, merged=dict)
     cdef _record(self, tuple key, bint is_new, dict edits)

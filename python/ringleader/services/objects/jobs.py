@@ -7,13 +7,15 @@ A job runs on another thread than consensus, and changes no replicated state. Co
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ringleader.errors import ArgumentError, RemoteError, SnapshotRefused, VersionError
+from ringleader.errors import ArgumentError, RemoteError
 from ringleader.kernels import hashing
 from ringleader.limits import (
+    OBJECT_ALARM_RETRY_MS,
+    OBJECT_ALARM_RETRY_MS_MAX,
     OBJECT_BATCH_BYTES,
     OBJECT_BATCH_S,
     OBJECT_CONVERSION_S,
@@ -22,15 +24,29 @@ from ringleader.limits import (
     SESSION_RESULTS_MAX,
 )
 from ringleader.runtime.groups.sessions import Session, SessionId
-from ringleader.services.objects import entries, results, rows
+from ringleader.services.objects import entries, repeats, results, rows
+from ringleader.services.objects.codec import Saving
 from ringleader.services.objects.context import CommandContext, current
-from ringleader.services.objects.copies import Abandoned, LiveCopy, RowEdits, evict
+from ringleader.services.objects.copies import Abandoned, LiveCopy
 from ringleader.services.objects.entries import AGAIN, BatchId, Change, RunCall
 from ringleader.services.objects.guard import Guard, MethodCounters, Ticket, overdue
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.methods import KEYED, decode_keyed
 from ringleader.services.objects.models import Binding, Model
-from ringleader.services.objects.rows import DROPPED, KEY_ROW, KEYS, STAGED, ObjectRows, Rows
+from ringleader.services.objects.rows import (
+    ALARMS,
+    DROPPED,
+    HEAD,
+    KEY_ROW,
+    KEYS,
+    STAGED,
+    Alarm,
+    Due,
+    ObjectRows,
+    RowEdits,
+    Rows,
+    RowView,
+)
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
@@ -47,7 +63,8 @@ class Draft:
         news: the outlines that the next batch must store.
         ahead: the changes of each batch in flight by kind and name, the oldest batch first.
         sessions: copies of the sessions that batches in flight have used.
-        copies: the live copies, the least recently used one first.
+        indexed: the large objects whose tables are known to have their indexes.
+        has_alarms: whether a batch that runs alarms is being made, or is in flight.
     """
 
     term: int
@@ -58,7 +75,8 @@ class Draft:
     now_ms: int = 0
     ahead: dict[BatchId, dict[tuple[str, str], Change]] = field(default_factory=dict)
     sessions: dict[SessionId, Session[bytes]] = field(default_factory=dict)
-    copies: dict[tuple[str, str], LiveCopy] = field(default_factory=dict)
+    indexed: set[tuple[str, str]] = field(default_factory=set)
+    has_alarms: bool = False
 
 
 @dataclass(slots=True)
@@ -79,25 +97,38 @@ class Run:
 
 
 class CommandJob:
-    """Runs the commands of some requests in order, until the batch is full.
+    """Runs some due alarms, and the commands of some requests in order, until the batch is full.
 
     Attributes:
         done: the number of requests that are part of the batch. The others are untouched.
         changes: what the commands have changed, by kind and name.
         claim: the newest generation if a command depends on it, or else None.
+        failures: a sentence on each alarm that has raised, or could not run.
     """
 
     is_query = False
 
-    def __init__(self, machine: ObjectMachine, draft: Draft, id: BatchId, runs: list[Run]) -> None:
+    def __init__(
+        self,
+        machine: ObjectMachine,
+        draft: Draft,
+        id: BatchId,
+        runs: list[Run],
+        alarms: Sequence[Due] = (),
+    ) -> None:
+        self.alarms, self._alarms_done = alarms, 0
+        self.failures: list[str] = []
         self.id, self.runs, self.done = id, runs, 0
         self.changes: dict[tuple[str, str], Change] = {}
         self.claim: int | None = None
         self._machine, self._draft = machine, draft
-        self._copies, self._forms = draft.copies, draft.binding.forms
+        self._forms, self._has_level_7 = draft.binding.forms, machine.has_level_7()
+        #: The rows of the objects that the job has used, with its changes.
+        self._views: dict[tuple[str, str], RowView | None] = {}
         #: The method of the last command, and its counters.
         self._counted: Signature | None = None
         self._counters = MethodCounters()
+        self._kept_up: RowView | None = None
         self._newest_claim = machine.claim
         self._ahead = [*draft.ahead.values(), self.changes]
         #: Released programs free an object by resetting it, so there must be a limit to those.
@@ -110,7 +141,7 @@ class CommandJob:
     @property
     def is_quick(self) -> bool:
         """Whether there are few calls, which all end at once on the committed state."""
-        if self._draft.ahead or len(self.runs) > OBJECT_QUICK_CALLS:
+        if self._draft.ahead or self.alarms or len(self.runs) > OBJECT_QUICK_CALLS:
             return False
         left, is_quick = OBJECT_QUICK_CALLS, self._machine.is_quick
         for run in self.runs:
@@ -126,6 +157,11 @@ class CommandJob:
         )
         current.context = context
         try:
+            while self._alarms_done < len(self.alarms) and (self._stopped or not self._is_full()):
+                context.position = self._position = self._position + 1
+                self._run_alarm(*self.alarms[self._alarms_done][1:], guard)
+                self._alarms_done += 1
+            self._alarms_done = len(self.alarms)
             while self.done < len(self.runs):
                 run = self.runs[self.done]
                 if self._is_full() and not run.replies and self._stopped is None:
@@ -140,7 +176,7 @@ class CommandJob:
         return self._size >= OBJECT_BATCH_BYTES or self._seconds >= OBJECT_BATCH_S
 
     def give_up(self, ticket: Ticket) -> None:
-        """Let the running command fail. Its copy is lost, and is loaded again when needed."""
+        """Let the running command fail."""
         self._stopped = overdue(ticket)
         self._seconds += ticket[1]
 
@@ -169,12 +205,20 @@ class CommandJob:
                         result = results.SUPERSEDED
                     elif fingerprint == KEYED:
                         result = self._run_keyed(name, arguments, guard)
+                    elif (found := self._find(fingerprint)) is None:
+                        result = results.NO_METHOD
                     else:
-                        result, _ = self._run_command(name, fingerprint, arguments, guard)
+                        result, _ = self._run_command(
+                            found[0], found[1], name, arguments, guard, None
+                        )
                 stored[number] = new[number] = result
                 self._size += len(result)
                 successor = number + 1
             replies.append(result)
+
+    def _find(self, fingerprint: int) -> tuple[Model, Signature] | None:
+        found = self._forms.get(fingerprint) or self._draft.binding.find(fingerprint)
+        return found if found is not None and found[1].is_command else None
 
     def _run_keyed(self, name: str, wrapped: bytes, guard: Guard) -> bytes:
         """Run a command unless its idempotency key has a result, and store that under the key."""
@@ -182,68 +226,118 @@ class CommandJob:
             key, fingerprint, arguments = decode_keyed(wrapped)
         except DECODE_ERRORS:
             return results.INVALID_ARGUMENTS
-        if (found := self._forms.get(fingerprint)) is None:
+        if (found := self._find(fingerprint)) is None:
             return results.NO_METHOD
-        id = KEYS, f"{found[0].kind}:{len(name)}:{name}{key}"
+        model, method = found
+        id = KEYS, rows.owner_of(model.kind, name) + key
         call = hashing.xxh3_64(arguments, fingerprint)
-        if (kept := self._rows(id)) is not None:
-            _, first_call, first_result = rows.decode_key_row(kept[KEY_ROW])
+        if (kept := self._view(id)) is not None:
+            first = rows.decode_key_row(kept.get(KEY_ROW))
+            if first.call == call or repeats.is_repeat(first.digest, method, arguments):
+                return bytes(first.result)
             why = f"the idempotency key {key!r} was used for another call: give each its own key"
-            return (
-                bytes(first_result) if first_call == call else results.refusal(ArgumentError, why)
-            )
-        result, has_effect = self._run_command(name, fingerprint, arguments, guard)
+            return results.refusal(ArgumentError, why)
+        result, has_effect = self._run_command(model, method, name, arguments, guard, None)
         if has_effect:
-            self._record(id, True, {KEY_ROW: encode((self._draft.now_ms, call, result))})
+            row = [self._draft.now_ms, call, result]
+            row += [repeats.digest_of(method, arguments)] if self._has_level_7 else []
+            self._record(id, True, {KEY_ROW: encode(row)})
         return result
 
+    def _run_alarm(self, owner: str, key: str, guard: Guard) -> None:
+        """Run an alarm if it is still due. If it has no effect, it is put off."""
+        view, now_ms = self._view((ALARMS, owner)), self._draft.now_ms
+        data = None if view is None else view.get((key, HEAD))
+        if data is None or (alarm := rows.decode_alarm(data)).due_ms > now_ms:
+            return
+        kind, _, name = owner.split(":", 2)
+        model = self._draft.binding.models.get(kind)
+        method = None if model is None else model.command_of(alarm.method)
+        result, has_effect, self._stopped = self._stopped or results.NO_METHOD, False, None
+        if result is results.NO_METHOD and model is not None and method is not None:
+            result, has_effect = self._run_command(model, method, name, alarm.arguments, guard, key)
+        what = f"the alarm {key!r} of the object {name!r}"
+        if not has_effect:
+            wait_ms = min(
+                OBJECT_ALARM_RETRY_MS << min(alarm.failures, 32), OBJECT_ALARM_RETRY_MS_MAX
+            )
+            later = Alarm(now_ms + wait_ms, alarm.method, alarm.arguments, alarm.failures + 1)
+            self._record((ALARMS, owner), False, {(key, HEAD): encode(later)})
+            why = f"the class has no command {alarm.method}" if method is None else None
+            why = why or str(results.exception(result, {}))
+            self.failures.append(f"{what} runs again in {wait_ms / 1000:g} s, because {why}")
+        elif result.startswith(results.FAILED):
+            self.failures.append(f"{what} has raised {results.exception(result, {})}")
+
     def _run_command(
-        self, name: str, fingerprint: int, arguments: bytes, guard: Guard
+        self,
+        model: Model,
+        method: Signature,
+        name: str,
+        arguments: bytes,
+        guard: Guard,
+        alarm: str | None,
     ) -> tuple[bytes, bool]:
-        """Run a command. Return its result, and False if it was refused or undone."""
-        found, copies = self._forms.get(fingerprint), self._copies
-        if found is None:
-            return results.NO_METHOD, False
-        model, method = found
-        if not method.is_command:
-            return results.NO_METHOD, False
+        """Run a command, and use up its alarm. Return its result, and whether it has an effect."""
         key = model.kind, name
-        copy = copies.pop(key, None)  # it comes back only if the method ends in time
+        view = self._view(key)
         if method is model.delete:
-            if exists := self._rows(key) is not None:
+            if view is not None:
                 self._record(key, True, None)
-            return method.encode_result(exists), True
-        if copy is None:
-            evict(copies)
-            try:
-                copy = LiveCopy(model, self._rows(key))
-            except (VersionError, SnapshotRefused) as error:
-                return results.refusal(VersionError, str(error)), False
-        is_new = not copy.exists
+            if self._view(alarms_key := (ALARMS, rows.owner_of(*key))) is not None:
+                self._record(alarms_key, True, None)
+            return method.encode_result(view is not None), True
+        if view is not self._kept_up and view is not None and self._has_level_7:
+            self._keep_up(model, key, view)
+        copy = LiveCopy(model, name, view, self._has_level_7)
         ticket = guard.begin(method.deadline_s, method.where)
-        result, edits = copy.command(name, method, arguments)
-        is_dropped = (
-            self._drops
-            and edits is not None
-            and copy.is_complete
-            and model.has_defaults(copy.instance)
-        )
+        result, edits = copy.call(method, arguments)
         seconds = guard.end(ticket) - ticket[0]
         self._seconds += seconds
         if method is not self._counted:
             self._counted, self._counters = method, self._machine.counters_of(model, method)
         self._counters.add(result, seconds)
-        if is_dropped:
+        if alarm is not None and (edits is not None or copy.has_run):
+            self._set_alarms(key, {alarm: None})
+        if edits is None:
+            return result, alarm is not None and copy.has_run
+        if copy.alarms:
+            self._set_alarms(key, copy.alarms)
+        if edits or view is None:
+            self._record(key, view is None, edits)
+        if self._drops and model.may_drop and model.has_defaults(self._view(key)):
             self._record(key, True, None)
             self._record((DROPPED, model.kind), True, {})
-            return result, True
-        if copy.is_valid:
-            copies[key] = copy
-        if edits or (is_new and copy.exists):
-            self._record(key, is_new, edits)
-        return result, edits is not None
+        elif self._has_level_7 and len(edits) > 1:  # the object may have become large
+            self._keep_up(model, key, self._view(key))
+        return result, True
+
+    def _keep_up(self, model: Model, key: tuple[str, str], view: Any) -> None:
+        """Index the tables of a large object and erase removed fields, outside any deadline."""
+        self._kept_up = view
+        is_due = view.is_large and key not in self._draft.indexed
+        if is_due or model.removed:
+            if edits := LiveCopy(model, key[1], view, True).upkeep(is_due):
+                self._record(key, False, edits)
+            if is_due:
+                self._draft.indexed.add(key)
+
+    def _set_alarms(self, key: tuple[str, str], alarms: dict[str, bytes | None]) -> None:
+        view = self._view(id := (ALARMS, rows.owner_of(*key)))
+        edits = {
+            (name, HEAD): data
+            for name, data in alarms.items()
+            if data != (None if view is None else view.get((name, HEAD)))
+        }
+        if edits:
+            self._record(id, view is None, edits)
 
     def _record(self, key: tuple[str, str], is_new: bool, edits: RowEdits | None) -> None:
+        if is_new or edits is None:
+            self._views.pop(key, None)
+            self._draft.indexed.discard(key)
+        elif (view := self._views.get(key)) is not None:
+            view.edits.update(edits)
         earlier = self.changes.get(key)
         if earlier is None or earlier[3] is None or is_new or edits is None:
             self.changes[key] = key[0], key[1], is_new, edits
@@ -255,18 +349,24 @@ class CommandJob:
             self._size += (0 if data is None else len(data)) - (0 if old is None else len(old))
             merged[row] = data
 
-    def _rows(self, key: tuple[str, str]) -> ObjectRows | None:
-        """Return a copy of an object's rows in the draft, or None if it does not exist there.
+    def _view(self, key: tuple[str, str]) -> Any:
+        """Return an object's rows in the draft, or None if it does not exist there.
 
-        Some of the batches may be committed by now. Applying their changes twice does no harm.
+        The batches in flight may be committed meanwhile. The view has all rows that they change.
         """
+        if (view := self._views.get(key)) is not None:
+            return view
         with self._machine.lock:
             found = self._draft.rows.get(*key)
-            found = None if found is None else found.copy()
+        view = None if found is None else RowView(found)
         for changes in self._ahead:
             if (change := changes.get(key)) is not None:
-                found = rows.changed(found, change)
-        return found
+                if change[2] or view is None:
+                    view = None if change[3] is None else RowView({})
+                if view is not None:
+                    view.edits.update(change[3] or {})
+        self._views[key] = view
+        return view
 
 
 class QueryJob:
@@ -284,10 +384,8 @@ class QueryJob:
 
     @property
     def is_quick(self) -> bool:
-        """Whether the query ends at once, and its object's copy is at hand."""
-        return self._machine.is_quick(*self._fields) and self._machine.readers.is_idle(
-            self._fields[0], self._fields[1]
-        )
+        """Whether the query certainly ends at once."""
+        return self._machine.is_quick(*self._fields)
 
     def run(self, guard: Guard) -> None:
         """Run the query, unless it was stopped."""
@@ -327,7 +425,7 @@ class UpgradeJob:
             if self.failure is not None:
                 return
             with lock:
-                stored = dict(committed.get(self.old.kind, name) or {})
+                stored = RowView(dict(committed.get(self.old.kind, name) or {}))
             self._name = name
             context = CommandContext(now_ms, position, encode(now_ms))
             ticket = guard.begin(OBJECT_CONVERSION_S, f"{self.new.name}.upgrade")
@@ -341,10 +439,8 @@ class UpgradeJob:
     def _check_defaults(self, guard: Guard) -> None:
         """Fail if the objects that were dropped would not have become new ones."""
         ticket = guard.begin(OBJECT_CONVERSION_S, f"{self.new.name}.upgrade")
-        outcome = self._convert("", {}, CommandContext(self._draft.now_ms, 0, b""))
-        differs = not isinstance(outcome, str) and not self.new.has_defaults(
-            LiveCopy(self.new, outcome).instance
-        )
+        outcome = self._convert("", None, CommandContext(self._draft.now_ms, 0, b""))
+        differs = not isinstance(outcome, str) and not self.new.has_defaults(RowView(outcome))
         guard.end(ticket)
         if differs:
             self.failure = results.refusal(
@@ -354,16 +450,21 @@ class UpgradeJob:
                 "do so, or give that class `__replay__ = False` to let them have its defaults",
             )
 
-    def _convert(self, name: str, stored: ObjectRows, context: CommandContext) -> ObjectRows | str:
+    def _convert(
+        self, name: str, stored: RowView | None, context: CommandContext
+    ) -> ObjectRows | str:
         """Return the rows of the converted object, or else the exception as text."""
         current.context, current.name = context, name
         try:
-            instance = self.new.cls.upgrade(LiveCopy(self.old, stored).instance)
+            instance = self.new.cls.upgrade(LiveCopy(self.old, name, stored).instance())
             if type(instance) is not self.new.cls:
                 raise TypeError(f"{self.new.name}.upgrade must return a {self.new.name}")
-            parts = self.new.rows_of(instance, {})
+            seen = Saving()
+            seen.has_level_7 = self._machine.has_level_7()
+            parts = self.new.rows_of(instance, seen)
             converted = {key: data for part in parts for key, data in part.items()}
-            LiveCopy(self.new, converted)  # no object may be stored that cannot be loaded
+            # No object may be stored that cannot be loaded.
+            LiveCopy(self.new, name, RowView(converted)).instance()
         except Abandoned:
             raise
         except BaseException as error:

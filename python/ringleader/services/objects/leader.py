@@ -1,6 +1,7 @@
 """The replica whose leader runs the methods, and proposes what they have changed.
 
     CALL ─► queue ─► CommandJob on a thread ─► BATCH ─► the log ─► the rows of all replicas
+    a due alarm ───┘
     QUERY ─► linearizable point ─► QueryJob on a thread ─► reply
 
 Each batch names the one before it, and takes effect only directly after that. So the state that its
@@ -13,6 +14,7 @@ While the shard replays its commands, this is an ordinary `Replica`.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import pairwise
@@ -20,7 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from ringleader.consensus.driver import Driver
 from ringleader.errors import VersionError
-from ringleader.limits import SHARD_QUEUE_COMMANDS_MAX
+from ringleader.limits import OBJECT_RUN_CALLS_MAX, SHARD_QUEUE_COMMANDS_MAX
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.interfaces import ReplicaClock
@@ -99,11 +101,14 @@ class ObjectReplica(Replica):
 
     Args:
         runner: runs the jobs. One job with commands runs at a time, beside any number of queries.
+        on_alarm_failed: gets a sentence on each alarm of a batch that has failed.
 
     Attributes:
         draft: what this leader expects the state to be, or None.
+        clock_offset_ms: is added to the wall clock. Only tests set it.
     """
 
+    clock_offset_ms = 0
     machine: ObjectMachine
 
     def __init__(
@@ -116,6 +121,7 @@ class ObjectReplica(Replica):
         runner: Runner,
         on_refused: Callable[..., None],
         on_unknown: Callable[..., None],
+        on_alarm_failed: Callable[[list[str]], None] = ignore,
         **more: Any,
     ) -> None:
         super().__init__(
@@ -127,7 +133,8 @@ class ObjectReplica(Replica):
             on_unknown=self._on_unknown,
             **more,
         )
-        self._runner = runner
+        self._runner, self._on_alarm_failed = runner, on_alarm_failed
+        self._has_due_alarms = False
         self._reroute, self._report_unknown = on_refused, on_unknown
         self._requests: list[_Request] = []
         self.draft: Draft | None = None
@@ -196,15 +203,38 @@ class ObjectReplica(Replica):
     def flush(self, proposes: bool = True) -> bool:
         """Begin a job with the queued requests if none runs, and then flush like any replica."""
         waits = False
-        if self._requests and self._running is None and not self._is_upgrading:
+        if self._may_begin():
             on_dirty, self.on_dirty = self.on_dirty, ignore  # a short job needs no second turn
             try:
                 if proposes:
                     self._begin()
             finally:
                 self.on_dirty = on_dirty
-            waits = bool(self._requests) and self._running is None and not self._is_upgrading
+            waits = self._may_begin()
         return super().flush(proposes) or waits
+
+    def _may_begin(self) -> bool:
+        has_work = bool(self._requests) or self._has_due_alarms
+        return has_work and self._running is None and not self._is_upgrading
+
+    def time_ms(self) -> int:
+        """Return the time with which this leader stamps its log entries, in ms since 1970."""
+        if self.clock_offset_ms:
+            return max(self.machine.now, self.clock.wall_ms() + self.clock_offset_ms)
+        return super().time_ms()
+
+    def poll_alarms(self) -> float:
+        """Have the due alarms run if this replica leads, and return the seconds until the next."""
+        rows, draft = self.machine.rows, self.draft
+        if rows is None or (due_ms := rows.schedule.first_ms) is None or not self.leads:
+            return math.inf
+        wait_ms = due_ms - self.time_ms()
+        if wait_ms <= 0 and not (
+            draft is not None and draft.has_alarms and draft.term == self.term
+        ):
+            self._has_due_alarms = True
+            self.on_dirty(self)
+        return wait_ms / 1000
 
     def time_out_commands(self, timeout_s: float) -> None:
         """Also refuse the requests that have waited too long for a job, and end a stale draft."""
@@ -223,6 +253,7 @@ class ObjectReplica(Replica):
     def _begin(self) -> None:
         """Begin a job with the first requests, or end them, unless they have to wait."""
         requests = self._requests
+        has_due_alarms, self._has_due_alarms = self._has_due_alarms, False  # a poll sets it again
         if not self.leads or self.failed is not None:
             self._requests = []
             self._refuse(requests)
@@ -231,8 +262,8 @@ class ObjectReplica(Replica):
         elif draft.binding.problem:
             self._requests, self.draft = [], None
             self._answer(requests, _WRONG_CLASS)
-        elif requests[0].args[0] == _CALL:
-            self._begin_commands(draft)
+        elif not requests or requests[0].args[0] == _CALL:
+            self._begin_commands(draft, has_due_alarms)
         elif not draft.ahead:
             self._begin_upgrade(draft, requests.pop(0))
 
@@ -251,7 +282,6 @@ class ObjectReplica(Replica):
                 return None
             binding = self.machine.admit()
             draft = self.draft = Draft(core.term, rows, binding, rows.last, binding.news)
-            self.machine.proposed = draft.ahead
         if not draft.ahead:
             draft.sessions.clear()
         draft.now_ms = max(draft.now_ms, self.time_ms())
@@ -261,7 +291,13 @@ class ObjectReplica(Replica):
         self._batch_count += 1
         return draft.term, self._batch_count
 
-    def _begin_commands(self, draft: Draft) -> None:
+    def _begin_commands(self, draft: Draft, has_due_alarms: bool) -> None:
+        alarms = []
+        if has_due_alarms and not draft.has_alarms:
+            alarms = draft.rows.schedule.due(draft.now_ms, OBJECT_RUN_CALLS_MAX)
+            draft.has_alarms = bool(alarms)
+        if not alarms and not self._requests:
+            return
         runs = []
         for request in self._requests:
             if request.args[0] != _CALL:
@@ -273,13 +309,13 @@ class ObjectReplica(Replica):
                 draft.sessions[id] = session
             runs.append(Run(id, watermark, calls, session))
         self._running, self._requests = self._requests[: len(runs)], self._requests[len(runs) :]
-        job = CommandJob(self.machine, draft, self._next_id(draft), runs)
+        job = CommandJob(self.machine, draft, self._next_id(draft), runs, alarms)
         self._runner.run(job, partial(self._end_commands, draft, job))
 
-    def _end_job(self, draft: Draft, error: Exception | None) -> list[_Request]:
-        """Return the requests of the job that has ended. If its work is useless, end them too."""
+    def _end_job(self, draft: Draft, error: Exception | None) -> list[_Request] | None:
+        """Return the requests of the job that has ended, or end them if its work is useless."""
         requests, self._running = self._running or [], None
-        if self._requests:
+        if self._requests or self._has_due_alarms:
             self.on_dirty(self)
         if error is None and draft is self.draft and self.leads and draft.term == self.term:
             return requests
@@ -288,10 +324,10 @@ class ObjectReplica(Replica):
             self._refuse(requests)
         else:
             self._answer(requests, _FAILED)
-        return []
+        return None
 
     def _end_commands(self, draft: Draft, job: CommandJob, error: Exception | None) -> None:
-        if not (requests := self._end_job(draft, error)):
+        if (requests := self._end_job(draft, error)) is None:
             return
         runs = job.runs[: job.done]
         self._requests[:0] = requests[job.done :]
@@ -300,6 +336,11 @@ class ObjectReplica(Replica):
         def answer(index: int) -> None:
             replies = [jobs.reply_to(run, index) for run in runs]
             self.answer([request.waiter for request in requests], replies)
+            if job.alarms:
+                draft.has_alarms = False
+                self.poll_alarms()
+            if job.failures:
+                self._on_alarm_failed(job.failures)
 
         sessions = [(it.id, it.watermark, it.new) for it in runs if it.session is not None]
         news, draft.news = draft.news, {}
@@ -325,10 +366,11 @@ class ObjectReplica(Replica):
         reply = results.refusal(VersionError, entries.NOT_UPGRADED)
         for kind, models in catalog.versions.items():
             for at, step in enumerate(pairwise(catalog.fingerprints(kind))):
-                active = models.index(draft.binding.models[kind])
+                model = draft.binding.models[kind]
+                active = [it.cls for it in models].index(model.cls)
                 if step == request.fields and active == at:
                     self._running = [request]
-                    job = UpgradeJob(self.machine, draft, models[at], models[at + 1])
+                    job = UpgradeJob(self.machine, draft, model, models[at + 1])
                     self._runner.run(job, partial(self._end_conversion, draft, job))
                     return
                 if step == request.fields and active > at:
@@ -336,7 +378,7 @@ class ObjectReplica(Replica):
         self._answer([request], reply)
 
     def _end_conversion(self, draft: Draft, job: UpgradeJob, error: Exception | None) -> None:
-        requests = self._end_job(draft, error)
+        requests = self._end_job(draft, error) or []
         if job.failure is not None:
             self._answer(requests, job.failure)
         elif requests:
@@ -375,7 +417,7 @@ class ObjectReplica(Replica):
     def _end_draft(self, proposal: _Proposal) -> None:
         if proposal.draft is self.draft:
             self.draft = None
-        if proposal.requests[0].args[0] == _UPGRADE:
+        if proposal.requests and proposal.requests[0].args[0] == _UPGRADE:
             self._is_upgrading = False
         self.on_dirty(self)
 

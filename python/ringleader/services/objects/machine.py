@@ -12,7 +12,7 @@ Whatever a caller sends, and whatever a method raises, becomes a reply. A replic
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Generator, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from ringleader.errors import (
@@ -43,8 +43,6 @@ from ringleader.services.objects.entries import (
     AGAIN,
     Args,
     Batch,
-    BatchId,
-    Change,
     Checkpoint,
     RunCall,
     Switch,
@@ -52,7 +50,7 @@ from ringleader.services.objects.entries import (
 from ringleader.services.objects.guard import Guard, MethodCounters
 from ringleader.services.objects.models import Binding, Catalog, Model
 from ringleader.services.objects.readers import Readers
-from ringleader.services.objects.rows import STAGED, Rows, is_class, size_of
+from ringleader.services.objects.rows import DROPPED, STAGED, Rows, is_class, size_of
 from ringleader.services.objects.schema import Method, Schema, Version
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
@@ -91,6 +89,7 @@ class ObjectMachine(ReplicaMachine):
     Args:
         catalog: the classes and their earlier versions.
         may_switch: returns whether the feature level allows entries with changes.
+        has_level_7: returns whether the cluster has reached that feature level.
         timer: returns seconds, with which methods are timed. It has no effect on the state.
         sessions: an empty table, if other limits than the defaults are wanted.
 
@@ -101,8 +100,6 @@ class ObjectMachine(ReplicaMachine):
         version: under replay, the active version. The first entry sets it to the leader's newest.
         why_replayed: why the shard has not switched when it was asked to, or "".
         is_admitted: whether this member's classes have fitted the shard while it was current.
-        proposed: the changes of this leader's batches in flight. Storing those instead of their
-            decoded copies lets the rows share their bytes with the leader's live copies.
         index: the last applied entry that holds a batch.
         upgraded_index: the entry of the last upgrade, or 0.
         converted_index: the last entry that ran conversions here, even if they failed, or 0. A
@@ -124,6 +121,7 @@ class ObjectMachine(ReplicaMachine):
         catalog: Catalog,
         *,
         may_switch: Callable[[], bool] = bool,
+        has_level_7: Callable[[], bool] = bool,
         timer: Callable[[], float] | None = None,
         sessions: SessionTable[bytes] | None = None,
     ) -> None:
@@ -131,8 +129,7 @@ class ObjectMachine(ReplicaMachine):
         self.rows: Rows | None = None
         self.why_replayed = ""
         self.is_admitted = False
-        self.proposed: Mapping[BatchId, Mapping[tuple[str, str], Change]] = {}
-        self._may_switch = may_switch
+        self._may_switch, self.has_level_7 = may_switch, has_level_7
         self._readers: Readers | None = None
         self._may_retry_switch = False
         self.lock = threading.RLock()
@@ -246,7 +243,12 @@ class ObjectMachine(ReplicaMachine):
         with self.lock:
             if self._readers is None:
                 assert self.rows is not None
-                binding = self.catalog.bind(self.rows.outlines, may_lag=self.is_admitted)
+                binding = self.catalog.bind(
+                    self.rows.outlines,
+                    may_lag=self.is_admitted,
+                    has_level_7=self.has_level_7(),
+                    dropped=self.rows.tables.get(DROPPED, ()),
+                )
                 self._readers = Readers(self.rows, self.lock, binding, self.counters_of)
             return self._readers
 
@@ -267,6 +269,8 @@ class ObjectMachine(ReplicaMachine):
         if model is None or self.rows is None or fingerprint not in model.bounded:
             return False
         stored = self.rows.get(model.kind, name) or {}
+        if not stored and not model.has_constant_defaults:
+            return False
         size = len(arguments) + model.default_bytes
         return len(stored) <= OBJECT_QUICK_ROWS and size + size_of(stored) <= OBJECT_QUICK_BYTES
 
@@ -502,8 +506,7 @@ class ObjectMachine(ReplicaMachine):
         if batch.stage <= 1 and STAGED in rows.tables:
             rows.drop(STAGED)
         rows.expire_keys(self._now_ms, len(batch.changes) + OBJECT_RUN_CALLS_MAX)
-        own = self.proposed.get(batch.id)
-        rows.apply(own.values() if own else batch.changes)
+        rows.apply(batch.changes)
         for kind, name, _, _ in batch.changes:
             if is_class(kind):
                 self._touched[name] = None
@@ -755,7 +758,7 @@ class ObjectMachine(ReplicaMachine):
                 header, self.version, self.sessions.rows(), [*self._changed], self.objects.copy()
             )
             if self.rows is not None:
-                return snapshots.RowsCut(contents, self.rows, self.lock)
+                return snapshots.RowsCut(contents, self.rows, self.lock, self.has_level_7())
             cut = snapshots.ObjectCut(contents, self.lock, self._on_cut_end)
             self._cuts = [*(other for other in self._cuts if not other.is_closed), cut]
             return cut

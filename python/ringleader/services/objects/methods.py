@@ -9,21 +9,26 @@ accepts both.
 from __future__ import annotations
 
 import contextlib
+import functools
+import operator
+import types
+import typing
+from collections.abc import Iterator
+from decimal import Decimal
+from itertools import combinations, islice, product
 from typing import Any, Final
 
 from ringleader.errors import ArgumentError, LimitError, MisuseError, SchemaError, VersionError
-from ringleader.limits import OBJECT_KEY_BYTES_MAX
+from ringleader.limits import OBJECT_EARLIER_FORMS_MAX, OBJECT_KEY_BYTES_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.codec import Codec, Misfit, codec_of, load_result
 from ringleader.services.objects.declarations import fingerprint_of
 from ringleader.services.objects.decorators import Marked, command, query
 from ringleader.services.objects.schema import Method
 from ringleader.services.objects.shapes import text_of
-from ringleader.services.objects.signatures import Signature
+from ringleader.services.objects.signatures import CODED, Signature
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
-#: A coded result begins with this MessagePack extension, which no other result does.
-_CODED: Final = b"\xd4\x00\x00"
 #: The fingerprint of a command with an idempotency key. Its arguments wrap the real call.
 KEYED: Final = fingerprint_of("keyed command")
 
@@ -44,6 +49,7 @@ class CodedMethod(Signature):
         kind: the name under which the class is stored.
 
     Attributes:
+        call_text: the name and the parameters, by which an alarm refers to the method.
         shapes: those of the parameters and of the result.
         released: the released form, or None if that lacks one of the types.
     """
@@ -55,8 +61,10 @@ class CodedMethod(Signature):
         marked: Marked[..., Any],
         exceptions: results.Exceptions,
         kind: str,
+        earlier: dict[str, Any] | None = None,
     ) -> None:
-        super().__init__(cls, name, marked, exceptions)
+        super().__init__(cls, name, marked, exceptions, earlier)
+        self._with_types = functools.partial(CodedMethod, cls, name, marked, exceptions, kind)
         self._codecs = {
             key: codec_of(annotation, f"the parameter `{key}` of {self.where}")
             for key, annotation in self.types.items()
@@ -64,14 +72,16 @@ class CodedMethod(Signature):
         self._result = codec_of(self.returns, f"the result of {self.where}")
         self.shapes = [codec.shape for codec in (*self._codecs.values(), self._result)]
         listed = ", ".join(f"{key}: {text_of(it.shape)}" for key, it in self._codecs.items())
+        self.call_text = f"{name}({listed})"
         self.description = (
-            f"{'command' if self.is_command else 'query'} {kind}{'.' * bool(kind)}{name}({listed}) "
+            f"{'command' if self.is_command else 'query'} {kind}{'.' * bool(kind)}{self.call_text} "
             f"-> {text_of(self._result.shape)}"
         )
         self.fingerprint = fingerprint_of(f"coded {self.description}")
         self.released: Method | None = None
         with contextlib.suppress(SchemaError):
-            self.released = Method(cls, name, marked, exceptions)
+            self.released = Method(cls, name, marked, exceptions, earlier)
+            self.released.coded = self
         self.fallback = None if kind else self.released
         self.arguments, self.encode_result = self._load_arguments, self._dump_result
         self._decode_value = self._load_result
@@ -82,6 +92,36 @@ class CodedMethod(Signature):
         """Return the form that callers use."""
         older = self.fallback
         return self if older is None or any(map(older.description.count, _INEXACT)) else older
+
+    def earlier_forms(self) -> Iterator[CodedMethod]:
+        """Yield the forms that callers with an earlier version of the class may use.
+
+        They lack the last parameters that have defaults, or have narrower types.
+        """
+        for own in islice(self._earlier_types(), 1, OBJECT_EARLIER_FORMS_MAX):
+            with contextlib.suppress(SchemaError):
+                yield self._with_types(own)
+
+    def _earlier_types(self) -> Iterator[dict[str, Any]]:
+        names = [*self.types]
+        lists = [names[:count] for count in range(len(names), -1, -1)]
+        lists = [it for it in lists if self.defaults.keys() >= {*names[len(it) :]}]
+        for count in range(len(names) + 1):  # the fewest narrower types first
+            for kept in lists:
+                for chosen in combinations([it for it in kept if _narrower(self.types[it])], count):
+                    for options in product(*(_narrower(self.types[it]) for it in chosen)):
+                        own = {name: self.types[name] for name in kept}
+                        yield own | dict(zip(chosen, options, strict=True))
+
+    def shortened(self, arguments: Any) -> Iterator[tuple[Signature, bytes]]:
+        """Yield a call without one more of its last arguments, while those are the defaults."""
+        own = dict(self.types)
+        for name, value in zip(reversed(self.types), reversed(arguments), strict=True):
+            if name not in self.defaults or (value == self.defaults[name]) is not True:
+                return
+            del own[name]
+            form = self._with_types(dict(own)).preferred
+            yield form, form.pack_all(tuple(arguments[: len(own)]))
 
     def _dump(self, codec: Codec, value: Any, annotation: Any) -> Any:
         """Dump a value. As in the released form, a dict may stand for a dataclass, and so on."""
@@ -114,17 +154,44 @@ class CodedMethod(Signature):
         return [codec.load(plain) for codec, plain in pairs]
 
     def _dump_result(self, value: Any) -> bytes:
-        return _CODED + encode(self._dump(self._result, value, self.returns))
+        return CODED + encode(self._dump(self._result, value, self.returns))
 
     def _load_result(self, result: bytes) -> Any:
-        if result.startswith(_CODED):
+        if result.startswith(CODED):
             try:
-                return load_result(self._result, _decode(result[len(_CODED) :]))
+                return load_result(self._result, _decode(result[len(CODED) :]))
             except (LookupError, AttributeError, OSError) as error:
                 raise ValueError(repr(error)) from None
         if self.fallback is None:
             raise ValueError("it is not in the coded form")
         return self.fallback._decode_value(result)
+
+
+def _narrower(annotation: Any) -> list[Any]:
+    """Return the types from which an annotation may have been widened."""
+    if typing.get_origin(annotation) not in (typing.Union, types.UnionType):
+        return [int] if annotation in (float, Decimal) else []
+    options = typing.get_args(annotation)
+    parts = (part for count in range(1, len(options)) for part in combinations(options, count))
+    return [functools.reduce(operator.or_, it) for it in islice(parts, OBJECT_EARLIER_FORMS_MAX)]
+
+
+def check_key(key: str, what: str) -> None:
+    """Raise ArgumentError or LimitError unless a key is text of a valid length."""
+    if not isinstance(key, str) or not key or key.encode(errors="replace").decode() != key:
+        raise ArgumentError(f"{what} must be a str with content, not {key!a:.60}")
+    if (size := len(key.encode())) > OBJECT_KEY_BYTES_MAX:
+        raise LimitError(f"the key has {size} bytes: use at most {OBJECT_KEY_BYTES_MAX}")
+
+
+def shorter_calls(method: Any, arguments: bytes) -> Iterator[tuple[Any, bytes]]:
+    """Yield the forms of a packed call that a leader with an earlier class may know."""
+    if isinstance(method, KeyedMethod):
+        key, _, inner = decode_keyed(arguments)
+        for form, packed in shorter_calls(method.method, inner):
+            yield KeyedMethod(form, key), encode((key, form.fingerprint, packed))
+    elif method.defaults and isinstance(coded := method.coded or method, CodedMethod):
+        yield from coded.shortened(method.read_arguments(arguments))
 
 
 class KeyedMethod:
@@ -143,25 +210,22 @@ class KeyedMethod:
     def __init__(self, method: Signature, key: str) -> None:
         if not method.is_command or method.fingerprint == KEYED:
             raise MisuseError(f"{method.name} takes no key: only a command does, and only one")
-        if not isinstance(key, str) or not key or key.encode(errors="replace").decode() != key:
-            raise ArgumentError(f"an idempotency key must be a str with content, not {key!a:.60}")
-        if (size := len(key.encode())) > OBJECT_KEY_BYTES_MAX:
-            raise LimitError(f"the key has {size} bytes: use at most {OBJECT_KEY_BYTES_MAX}")
+        check_key(key, "an idempotency key")
         self.name, self.deadline_s = method.name, method.deadline_s
-        self._method, self._key = method, key
+        self.method, self._key = method, key
 
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
         """Encode the key and the call."""
-        return encode((self._key, self._method.fingerprint, self._method.pack(args, kwargs)))
+        return encode((self._key, self.method.fingerprint, self.method.pack(args, kwargs)))
 
     def unpack(self, result: bytes) -> Any:
         """Return the value in a result, or raise the exception in it."""
         if result == results.NO_METHOD:
             raise VersionError(
-                f"`{self._method.description}` was not run, because its leader has no such method, "
+                f"`{self.method.description}` was not run, because its leader has no such method, "
                 "or because the shard replays its commands and so keeps no idempotency keys"
             )
-        return self._method.unpack(result)
+        return self.method.unpack(result)
 
 
 class Objects:

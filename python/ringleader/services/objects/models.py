@@ -1,8 +1,8 @@
 """Describes the classes of a member, and decides which of their versions fits a shard's data.
 
 A *model* is one version of a class, as the leader runs it. A shard stores an `Outline` of the model
-that its data follows. A member may run any model that only adds to that outline (`shapes.py`), and
-its leader then stores the new outline.
+that its data follows. A member may run any model that can read what that outline describes
+(`shapes.py`), and its leader then stores the merged outline.
 
 A class is stored under its *kind*: the empty string for the first class of `replicate`, and its
 name for each further one.
@@ -10,7 +10,12 @@ name for each further one.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import contextlib
+import copy
+import dataclasses
+from collections import Counter, OrderedDict, deque
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from functools import cached_property
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -19,18 +24,21 @@ from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
 from ringleader.services.objects.bounded import is_bounded
-from ringleader.services.objects.codec import Codec, Misfit, codec_of, is_native
+from ringleader.services.objects.cache import PageCache
+from ringleader.services.objects.codec import LEVEL_7_ADVICE, Codec, Misfit, codec_of
 from ringleader.services.objects.declarations import (
     Declaration,
     fingerprint_of,
     predecessor,
 )
+from ringleader.services.objects.fields import Slot
 from ringleader.services.objects.methods import CodedMethod, built_in
-from ringleader.services.objects.rows import ObjectRows
+from ringleader.services.objects.rows import HEAD, ObjectRows, RowView
 from ringleader.services.objects.schema import Schema
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
+_EMPTY_FACTORIES: Final = (list, dict, set, deque, Counter, OrderedDict)
 _REMEDY: Final = (
     "Run the class that wrote the data. For such a change, keep that class, and add a new one with "
     "the class method `upgrade(cls, old)`."
@@ -61,16 +69,6 @@ class Outline(msgspec.Struct, array_like=True, frozen=True):
 _decode_outline: Final = decoder(Outline)
 
 
-class Slot(NamedTuple):
-    """A field of a model: its attribute, its stored name, and the rows of its default."""
-
-    name: str
-    key: str
-    codec: Codec
-    make: fields.MakeField
-    default: dict[int, bytes]
-
-
 class Model(Declaration):
     """One version of a class whose changes are replicated.
 
@@ -78,7 +76,13 @@ class Model(Declaration):
         forms: all forms of all methods, by fingerprint.
         bounded: the fingerprints of the methods that can neither wait nor loop.
         delete, names: the built-in methods.
+        coded: the coded form of each method.
         stored: the encoded `outline`.
+        removed: the stored names of the former fields.
+        default_rows: the rows of an object that was new when this model was made.
+        has_constant_defaults: whether every new object has those rows.
+        may_drop: whether an object with those rows is the same as one that does not exist.
+        live_class, cache: what the calls of this model share (`copies.py`).
 
     Raises:
         SchemaError: the class cannot be replicated safely.
@@ -90,6 +94,7 @@ class Model(Declaration):
         self.declared = frozenset(self.fields)
         codecs = [codec_of(it, f"{self.name}.{name}") for name, it in self.annotations.items()]
         coded = [CodedMethod(cls, *each, self.exceptions, kind) for each in self.marked.items()]
+        self.coded = coded
         self.methods = {method.name: method.preferred for method in coded}
         self.delete, self.names = built_in("delete", kind), built_in("names", kind)
         forms = [*coded, *(it.fallback for it in coded if it.fallback), self.delete, self.names]
@@ -103,12 +108,17 @@ class Model(Declaration):
         }
         first, second = self.new_pair()
         self.slots = [
-            Slot(name, records.key_of(name, it), codec, fields.field_class(codec, default), {})
+            fields.slot_of(name, records.key_of(name, it), codec, default)
             for (name, it), codec, default in zip(
                 self.annotations.items(), codecs, self.state(first), strict=True
             )
         ]
         records.check_keys((slot.key for slot in self.slots), self.name)
+        self.removed = records.removed_fields(cls, [slot.key for slot in self.slots])
+        self.has_constant_defaults = self.is_custom or _has_constant_defaults(cls)
+        self.may_drop = True
+        self.live_class: type | None = None
+        self.cache = PageCache()
         older = predecessor(cls)
         outline = Outline(
             self.name,
@@ -117,7 +127,7 @@ class Model(Declaration):
             ["record", self._read_defaults(first, second)],
             sorted(method.description for method in coded if method.is_command),
         )
-        self.default_bytes = sum(len(data) for it in self.slots for data in it.default.values())
+        self.default_bytes = sum(map(len, self.default_rows.values()))
         self.stored = encode(outline)
         self.outline: Outline = _decode_outline(self.stored)
         if len(self.stored) > OBJECT_DESCRIPTION_BYTES_MAX:
@@ -128,7 +138,7 @@ class Model(Declaration):
         self.fingerprint = fingerprint_of(repr((outline.label, outline.shape, outline.commands)))
 
     def _read_defaults(self, first: Any, second: Any) -> dict[str, Any]:
-        """Give the slots their default rows, and return the shape and default of each."""
+        """Give the slots their defaults, and return the shape and default of each."""
         seen: dict[int, Any] = {}
         try:
             one, other = (
@@ -140,31 +150,93 @@ class Model(Declaration):
                 f"in a new instance, {error}. Give each field a default of its own with the "
                 "annotated type"
             ) from None
-        described = {}
-        #: The encoding of each field's default, and its length if it is a container.
-        self._defaults: list[tuple[bytes, int | None]] = []
-        for slot, value in zip(self.slots, self.state(first), strict=True):
-            slot.default.update({id: data for (key, id), data in one.items() if key == slot.key})
-            if slot.default != {id: data for (key, id), data in other.items() if key == slot.key}:
+        described: dict[str, Any] = dict.fromkeys(self.removed, shapes.REMOVED)
+        for at, (slot, value) in enumerate(zip(self.slots, self.state(first), strict=True)):
+            if any(one.get(row) != other.get(row) for row in one | other if row[0] == slot.key):
                 raise SchemaError(
                     f"the default of {self.name}.{slot.name} differs between two instances, so it "
                     "would differ between members: use a constant, and set the value in a command"
                 )
-            data = encode(slot.codec.dump(value, None))
-            described[slot.key] = [slot.codec.shape, data]
-            self._defaults.append((data, len(value) if slot.codec.parts else None))
+            self.slots[at] = slot._replace(default=encode(slot.codec.dump(value, None)))
+            described[slot.key] = [slot.codec.shape, self.slots[at].default]
+        self.default_rows = one
         return dict(sorted(described.items()))
 
-    def check_attributes(self, instance: Any) -> None:
+    def reading(self, shape: list[Any]) -> Model:
+        """Return this model for a shard whose stored shape says how to read older values."""
+        if shape == self.outline.shape:
+            return self
+        model, stored = copy.copy(self), shapes.fields_of(shape)
+        model.slots, model.cache = [], PageCache()
+        vars(model).pop("heads", None)
+        for slot, annotation in zip(self.slots, self.annotations.values(), strict=True):
+            own, *default = stored[slot.key]
+            if default:
+                codec = codec_of(annotation, f"{self.name}.{slot.name}", own)
+                codec = codec if slot.scalar else codec._replace(factory=slot.codec.factory)
+                slot = slot._replace(codec=codec, default=default[0])
+            model.slots.append(slot)
+        keys = {slot.key for slot in self.slots}
+        model.removed = tuple(it for it in stored.keys() - keys if stored[it] == shapes.REMOVED)
+        model.may_drop = stored.keys() <= keys.union(model.removed) and not self.new_defaults(shape)
+        return model
+
+    def new_defaults(self, shape: list[Any]) -> list[Slot]:
+        """Return the fields that have another default than a stored shape says."""
+        stored = shapes.fields_of(shape)
+        return [
+            slot
+            for slot in self.slots
+            if len(entry := stored.get(slot.key, ())) > 1
+            and not shapes.is_same_default(entry[1], slot.default)
+        ]
+
+    @cached_property
+    def heads(self) -> list[tuple[str, tuple[str, int], type | None, Slot]]:
+        """What every call needs of each slot, as a plain tuple: its name, head row and scalar."""
+        return [(slot.name, (slot.key, HEAD), slot.scalar, slot) for slot in self.slots]
+
+    @cached_property
+    def earlier_forms(self) -> list[CodedMethod]:
+        """The forms of the methods that callers with an earlier version of the class may use."""
+        return [form for method in self.coded for form in method.earlier_forms()]
+
+    def command_of(self, call_text: str) -> CodedMethod | None:
+        """Return the command that an alarm names, or None."""
+        for method in self.coded:
+            if method.is_command and method.call_text == call_text:
+                return method
+        found = (it for it in self.earlier_forms if it.is_command and it.call_text == call_text)
+        return next(found, None)
+
+    def new_rows(self) -> ObjectRows:
+        """Return the rows with which an object begins now. The caller must not change them.
+
+        Raises:
+            Misfit: a default cannot be made or saved.
+        """
+        if self.has_constant_defaults:
+            return self.default_rows
+        try:
+            instance = self.new()
+        except Exception as error:
+            raise Misfit(f"{self.name}() has raised {error!r:.300}") from None
+        return {row: data for part in self.rows_of(instance, {}) for row, data in part.items()}
+
+    def check_attributes(self, instance: Any, attributes: Any = None) -> None:
         """Raise `Misfit` if an instance has an attribute that is not a field."""
-        if not self.is_custom and (name := records.undeclared_attribute(instance, self.declared)):
+        if not self.is_custom and (
+            name := records.undeclared_attribute(instance, self.declared, attributes)
+        ):
             problem = "is not a field, so it cannot be saved: declare it with an annotation"
             raise Misfit(problem).within(f"{self.name}.{name}")
 
-    def misfit(self, slot: Slot, error: Exception) -> Misfit:
+    def misfit(self, slot: Slot | None, error: Exception) -> Misfit:
         """Return the error for a field whose value could not be encoded or loaded."""
         found = error if isinstance(error, Misfit) else Misfit(f"cannot be saved ({error!r:.300})")
-        return found.within(f"{self.name}.{slot.name}")
+        return found.within(
+            f"value within {self.name}" if slot is None else f"{self.name}.{slot.name}"
+        )
 
     def rows_of(self, instance: Any, seen: dict[int, Any]) -> Iterator[ObjectRows]:
         """Yield all rows of an ordinary instance, a few at a time.
@@ -175,34 +247,55 @@ class Model(Declaration):
         self.check_attributes(instance)
         for slot, value in zip(self.slots, self.state(instance), strict=True):
             try:
-                for rows in fields.rows_of(slot.make, slot.codec, value, seen):
+                for rows in fields.rows_of(slot, value, seen):
                     yield {(slot.key, id): data for id, data in rows.items()}
             except MemoryError:
                 raise
             except Exception as error:
                 raise self.misfit(slot, error) from None
 
-    def has_defaults(self, instance: Any) -> bool:
-        """Return whether an instance that can be saved equals a new one."""
-        for slot, value, (default, size) in zip(
-            self.slots, self.state(instance), self._defaults, strict=True
-        ):
-            if (size is not None and len(value) != size) or encode(
-                slot.codec.dump(value, None)
-            ) != default:
+    def has_defaults(self, rows: RowView) -> bool:
+        """Return whether an object's rows hold the same as those of a new one."""
+        paged = []
+        for slot in self.slots:
+            head = rows.get(row := (slot.key, HEAD))
+            if head is not None and head != self.default_rows[row] and not slot.is_paged:
                 return False
-        return True
+            if head is not None and slot.is_paged:
+                paged.append(slot)
+        if not paged:
+            return True
+        stored = fields.Fields(rows, self.cache, None, is_lazy=True, has_level_7=False)
+        try:
+            return all(map(stored.has_default, paged))
+        finally:
+            stored.close()
 
     def compared_bytes(self, rows: ObjectRows) -> int:
-        """Return the size of those of an object's fields that a cheap call may have to encode."""
+        """Return the size of an object outside scalars and dicts of immutable values.
+
+        Whether a shard stops replaying depends on this, so it must stay as it is.
+        """
         keys = {
             slot.key
             for slot in self.slots
             if self.is_custom
-            or (slot.make in fields.UNTRACKED and not is_native(slot.codec))
+            or not (slot.scalar or (slot.is_paged and len(slot.codec.parts) == 2))
             or not _has_immutable_items(slot.codec)
         }
         return sum(len(data) for (key, _), data in rows.items() if key in keys)
+
+
+def _has_constant_defaults(cls: type) -> bool:
+    """Return whether making an instance of a dataclass runs none of the user's code."""
+    return (
+        records.is_generated(cls.__init__)  # type: ignore[misc]
+        and not hasattr(cls, "__post_init__")
+        and all(
+            it.default_factory is dataclasses.MISSING or it.default_factory in _EMPTY_FACTORIES
+            for it in dataclasses.fields(cls)
+        )
+    )
 
 
 class Binding(NamedTuple):
@@ -219,6 +312,17 @@ class Binding(NamedTuple):
     forms: dict[int, tuple[Model, Signature]]
     news: dict[str, bytes]
     problem: str = ""
+
+    def find(self, fingerprint: int) -> tuple[Model, Signature] | None:
+        """Return the model and the method with a fingerprint, which may be of an earlier form."""
+        if (found := self.forms.get(fingerprint)) is not None:
+            return found
+        for model in self.models.values():
+            for coded in model.earlier_forms:
+                for form in (coded, coded.fallback or coded):
+                    if form.fingerprint == fingerprint:
+                        return self.forms.setdefault(fingerprint, (model, form))
+        return None
 
 
 class Catalog:
@@ -340,12 +444,20 @@ class Catalog:
         """Return a number that is equal on members with the same newest classes."""
         return sum(self.fingerprints(kind)[-1] for kind in self.kinds) % 2**64
 
-    def bind(self, outlines: Mapping[str, bytes], *, may_lag: bool) -> Binding:
+    def bind(
+        self,
+        outlines: Mapping[str, bytes],
+        *,
+        may_lag: bool,
+        has_level_7: bool = True,
+        dropped: Collection[str] = (),
+    ) -> Binding:
         """Choose the models for a shard that has stored these outlines.
 
         Args:
             may_lag: accept outlines that add to the models. That is for a member which was running
                 when a newer leader stored them. It keeps the fields that it does not know.
+            dropped: the kinds of which objects were dropped because they equalled their defaults.
         """
         binding = Binding({}, {}, {})
         try:
@@ -354,11 +466,14 @@ class Catalog:
             for kind in [] if may_lag else outlines.keys() - self.versions.keys():
                 raise VersionError(f"the stored data has the class {kind}: add it to `others`")
             for kind, models in self.versions.items():
-                model, lags = models[-1], False
+                model, outline = models[-1], models[-1].stored
                 if kind in outlines:
-                    model, lags = _fitting(models, outlines[kind], may_lag)
-                if not lags and model.stored != outlines.get(kind):
-                    binding.news[kind] = model.stored
+                    has_dropped = kind in dropped and self.choice is not False
+                    model, outline = _fitting(
+                        models, outlines[kind], may_lag, has_level_7, has_dropped
+                    )
+                if outline != outlines.get(kind):
+                    binding.news[kind] = outline
                 binding.models[kind] = model
                 binding.forms.update({id: (model, form) for id, form in model.forms.items()})
         except VersionError as error:
@@ -401,8 +516,10 @@ def _models_of(cls: type, kind: str) -> tuple[Model, ...]:
     return tuple(reversed(models))
 
 
-def _fitting(models: Sequence[Model], outline: bytes, may_lag: bool) -> tuple[Model, bool]:
-    """Return the version that the stored outline stands for, and whether it lags behind that.
+def _fitting(
+    models: Sequence[Model], outline: bytes, may_lag: bool, has_level_7: bool, has_dropped: bool
+) -> tuple[Model, bytes]:
+    """Return the version that the stored outline stands for, and the outline to store for it.
 
     An edited class is taken for the version with its name and its predecessor, or else for the
     oldest. So data is neither converted twice, nor taken over by a class without its conversion.
@@ -412,11 +529,25 @@ def _fitting(models: Sequence[Model], outline: bytes, may_lag: bool) -> tuple[Mo
     named = [it for it in models if (it.name, it.outline.older) == (stored.name, stored.older)]
     model = [*same, *named, models[0]][0]
     own = model.outline
-    why = shapes.obstacle(stored.shape, own.shape, model.name)
+    misfit = f"the stored data does not fit the class {model.name}"
     if own.label != stored.label:
         why = f"it has the version {stored.label!r}, and {model.name} has {own.label!r}"
-    elif why and may_lag and not shapes.obstacle(own.shape, stored.shape, model.name):
-        return model, True
-    if why:
-        raise VersionError(f"the stored data does not fit the class {model.name}: {why}. {_REMEDY}")
-    return model, False
+        raise VersionError(f"{misfit}: {why}. {_REMEDY}")
+    try:
+        shape = shapes.merged(stored.shape, own.shape, model.name)
+    except shapes.Obstacle as obstacle:
+        with contextlib.suppress(shapes.Obstacle):
+            if may_lag and shapes.merged(own.shape, stored.shape, model.name):
+                return model.reading(stored.shape), outline
+        raise VersionError(f"{misfit}: {obstacle}. {_REMEDY}") from None
+    if not has_level_7 and shapes.needs_level_7(stored.shape, shape):
+        raise VersionError(f"{misfit} yet: a removed field or a wider type {LEVEL_7_ADVICE}")
+    for slot in model.new_defaults(shape) if has_dropped and not model.is_custom else ():
+        # The result of a factory, such as `date.today`, may change without a change of the class.
+        if model.cls.__dataclass_fields__[slot.name].default is not dataclasses.MISSING:
+            raise VersionError(
+                f"{misfit}: {model.name}.{slot.name} has another default, which the objects would "
+                "get that were dropped because they equalled the former one. If that is right, "
+                "give the class the attribute `__replay__ = False`"
+            )
+    return model.reading(shape), encode(msgspec.structs.replace(own, shape=shape))

@@ -1,110 +1,193 @@
-"""Stores the items of a large field in pages, so that a change rewrites only a few of them.
+"""Stores the items of a container in pages, so that a call reads and writes only a few of them.
 
 Each item has a number, and the numbers give the order of the items. A page holds consecutive items
 with their numbers. Its id is no higher than its first number, and above all numbers before it.
+
+A *directory* lists the ids of the pages in blocks, so that a page is found with two further rows.
+Without one, as below feature level 7, the ids are collected from all rows of the object.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right, insort
-from collections.abc import Iterator, Mapping
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
 import msgspec
 from msgspec import Raw
 
-from ringleader.limits import OBJECT_PAGE_BYTES, OBJECT_PAGE_ITEMS
+from ringleader.limits import OBJECT_BLOCK_BITS, OBJECT_PAGE_BYTES, OBJECT_PAGE_ITEMS
+from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.values import encode
 
 #: The new encodings of items or of pages, by number or id. None stands for a deletion.
 Edits: TypeAlias = dict[int, bytes | None]
 
+#: What is appended to a table's name for the rows of its directory.
+DIRECTORY: Final = "/"
+#: Without a directory, all ids are in one block, which has this number.
+_ONLY_BLOCK: Final = -(2**63)
+
 decode: Final = msgspec.msgpack.Decoder().decode
 _split: Final = msgspec.msgpack.Decoder(tuple[list[int], list[Raw]]).decode
 
 
+def _row(id: int) -> int:
+    """Return the row of a page or a block. The negative ones leave room for the head."""
+    return id if id >= 0 else id - 1
+
+
 class Pages:
-    """The pages of one field.
+    """The stored pages of one table. They stay as they are, whatever `write` returns.
 
     Attributes:
-        data: the bytes of each page, by id.
+        has_directory: whether the rows have one.
     """
 
-    __slots__ = ("_ids", "_opened", "data")
+    __slots__ = ("_blocks", "_last", "_name", "_opened", "_root", "_rows", "has_directory")
 
-    def __init__(self, data: dict[int, bytes]) -> None:
-        self.data = data
-        self._ids = sorted(data)
-        #: The id and the items of the page that was used last.
-        self._opened: tuple[int, dict[int, Raw]] = -1, {}
+    def __init__(self, rows: RowView, name: str) -> None:
+        self._rows, self._name = rows, name
+        root = rows.get((name + DIRECTORY, HEAD))
+        self.has_directory = root is not None
+        self._root: list[int] = [_ONLY_BLOCK] if root is None else decode(root)
+        self._blocks: dict[int, list[int]] = {}
+        #: The items of the pages that were used by id, and those of the last such page.
+        self._opened: dict[int, dict[int, Raw]] = {}
+        self._last: dict[int, Raw] = {}
 
-    def __iter__(self) -> Iterator[tuple[list[int], list[Any]]]:
-        """Yield the numbers and the plain items of each page, in order."""
-        for id in self._ids:
-            yield decode(self.data[id])
-
-    def _items(self, id: int) -> dict[int, Raw]:
-        if self._opened[0] != id:
-            data = self.data.get(id)
-            self._opened = id, {} if data is None else dict(zip(*_split(data), strict=True))
-        return self._opened[1]
-
-    def item(self, number: int) -> Raw:
-        """Return the encoding of an item."""
-        return self._items(self._ids[bisect_right(self._ids, number) - 1])[number]
-
-    def edited(self, edits: Mapping[int, bytes | None]) -> Edits:
-        """Return the pages that differ after these edits of items. Nothing is changed.
-
-        A new item must have a higher number than all others.
-        """
-        ids, numbers = self._ids, sorted(edits)
-        changed: dict[int, dict[int, Raw]] = {}
-        for number in numbers:
-            at = bisect_right(ids, number)
-            id = ids[at - 1] if at else numbers[0]
-            if (items := changed.get(id)) is None:
-                items = changed[id] = self._items(id).copy()
-            if (data := edits[number]) is None:
-                items.pop(number, None)
+    def _block(self, number: int) -> list[int]:
+        if (ids := self._blocks.get(number)) is None:
+            if self.has_directory:
+                data = self._rows.get((self._name + DIRECTORY, _row(number)))
+                ids = [] if data is None else decode(data)
             else:
-                items[number] = Raw(data)
+                ids = sorted(id + (id < 0) for id in self._rows.ids(self._name) if id != HEAD)
+            self._blocks[number] = ids
+        return ids
+
+    def ids(self, start: int | None = None, *, backwards: bool = False) -> Iterator[int]:
+        """Yield the ids of the pages in order, from the one that would hold the number `start`."""
+        root = self._root
+        if start is not None and (first := self.find(start)) is not None:
+            at = bisect_right(root, first >> OBJECT_BLOCK_BITS) - 1
+            ids = self._block(root[at])
+            position = bisect_right(ids, first) - 1
+            stop, step = (-1, -1) if backwards else (len(ids), 1)
+            yield from map(ids.__getitem__, range(position, stop, step))
+            root = root[:at] if backwards else root[at + 1 :]
+        for number in reversed(root) if backwards else root:
+            yield from reversed(self._block(number)) if backwards else self._block(number)
+
+    def find(self, number: int) -> int | None:
+        """Return the id of the page that would hold an item, or None if it comes before all."""
+        at = bisect_right(self._root, number >> OBJECT_BLOCK_BITS)
+        for block in self._root[max(0, at - 2) : at][::-1]:
+            ids = self._block(block)
+            if position := bisect_right(ids, number):
+                return ids[position - 1]
+        return None
+
+    def data(self, id: int) -> bytes:
+        """Return the bytes of a page."""
+        data = self._rows.get((self._name, _row(id)))
+        if data is None:
+            raise LookupError(f"the page {id} of {self._name} is missing")
+        return data
+
+    def items(self, id: int) -> dict[int, Raw]:
+        """Return the encodings of a page's items, by number."""
+        if (items := self._opened.get(id)) is None:
+            numbers, raws = _split(self.data(id))
+            items = self._opened[id] = dict(zip(numbers, raws, strict=True))
+        self._last = items
+        return items
+
+    def item(self, number: int) -> Any:
+        """Return the encoding of an item, or None if there is none with this number."""
+        if (found := self._last.get(number)) is not None:
+            return found
+        return None if (id := self.find(number)) is None else self.items(id).get(number)
+
+    def all_items(self) -> Iterator[tuple[int, Raw]]:
+        """Yield the number and the encoding of each item."""
+        for id in self.ids():
+            yield from zip(*_split(self.data(id)), strict=True)
+
+    def write(self, edits: Mapping[int, bytes | None], out: RowEdits, *, may_list: bool) -> bool:
+        """Add the rows that differ after these edits of items, and return whether a directory is.
+
+        Args:
+            may_list: begin a directory if the table needs one.
+        """
+        changed: dict[int, dict[int, Raw]] = {}
+        numbers = sorted(edits)
+        first: int | None = None
+        last = self.find(numbers[-1]) if numbers else None
+        for number in numbers:
+            id = last if last is None or number >= last else self.find(number)
+            if id is not None and id not in changed:
+                changed[id] = self.items(id).copy()
+            elif id is None:  # a page before all others leaves room for further items at its front
+                if first is None:
+                    is_empty = next(self.ids(), None) is None
+                    first = numbers[0] - (0 if is_empty else numbers[0] % OBJECT_PAGE_ITEMS)
+                    changed[first] = {}
+                id = first
+            if (data := edits[number]) is None:
+                changed[id].pop(number, None)
+            else:
+                changed[id][number] = Raw(data)
         pages: Edits = {}
         for id, items in changed.items():
             pages[id] = None
+            if (order := sorted(items)) != [*items]:
+                items = {number: items[number] for number in order}
             if items:
                 pages.update(paginate(id, items))
-        return {id: data for id, data in pages.items() if data != self.data.get(id)}
-
-    def edits_in(self, pages: Edits) -> Edits:
-        """Return the edits of items that lead to these pages, by rising number."""
-        old: dict[int, Raw] = {}
-        new: dict[int, Raw] = {}
         for id, data in pages.items():
-            old.update(self._items(id))
-            if data is not None:
-                new.update(zip(*_split(data), strict=True))
-        edits: Edits = dict.fromkeys(old.keys() - new.keys())
-        edits.update({at: bytes(item) for at, item in new.items() if item != old.get(at)})
-        return dict(sorted(edits.items()))
+            out[self._name, _row(id)] = data
+        if self.has_directory:
+            self._list(pages, self._root, out)
+        elif may_list:
+            pages = {**dict.fromkeys(self.ids(), b""), **pages}
+            if sum(data is not None for data in pages.values()) < 2 and not self._rows.is_large:
+                return False
+            self._list(pages, [], out)
+        return self.has_directory or may_list
 
-    def store(self, pages: Edits) -> None:
-        """Replace, add and delete pages."""
-        self._opened = -1, {}
+    def _list(self, pages: Edits, root: list[int], out: RowEdits) -> None:
+        """Add the rows of the directory that change if these pages come and go."""
+        name = self._name + DIRECTORY
+        blocks: dict[int, set[int]] = {}
         for id, data in pages.items():
-            if data is not None:
-                if id not in self.data:
-                    insort(self._ids, id)
-                self.data[id] = data
-            elif self.data.pop(id, None) is not None:
-                del self._ids[bisect_right(self._ids, id) - 1]
+            if root and (data is None) == (self._rows.get((self._name, _row(id))) is None):
+                continue
+            if (number := id >> OBJECT_BLOCK_BITS) not in blocks:
+                blocks[number] = {*self._block(number)} if root else set()
+            (blocks[number].discard if data is None else blocks[number].add)(id)
+        for number, ids in blocks.items():
+            out[name, _row(number)] = encode(sorted(ids)) if ids else None
+        if not root or any(bool(ids) != bool(self._block(it)) for it, ids in blocks.items()):
+            kept = {*root, *blocks}.difference(it for it, ids in blocks.items() if not ids)
+            out[name, HEAD] = encode(sorted(kept))
+
+    def all_rows(self) -> Iterable[tuple[str, int]]:
+        """Return the rows of all pages and of the directory."""
+        blocks = [HEAD, *map(_row, self._root)] if self.has_directory else []
+        return [
+            *((self._name, _row(id)) for id in self.ids()),
+            *((self._name + DIRECTORY, id) for id in blocks),
+        ]
 
 
-def paginate(id: int, items: dict[int, Raw]) -> dict[int, bytes]:
-    """Fill pages with items in their order. The first page has this id."""
+def paginate(id: int, items: dict[int, Any]) -> dict[int, bytes]:
+    """Fill pages with encoded items in their order. The first page has this id."""
     numbers, raws = [*items], [*items.values()]
-    if len(raws) <= OBJECT_PAGE_ITEMS and sum(map(len, raws)) <= OBJECT_PAGE_BYTES:
-        return {id: encode((numbers, raws))}
+    if len(raws) <= OBJECT_PAGE_ITEMS:
+        data = encode((numbers, raws))
+        if len(data) <= OBJECT_PAGE_BYTES or sum(map(len, raws)) <= OBJECT_PAGE_BYTES:
+            return {id: data}
     pages = {}
     first = size = 0
     for at, raw in enumerate(raws):

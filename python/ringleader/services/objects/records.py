@@ -7,9 +7,13 @@ only when the user's code makes a value. Neither attrs nor pydantic is imported 
 
 from __future__ import annotations
 
+import array
+import collections.abc as abc
 import copy
 import dataclasses
+import enum
 import functools
+import inspect
 import sys
 import typing
 from collections.abc import Callable, Iterable, Set
@@ -69,9 +73,57 @@ def check_keys(keys: Iterable[str], where: str) -> None:
             raise SchemaError(f"{where} stores two fields as `{key}`: give one another `StoredAs`")
 
 
-def undeclared_attribute(value: Any, names: Set[str]) -> str | None:
+def removed_fields(cls: type, keys: Iterable[str]) -> tuple[str, ...]:
+    """Return the stored names that a class lists in `__removed__`, given those of its fields."""
+    names = getattr(cls, "__removed__", ())
+    if not isinstance(names, tuple | list) or not all(isinstance(it, str) for it in names):
+        raise SchemaError(f'{cls.__name__}.__removed__ must be a tuple of names, as in `("old",)`')
+    for key in {*names}.intersection(keys):
+        raise SchemaError(f"{cls.__name__}.__removed__ names `{key}`, which is still a field")
+    return tuple(names)
+
+
+def is_generated(method: Any) -> bool:
+    """Return whether `dataclass` has written a method."""
+    code = getattr(inspect.unwrap(method), "__code__", None)
+    return code is not None and code.co_qualname.startswith("__create_fn__.")
+
+
+def _is_mutable(value: Any) -> bool:
+    """Return whether a value is data that can be changed in place."""
+    cls = type(value)
+    if isinstance(value, tuple):
+        return any(map(_is_mutable, value))
+    if hasattr(cls, "__get__") or isinstance(value, type | enum.Enum):
+        return False
+    containers = abc.MutableSequence, abc.MutableMapping, abc.MutableSet, array.array
+    if isinstance(value, containers) or cls.__name__ in ("ndarray", "SimpleNamespace", "count"):
+        return True
+    is_record = dataclasses.is_dataclass(cls) or any(
+        hasattr(cls, mark) for mark in ("__attrs_attrs__", "__struct_fields__", "model_fields")
+    )
+    return is_record and cls.__hash__ is None
+
+
+def check_class_attributes(cls: type, annotated: Iterable[str]) -> None:
+    """Raise SchemaError if all instances of a class share a mutable value that looks like a field.
+
+    A name in capitals stands for a constant, and so does an annotation with `ClassVar`.
+    """
+    for base in cls.__mro__:
+        for name, value in vars(base).items():
+            is_exempt = name.startswith("__") or name.isupper() or name == "_field_defaults"
+            if not is_exempt and name not in annotated and _is_mutable(value):
+                raise SchemaError(
+                    f"{cls.__name__}.{name} has no annotation, so it would not be saved: make it "
+                    "a field, or annotate it with `ClassVar` if it never changes"
+                )
+
+
+def undeclared_attribute(value: Any, names: Set[str], attributes: Any = None) -> str | None:
     """Return an attribute of a value that is none of its fields and no cache, or None."""
-    attributes: Any = getattr(value, "__dict__", ())
+    if attributes is None:
+        attributes = getattr(value, "__dict__", ())
     if attributes and not attributes.keys() <= names:
         for name in [name for name in attributes if name not in names]:
             if isinstance(getattr(type(value), name, None), functools.cached_property):
@@ -89,6 +141,7 @@ class Record(NamedTuple):
         build: gets the fields by name, and the names of those that were not set explicitly.
         get: is like `getattr` with a default.
         unset: returns the fields that were not set explicitly, if the class remembers that.
+        removed: the stored names of its former fields.
     """
 
     cls: type
@@ -99,6 +152,7 @@ class Record(NamedTuple):
     get: Callable[[Any, str, Any], Any] = getattr
     undeclared: Callable[[Any, Set[str]], str | None] = undeclared_attribute
     unset: Callable[[Any], Set[str]] | None = None
+    removed: tuple[str, ...] = ()
 
 
 def _field(name: str, annotation: Any, default: Any = MISSING, factory: Any = MISSING) -> Field:
@@ -230,6 +284,7 @@ def record_of(cls: type, where: str) -> Record | None:
             read = _typed_dict
         else:
             return None
-        record = read(cls, typing.get_type_hints(cls, include_extras=True))
+        record = read(cls, hints := typing.get_type_hints(cls, include_extras=True))
+        check_class_attributes(cls, hints)
     check_keys((field.key for field in record.fields), f"{where}, a {record.name},")
-    return record
+    return record._replace(removed=removed_fields(cls, [field.key for field in record.fields]))

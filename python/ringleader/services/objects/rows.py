@@ -6,30 +6,67 @@ they have, and a snapshot only copies bytes.
 
 from __future__ import annotations
 
+from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import chain, islice, takewhile
+from operator import itemgetter
 from typing import Final, TypeAlias
+from weakref import WeakSet
+
+from msgspec import Struct
 
 from ringleader.errors import FormatError
-from ringleader.limits import OBJECT_KEY_MS, OBJECT_SLICE_BYTES
+from ringleader.limits import OBJECT_KEY_MS, OBJECT_SLICE_BYTES, OBJECT_SMALL_ROWS_MAX
 from ringleader.services.objects.entries import BatchId, Change, Number
 from ringleader.services.objects.values import DECODE_ERRORS, decoder
 
 #: The rows of an object, by the stored name of their field and their id.
 ObjectRows: TypeAlias = dict[tuple[str, int], bytes]
+#: The new bytes of rows, or None for those that are deleted.
+RowEdits: TypeAlias = dict[tuple[str, int], bytes | None]
 Tables: TypeAlias = dict[str, dict[str, ObjectRows]]
 
-#: The kinds that are no classes: the results of idempotency keys, an unfinished upgrade, and the
-#: mark that objects were dropped because they equalled their defaults.
+#: The id of the first row of a field, which is its only one unless it has pages.
+HEAD: Final = -1
+#: The kinds that are no classes: the results of idempotency keys, the alarms of each object, an
+#: unfinished upgrade, and the mark that objects were dropped because they equalled their defaults.
 KEYS: Final = "-keys"
+ALARMS: Final = "-alarms"
 STAGED: Final = "-staged"
 DROPPED: Final = "-dropped"
-#: The only row of an idempotency key. It holds the time, a hash of the call, and the result.
-KEY_ROW: Final = ("", -1)
-decode_key_row: Final = decoder(tuple[Number, int, bytes])
+#: The only row of an idempotency key.
+KEY_ROW: Final = ("", HEAD)
 
 #: What a row counts for in addition to its bytes. This is a part of the format of snapshots.
 _ROW_BYTES: Final = 24
+
+
+class KeyRow(Struct, array_like=True):
+    """The first call with an idempotency key: its time, its hash, its result and its digest."""
+
+    time_ms: Number
+    call: int
+    result: bytes
+    digest: dict[int, tuple[int, bool]] | None = None
+
+
+class Alarm(Struct, array_like=True):
+    """A command that is to run later.
+
+    Attributes:
+        method: the command's name and parameters, as in its description.
+        failures: how often it was refused or undone.
+    """
+
+    due_ms: Number
+    method: str
+    arguments: bytes
+    failures: Number = 0
+
+
+decode_key_row: Final = decoder(KeyRow)
+decode_alarm: Final = decoder(Alarm)
 
 
 def size_of(rows: Mapping[tuple[str, int], bytes | None]) -> int:
@@ -39,7 +76,7 @@ def size_of(rows: Mapping[tuple[str, int], bytes | None]) -> int:
 
 def _time_of_key(rows: ObjectRows) -> int:
     try:
-        return int(decode_key_row(rows[KEY_ROW])[0])
+        return int(decode_key_row(rows[KEY_ROW]).time_ms)
     except (KeyError, *DECODE_ERRORS) as error:
         raise FormatError(f"a stored idempotency key is invalid: {error!r}") from None
 
@@ -59,6 +96,84 @@ def changed(rows: ObjectRows | None, change: Change) -> ObjectRows | None:
     return rows
 
 
+class RowView:
+    """The rows of one object as a call sees them: those of `edits`, and else those of `base`.
+
+    Another thread may change a row of `base`, once `edits` has that row.
+    """
+
+    __slots__ = ("__weakref__", "base", "edits")
+
+    def __init__(self, base: ObjectRows) -> None:
+        self.base = base
+        self.edits: RowEdits = {}
+
+    def get(self, row: tuple[str, int]) -> bytes | None:
+        """Return the bytes of a row, or None."""
+        return self.edits.get(row, self.base.get(row))
+
+    def ids(self, name: str) -> set[int]:
+        """Return the ids of all rows with this name. This looks at every row of the object."""
+        ids = {id for own, id in [*self.base] if own == name}
+        for (own, id), data in self.edits.copy().items():
+            if own == name:
+                (ids.discard if data is None else ids.add)(id)
+        return ids
+
+    @property
+    def is_large(self) -> bool:
+        """Whether it takes long to look at every row."""
+        return max(len(self.base), len(self.edits)) > OBJECT_SMALL_ROWS_MAX
+
+
+NO_ROWS: Final = RowView({})
+
+#: The time of an alarm, the name under which its object's alarms are stored, and its key.
+Due: TypeAlias = tuple[int, str, str]
+
+
+class Schedule:
+    """The waiting alarms of a shard in the order of their times, in short sorted lists."""
+
+    _RUN_MAX: Final = 1024
+
+    def __init__(self) -> None:
+        self._runs: list[list[Due]] = []
+
+    def __len__(self) -> int:
+        return sum(map(len, self._runs))
+
+    @property
+    def first_ms(self) -> int | None:
+        """The time of the next alarm, or None."""
+        return self._runs[0][0][0] if self._runs else None
+
+    def due(self, now_ms: int, count_max: int) -> list[Due]:
+        """Return the first of the alarms whose time has come."""
+        return [*takewhile(lambda it: it[0] <= now_ms, islice(chain(*self._runs), count_max))]
+
+    def replace(self, owner: str, key: str, old: bytes | None, new: bytes | None) -> None:
+        """Note that the row of an alarm changes. Raise FormatError if that is invalid."""
+        runs = self._runs
+        try:
+            gone: Due = decode_alarm(old).due_ms if old else 0, owner, key
+            due: Due = decode_alarm(new).due_ms if new else 0, owner, key
+        except DECODE_ERRORS as error:
+            raise FormatError(f"a stored alarm is invalid: {error!r}") from None
+        if old:
+            run = runs[at := bisect_left(runs, gone, key=itemgetter(-1))]
+            del run[bisect_left(run, gone)]
+            if not run:
+                del runs[at]
+        if new and not runs:
+            runs.append([due])
+        elif new:
+            at = min(bisect_left(runs, due, key=itemgetter(-1)), len(runs) - 1)
+            insort(run := runs[at], due)
+            if len(run) > self._RUN_MAX:
+                runs[at : at + 1] = run[: len(run) // 2], run[len(run) // 2 :]
+
+
 class Rows:
     """Holds the rows of all objects of one shard. Whoever uses it holds the machine's lock.
 
@@ -67,7 +182,7 @@ class Rows:
         outlines: the encoded `Outline` of each kind. It is replaced, and never changed.
         last: the id of the last batch that took effect.
         size: about the bytes of a snapshot.
-        on_change: is told of each change, after it is applied.
+        schedule: the alarms that wait.
     """
 
     def __init__(self, outlines: dict[str, bytes], last: BatchId = (0, 0)) -> None:
@@ -75,7 +190,9 @@ class Rows:
         self.outlines = outlines
         self.last = last
         self.size = 0
-        self.on_change: Callable[[Change], None] = lambda change: None
+        self.schedule = Schedule()
+        #: The views of large objects that queries use.
+        self._views: WeakSet[RowView] = WeakSet()
         #: The time and the name of each idempotency key, the oldest first.
         self._keys: deque[tuple[int, str]] = deque()
         #: The snapshots that are being read, and the objects whose rows none of them shares.
@@ -92,13 +209,28 @@ class Rows:
         table = self.tables.get(kind)
         return None if table is None else table.get(name)
 
+    def view(self, kind: str, name: str) -> RowView | None:
+        """Return an object's rows as they are now. A large view must be given to `end_view`."""
+        if (rows := self.get(kind, name)) is None:
+            return None
+        if len(rows) <= OBJECT_SMALL_ROWS_MAX:
+            return RowView(rows.copy())
+        self._views.add(view := RowView(rows))
+        return view
+
+    def end_view(self, view: RowView) -> None:
+        """Stop keeping the former rows for a view."""
+        self._views.discard(view)
+
     def apply(self, changes: Iterable[Change]) -> None:
-        """Create, change and delete objects. Raise FormatError for an invalid idempotency key."""
+        """Create, change and delete objects. Raise FormatError for an invalid key or alarm."""
         for change in changes:
             kind, name, is_new, edits = change
             if (table := self.tables.get(kind)) is None:
                 table = self.tables[kind] = {}
             rows = table.get(name)
+            if kind == ALARMS:
+                self._schedule(rows or {}, change)
             if rows is None or is_new or edits is None:
                 self.size -= size_of(table.pop(name, {}))
                 if (rows := changed(None, change)) is not None:
@@ -110,6 +242,11 @@ class Rows:
                 if self._cuts and (kind, name) not in self._unshared:
                     self._unshared.add((kind, name))
                     rows = table[name] = rows.copy()
+                for view in self._views or ():
+                    if view.base is rows:
+                        view.edits.update(
+                            {it: rows.get(it) for it in edits if it not in view.edits}
+                        )
                 for key, data in edits.items():
                     if (old := rows.get(key)) is not None:
                         self.size -= len(old) + _ROW_BYTES
@@ -118,7 +255,16 @@ class Rows:
                     else:
                         rows[key] = data
                         self.size += len(data) + _ROW_BYTES
-            self.on_change(change)
+            if kind == ALARMS and not rows:
+                table.pop(name, None)
+
+    def _schedule(self, rows: ObjectRows, change: Change) -> None:
+        _, name, is_new, edits = change
+        gone: RowEdits = dict.fromkeys(rows) if is_new or edits is None else {}
+        for row, data in (gone | (edits or {})).items():
+            if row[1] != HEAD or data == b"":
+                raise FormatError(f"a stored alarm has the invalid row {row}")
+            self.schedule.replace(name, row[0], rows.get(row), data)
 
     def drop(self, kind: str) -> None:
         """Delete all objects of a kind."""
@@ -151,7 +297,12 @@ class Rows:
 
 def is_class(kind: str) -> bool:
     """Return whether a kind is that of a user's class."""
-    return kind not in (KEYS, STAGED, DROPPED)
+    return kind not in (KEYS, ALARMS, STAGED, DROPPED)
+
+
+def owner_of(kind: str, name: str) -> str:
+    """Return the name under which the alarms of an object are stored. Its keys begin with that."""
+    return f"{kind}:{len(name)}:{name}"
 
 
 def pieces(tables: Tables, piece_bytes: int = OBJECT_SLICE_BYTES) -> Iterator[list[Change]]:

@@ -32,7 +32,7 @@ from ringleader.services.objects.declarations import (
     predecessor,
 )
 from ringleader.services.objects.decorators import Marked
-from ringleader.services.objects.signatures import Signature
+from ringleader.services.objects.signatures import CODED, Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 #: The field number of an object's first piece, which holds all of its fields.
@@ -52,9 +52,14 @@ class Method(Signature):
     """A command or query whose arguments and result msgspec encodes, as at feature level 5."""
 
     def __init__(
-        self, cls: type, name: str, marked: Marked[..., Any], exceptions: results.Exceptions
+        self,
+        cls: type,
+        name: str,
+        marked: Marked[..., Any],
+        exceptions: results.Exceptions,
+        earlier: dict[str, Any] | None = None,
     ) -> None:
-        super().__init__(cls, name, marked, exceptions)
+        super().__init__(cls, name, marked, exceptions, earlier)
         where = self.where
         described = ", ".join(
             f"{key}: {values.describe(kind, f'the parameter `{key}` of {where}')}"
@@ -126,6 +131,8 @@ class Method(Signature):
                 if values.loses_data(given, data):
                     raise TypeError(f"the arguments of {self.where} {_LOSS}")
         except DECODE_ERRORS as error:
+            if isinstance(error, OverflowError) and self.coded is not None:
+                return CODED + self.coded.pack_all(args)  # type: ignore[no-any-return]
             why = next(filter(None, map(self._misfit, self.types, args)), str(error))
             raise ArgumentError(f"{why}: pass a value of the annotated type") from None
         return data
@@ -153,6 +160,9 @@ class Version(Declaration):
     def __init__(self, cls: type) -> None:
         super().__init__(cls)
         annotations = self.annotations
+        for name, marked in self.marked.items():
+            if marked.is_atomic:
+                raise SchemaError(f"{self.name}.{name} is atomic, but replay can undo nothing")
         if not self.is_custom:
             values.refuse_post_init(cls, self.name)
         types = [values.describe(kind, f"{self.name}.{key}") for key, kind in annotations.items()]

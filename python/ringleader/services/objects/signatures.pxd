@@ -4,6 +4,9 @@
 cdef class Signature:
     cdef readonly object name
     cdef readonly bint is_command
+    cdef readonly bint is_atomic
+    cdef readonly dict defaults
+    cdef public object coded
     cdef readonly object function
     cdef readonly object deadline_s
     cdef readonly object exceptions
@@ -23,4 +26,6 @@ cdef class Signature:
     cdef list _keywords
     cdef Py_ssize_t _positional
 
+    cpdef read_arguments(self, data)
+    cpdef write_result(self, value)
     cpdef pack_all(self, args)

@@ -23,6 +23,8 @@ from ringleader.services.objects import results
 from ringleader.services.objects.decorators import Command, Marked
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
+#: Coded values begin with this MessagePack extension wherever others could stand too.
+CODED: Final = b"\xd4\x00\x00"
 _NO_ARGUMENTS: Final = encode(())
 
 
@@ -41,7 +43,12 @@ def hints_of(target: Any, cls: type, where: str) -> dict[str, Any]:
 class Signature:
     """The base class of what encodes the arguments and the result of one command or query.
 
+    Args:
+        earlier: the annotations of the parameters that an earlier version of the method had.
+
     Attributes:
+        defaults: the default of each of the function's parameters that has one.
+        coded: the form that carries the values which this one cannot, such as large integers.
         where: the names of the class and the method, for messages.
         types, returns: the annotations of the parameters by name, and that of the result.
         description: the signature, from which the fingerprint is made.
@@ -61,8 +68,15 @@ class Signature:
     _decode_value: Callable[[bytes], Any]
 
     def __init__(
-        self, cls: type, name: str, marked: Marked[..., Any], exceptions: results.Exceptions
+        self,
+        cls: type,
+        name: str,
+        marked: Marked[..., Any],
+        exceptions: results.Exceptions,
+        earlier: dict[str, Any] | None = None,
     ) -> None:
+        self.coded: Any = None
+        self.is_atomic = marked.is_atomic
         self.name = name
         self.check_result: Callable[[bytes], Any] | None = None
         self.fallback: Signature | None = None
@@ -74,6 +88,10 @@ class Signature:
         self.where = where = f"{cls.__name__}.{name}"
         parameters = self._parameters()
         hints = hints_of(self.function, cls, where)
+        self.defaults = {it.name: it.default for it in parameters if it.default is not it.empty}
+        if earlier is not None:
+            parameters = [it.replace(default=it.empty) for it in parameters if it.name in earlier]
+            hints |= earlier
         for needed in (*(parameter.name for parameter in parameters), "return"):
             if needed not in hints:
                 what = "its result" if needed == "return" else f"the parameter `{needed}`"
@@ -127,6 +145,27 @@ class Signature:
         """Encode a value for each parameter, or raise `ArgumentError`."""
         raise NotImplementedError
 
+    def read_arguments(self, data: bytes) -> Any:
+        """Decode what `pack` returned, in this form or in `coded`."""
+        try:
+            return self.arguments(data)
+        except Exception:
+            if self.coded is None or not data.startswith(CODED):
+                raise
+        return self.coded.arguments(data[len(CODED) :])
+
+    def write_result(self, value: Any) -> bytes:
+        """Encode what the function returned, and raise if the caller could not decode that."""
+        try:
+            result = self.encode_result(value)
+        except OverflowError:
+            if self.coded is None:
+                raise
+            return self.coded.encode_result(value)  # type: ignore[no-any-return]
+        if self.check_result is not None:
+            self.check_result(result)
+        return result
+
     def pack(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:
         """Validate and encode the arguments of a call, with the defaults of those that it omits.
 
@@ -161,6 +200,8 @@ class Signature:
             return self._decode_value(result)
         except DECODE_ERRORS as error:
             problem = str(error)
+        if self.coded is not None and result.startswith(CODED):
+            return self.coded.unpack(result)
         if not result.startswith(results.FAILED):
             raise RemoteError(
                 f"{self.where} ran, but its result does not have the annotated type ({problem}): "

@@ -30,13 +30,15 @@ if TYPE_CHECKING:
     from ringleader.consensus.ready import SnapshotSource
 
 #: The last byte is the number of the format. The first is that of replay, and the second has rows.
+#: The third has the same frames, and keeps earlier releases from the rows of feature level 7.
 MAGIC: Final = b"RLOBJ\x01"
 ROWS_MAGIC: Final = b"RLOBJ\x02"
+INDEXED_MAGIC: Final = b"RLOBJ\x03"
 
 _FRAME: Final = struct.Struct("<cQ")
 _HEADER, _SESSIONS, _CHANGED, _OBJECT, _MORE, _END = b"H", b"S", b"C", b"O", b"M", b"E"
 _CLASSES, _ROWS = b"K", b"R"
-_FRAMES_OF: Final = {MAGIC: b"HSCOME", ROWS_MAGIC: b"HSCKRE"}
+_FRAMES_OF: Final = {MAGIC: b"HSCOME", ROWS_MAGIC: b"HSCKRE", INDEXED_MAGIC: b"HSCKRE"}
 
 
 class Header(msgspec.Struct, array_like=True, forbid_unknown_fields=True, frozen=True):
@@ -107,11 +109,13 @@ class RowsCut:
         lock: is held by whoever changes the rows, and while this is built.
     """
 
-    def __init__(self, contents: Contents, rows: Rows, lock: AbstractContextManager[Any]) -> None:
+    def __init__(
+        self, contents: Contents, rows: Rows, lock: AbstractContextManager[Any], has_level_7: bool
+    ) -> None:
         self._rows: Rows | None = rows
         self._lock = lock
         self._frames: Iterator[bytes] = chain(
-            _first_frames(ROWS_MAGIC, contents),
+            _first_frames(INDEXED_MAGIC if has_level_7 else ROWS_MAGIC, contents),
             [_frame(_CLASSES, (rows.last, rows.outlines, rows.size))],
             map(partial(_frame, _ROWS), pieces(rows.share())),
             [_frame(_END, None)],
@@ -262,10 +266,10 @@ def _frames(source: SnapshotSource) -> Iterator[tuple[bytes, Any, int]]:
         return buffer[offset - count - start : offset - start]
 
     magic = take(len(MAGIC))
-    if magic[:-1] == MAGIC[:-1] and magic > ROWS_MAGIC:
+    if magic[:-1] == MAGIC[:-1] and magic > INDEXED_MAGIC:
         raise VersionError(
             f"a snapshot has the format {magic[-1]}, but this release reads only up to "
-            f"{ROWS_MAGIC[-1]}: install a newer ringleader"
+            f"{INDEXED_MAGIC[-1]}: install a newer ringleader"
         )
     if magic not in _FRAMES_OF:
         raise FormatError("a snapshot is not one of replicated objects")

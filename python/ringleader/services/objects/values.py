@@ -10,6 +10,7 @@ import contextlib
 import dataclasses
 import datetime
 import enum
+import inspect
 from collections import Counter
 from collections.abc import Callable, Iterable
 from types import GenericAlias
@@ -19,8 +20,17 @@ import msgspec
 from msgspec import inspect as types
 
 from ringleader.errors import SchemaError
+from ringleader.services.objects import records
+from ringleader.services.objects.containers import LAZY_CLASSES
 
-encode: Final = msgspec.msgpack.Encoder().encode
+
+def _ordinary(value: Any) -> Any:
+    if type(value) not in LAZY_CLASSES:
+        raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
+    return value.copy()
+
+
+encode: Final = msgspec.msgpack.Encoder(enc_hook=_ordinary).encode
 
 #: What a decoder raises for bytes that do not have its type.
 DECODE_ERRORS: Final = (msgspec.DecodeError, ValueError, TypeError, ArithmeticError, RecursionError)
@@ -210,6 +220,9 @@ def _describe_record(info: Any, where: str, is_replicated: bool, outer: tuple[ty
         raise SchemaError(f"{where} has the type {name}, which is not a dataclass: make it one")
     if is_replicated:
         refuse_post_init(cls, f"{where} has the type {name}, which")
+        own = getattr(cls, "__origin__", cls)
+        names = {it for base in own.__mro__ for it in inspect.get_annotations(base)}
+        records.check_class_attributes(own, names)
     fields = []
     for field in info.fields:
         path = f"{where}.{field.name}"

@@ -15,11 +15,11 @@ from support.mutants import Mutant, Outcome, Table, main
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session, SessionTable
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.readers import Readers
-from ringleader.services.objects.rows import Rows
-from ringleader.services.objects.tracking import _ReadTrackedDict
+from ringleader.services.objects.rows import Rows, Schedule
+from ringleader.services.objects.tables import KeyedTable
 from ringleader.sim.runner import Settings
 from ringleader.sim.runner import run as run_once
+from ringleader.sim.scenarios.objects.alarms import AlarmScenario
 from ringleader.sim.scenarios.objects.oracle import ObjectOracle
 from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
@@ -30,15 +30,22 @@ _PROMISES_ONLY: Changes = ((ObjectOracle.applied, "self._check_sessions(machine)
 
 
 def run(changes: Changes, consensus: str, seed: int) -> Outcome:
-    """Run one seed with `changes` made. After `consensus` may come ", changes", to end replay."""
-    consensus, switches = consensus.partition(",")[0], "," in consensus
+    """Run one seed with `changes` made.
+
+    After `consensus` may come ", changes", to end replay, or ", alarms", for that scenario.
+    """
+    consensus, _, variant = consensus.partition(", ")
     settings = Settings(seed, "lan-3", duration_us=3_000_000, consensus=consensus)
-    module = sys.modules[ObjectScenario.__module__]
+    module = sys.modules[(AlarmScenario if variant == "alarms" else ObjectScenario).__module__]
     if any(isinstance(target, str) for target, _, _ in changes):
         in_files = [(it if isinstance(it, str) else file_of(it), *texts) for it, *texts in changes]
         module, changes = load(module, tuple(in_files)), ()
     with patched(changes):
-        failure = run_once(settings, scenario=module.ObjectScenario(switches=switches)).failure
+        if variant == "alarms":
+            scenario = module.AlarmScenario()
+        else:
+            scenario = module.ObjectScenario(switches=bool(variant))
+        failure = run_once(settings, scenario=scenario).failure
     if failure is None:
         return Outcome(seed)
     return Outcome(seed, frozenset({failure.number}), failure.text)
@@ -142,7 +149,7 @@ MUTANTS = {
         13, CALLER, "self.index = max(self.index, index)", "pass"
     ),
     "a change inside a dict's value is missed": _bug(
-        5, _ReadTrackedDict.__getitem__, "self.touched.add(key)", "pass", "raft, changes"
+        5, KeyedTable.assign, "edits[last] = PAIR + bytes(key_data) + now", "pass", "raft, changes"
     ),
     "a batch takes effect after another one than its leader expects": _bug(
         5, ObjectMachine._apply_batch, "batch.previous != rows.last or ", "", "paxos, changes"
@@ -157,14 +164,23 @@ MUTANTS = {
     "the leader runs a repeated command again": _bug(
         15, JOBS, "stored.get(number)", "None", "raft, changes"
     ),
-    "a reloaded copy lacks the batches in flight": _bug(
+    "a command lacks the batches in flight": _bug(
         5, JOBS, "in self._ahead:", "in ():", "raft, changes"
-    ),
-    "a query's copy does not catch up": _bug(
-        13, Readers._note, "reader.pending.update(edits)", "pass", "raft, changes"
     ),
     "a snapshot of rows shows later batches": _bug(
         5, Rows.apply, "if self._cuts and", "if False and", "raft, changes"
+    ),
+    "an alarm stays after it has rung": _bug(
+        5, JOBS, "self._set_alarms(key, {alarm: None})", "pass", "raft, alarms", ()
+    ),
+    "an alarm rings although a batch in flight has moved it": _bug(
+        15, JOBS, ".due_ms > now_ms:", ".due_ms < 0:", "paxos, alarms", ()
+    ),
+    "an alarm whose command was stopped is lost": _bug(
+        5, JOBS, "{(key, HEAD): encode(later)}", "{(key, HEAD): None}", "raft, alarms", ()
+    ),
+    "a cancelled alarm stays in the schedule": _bug(
+        5, Schedule.replace, "if old:", "if old and new:", "raft, alarms", ()
     ),
 }
 TABLE = Table(MUTANTS, run, 40, Path(__file__).with_suffix(".json"), runs_control=True)

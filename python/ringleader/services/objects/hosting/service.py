@@ -15,6 +15,7 @@ from typing import Any
 
 from ringleader.errors import Unavailable, VersionError
 from ringleader.limits import (
+    IDLE_POLL_PERIOD_S,
     OBJECT_FIRST_CALLS_S,
     OBJECT_LINGER_S_MAX,
     OBJECT_WAITING_LOG_PERIOD_S,
@@ -78,6 +79,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         self.ready = threading.Event()
         self.is_done = self.is_leaving = False
         self.asks_for_replicas: Callable[[], bool] = lambda: False
+        self.clock_offset_ms = 0
+        self._alarm_timers: dict[int, asyncio.TimerHandle] = {}
         self._on_fatal = on_fatal
         self._map: ClusterMap | None = None
         #: Whether the member has had no replica, and still lacks some of those that it will get.
@@ -102,6 +105,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         return ObjectMachine(
             self.catalog,
             may_switch=lambda: level.active >= entries.CHANGES_LEVEL,
+            has_level_7=lambda: level.active >= entries.INDEXES_LEVEL,
             timer=time.perf_counter,
         )
 
@@ -113,6 +117,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         """Offer a new replica to local queries and watches."""
         machine = replica.machine
         assert isinstance(machine, ObjectMachine)
+        assert isinstance(replica, ObjectReplica)
+        replica.clock_offset_ms = self.clock_offset_ms
         machine.on_applied = self.calls.notify
         self.calls.machines[replica.number] = machine
 
@@ -120,6 +126,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         """Forget a replica that has moved to another member, or has failed."""
         if (machine := self.calls.machines.pop(group, None)) is not None:
             status.add_counters(self._dropped, machine)
+        if (timer := self._alarm_timers.pop(group, None)) is not None:
+            timer.cancel()
         self._caught_up.discard(group)
         self._accepted.pop(group, None)
         self.checkpoints.forget(group)
@@ -158,7 +166,9 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         runtime.router.forwarder.read_ms_max = round(1000 * self.catalog.query_s_max)
         self.members = MemberTable(runtime)
         self.workers = Workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)
-        self.make_replica = partial(ObjectReplica, runner=self.workers)
+        self.make_replica = partial(
+            ObjectReplica, runner=self.workers, on_alarm_failed=self._log_failed_alarms
+        )
         if self.watchdog is not None:
             self.watchdog.stop()
         self.watchdog = Watchdog(self.calls.machines, runtime.logger)
@@ -238,6 +248,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         if shard in self._caught_up and not self._fits(shard, machine):
             return True
         self.checkpoints.poll(replica, machine)
+        self._poll_alarms(replica)
         # A new replica must never be sent entries whose class may be gone, or that were overruled.
         index = max(machine.upgraded_index, machine.converted_index, self._accepted.get(shard, 0))
         if not replica.compact_through(index):
@@ -245,7 +256,41 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         if machine.rows is None:
             return machine.version is None or machine.version is not machine.schema.newest
         active = machine.binding.models
-        return any(active.get(kind) is not it[-1] for kind, it in self.catalog.versions.items())
+        return any(
+            kind not in active or active[kind].cls is not models[-1].cls
+            for kind, models in self.catalog.versions.items()
+        )
+
+    def _poll_alarms(self, replica: Replica) -> None:
+        """Have a leader run its due alarms, and set a timer if one is due before the next poll."""
+        assert isinstance(replica, ObjectReplica)
+        replica.clock_offset_ms = self.clock_offset_ms
+        if (timer := self._alarm_timers.pop(replica.number, None)) is not None:
+            timer.cancel()
+        if (wait_s := replica.poll_alarms()) <= 0:
+            self.runtime.wake()
+        elif wait_s < IDLE_POLL_PERIOD_S:
+            timer = self.runtime.loop.call_later(wait_s + 0.001, self._poll_alarms, replica)
+            self._alarm_timers[replica.number] = timer
+
+    def advance_clock(self, offset_ms: int) -> None:
+        """Set the clock of the objects forward, for a test."""
+        ahead_ms = [it.machine.now - it.clock.wall_ms() for it in self.runtime.shards]
+        self.clock_offset_ms = max([self.clock_offset_ms, *ahead_ms]) + offset_ms
+        for replica in self.runtime.shards:
+            self._poll_alarms(replica)
+
+    def has_due_alarms(self) -> bool:
+        """Return whether a local replica still has an alarm whose time has come."""
+        return any(
+            rows.schedule.due(replica.time_ms(), 1)
+            for replica in self.runtime.shards
+            if (machine := self.calls.machines.get(replica.number)) and (rows := machine.rows)
+        )
+
+    def _log_failed_alarms(self, failures: list[str]) -> None:
+        more = f", and {len(failures) - 1} more alarms have failed" if failures[1:] else ""
+        self.runtime.logger.warning(failures[0] + more)
 
     def _fits(self, shard: int, machine: ObjectMachine) -> bool:
         """Return whether the classes fit a replica that has caught up. If not, stop the member."""

@@ -4,6 +4,7 @@
     journal     the class that the scenario replicates, in two versions
     oracle      a model of that class and of the rules of sessions
     scenario    `ObjectScenario`: the callers, and the operator who upgrades and makes checkpoints
+    alarms      `AlarmScenario`, for `--machine alarms`: objects that wake themselves
     user        runs a user's class instead, for `ringleader.replicated.testing.check`
     replay      applies the log of a user's class again in other processes
 

@@ -179,8 +179,9 @@ class NodeReplica(ObjectReplica):
             attempt.resolve(reply)
 
     def do_periodic_work(self) -> None:
-        """Propose the first entry if it is due, and end the requests that waited too long."""
+        """Propose the first entry and the due alarms, and end the requests that waited too long."""
         self.poll()
+        self.poll_alarms()
         self.time_out_commands(5 * self.workload.cluster.election_us / 1e6)
 
 

@@ -77,15 +77,15 @@ class Journal2(Journal):
         return cls(2 * old.count, old.tickets, old.noise)
 
     @command
-    def mark(self, ticket: str, label: str = "") -> tuple[str, int]:
-        """Do the same as `append`, and set the label."""
+    def mark(self, coupon: str, label: str = "") -> tuple[str, int]:  # type: ignore[override]
+        """Do the same as `append`, and set the label. No earlier caller knows these parameters."""
         self.label = label
-        return ticket, self._write(ticket)
+        return coupon, self._write(coupon)
 
 
 @dataclass
 class MirroredJournal(Journal):
-    """A journal that repeats its tickets inside a dict, where only tracking can find the change."""
+    """A journal that repeats its tickets inside a dict, whose values are changed in place."""
 
     mirror: dict[str, list[str]] = field(default_factory=lambda: {"tickets": []})
 

@@ -25,6 +25,7 @@ from ringleader.services.objects import entries, results
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.rows import RowView
 from ringleader.sim.scenarios.objects.journal import KEPT
 from ringleader.sim.world import World
 
@@ -251,7 +252,10 @@ class ObjectOracle:
         objects = machine.objects
         if machine.rows is not None:
             version, stored = machine.binding.models[""], machine.rows.tables.get("", {})
-            objects = {name: LiveCopy(version, rows).instance for name, rows in stored.items()}
+            objects = {
+                name: LiveCopy(version, name, RowView(rows)).instance()
+                for name, rows in stored.items()
+            }
         found = {name: (it.count, it.tickets) for name, it in objects.items() if it.count}
         mirrored = {
             name: (it.count, it.mirror["tickets"] if hasattr(it, "mirror") else it.tickets)

@@ -21,11 +21,12 @@ from ringleader.errors import (
     SnapshotRefused,
     StateError,
 )
+from ringleader.services.objects import results
 from ringleader.services.objects.caller import Call
-from ringleader.services.objects.codec import Misfit
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.machine import ObjectMachine
-from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.models import Catalog, Model
+from ringleader.services.objects.rows import RowView
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
 from ringleader.sim import profiles
@@ -54,10 +55,6 @@ _QUERY_ADVICE: Final = (
 _FLAW_ADVICE: Final = (
     "A member that restarts from a snapshot would differ from the others. Store exactly the "
     "annotated types, declare every attribute as a field, and copy a value that goes to two places."
-)
-_UNNOTICED_ADVICE: Final = (
-    "That change would be lost. Change a dict through its own methods, and not as in "
-    "`dict.update(self.items, ...)`. Replace a frozen value instead of forcing a change on it."
 )
 _RESTORE_ADVICE: Final = "  - Make restore() bring back all state that the commands use."
 
@@ -157,7 +154,6 @@ class ClassRun(ABC):
         self._run_until(lambda: bool(answered))
         if method.is_command:
             self.commands += 1
-            self._check_command()
             self._check_other_queries()
         try:
             answered[0].result()
@@ -168,11 +164,12 @@ class ClassRun(ABC):
                 raise Stopped from None
             self.raised = error
             self.failures += method.is_command
-            if changed := _difference(before, self._state()):
+            if not method.is_atomic and (changed := _difference(before, self._state())):
                 self.warnings.setdefault(
                     method.name,
                     f"{text} raises {type(error).__name__} after it changed {changed}. The change "
-                    "remains, so check the arguments before you change anything.",
+                    "remains, so check the arguments before you change anything, or use "
+                    "`@command(atomic=True)`.",
                 )
         return answered[0].reply
 
@@ -200,9 +197,6 @@ class ClassRun(ABC):
     @abstractmethod
     def _check_query(self, method: Signature, arguments: bytes, text: str) -> None:
         """Run a query, and report it if it changes the object."""
-
-    def _check_command(self) -> None:  # noqa: B027
-        """Check what the last command has left on its leader."""
 
     def _check_other_queries(self) -> None:
         """Check each query that needs no arguments, because the steps may never call it."""
@@ -240,28 +234,33 @@ class ClassRun(ABC):
 class ChangesRun(ClassRun):
     """A run in which the leader runs the commands, and the log holds what they have changed."""
 
-    def _loaded(self) -> LiveCopy:
-        """Return a new copy of the reference machine's object."""
+    def _view(self) -> RowView | None:
+        """Return the rows of the reference machine's object."""
         rows = self._reference.rows
-        return LiveCopy(self.catalog.versions[""][-1], None if rows is None else rows.get("", ""))
+        found = None if rows is None else rows.get("", "")
+        return None if found is None else RowView(found)
 
     def learn(self, index: int, payload: bytes) -> None:
         """Apply a committed entry to the reference machine and check it, unless that was done."""
         if index not in self._observed:
             self.log.append(LoggedBatch(index, payload, self.call))
             apply_entry(self._reference, index, payload)
-            copy = self._loaded()
-            self._observed[index] = _fields_of(copy)
-            self._check_invariant(copy.instance)
+            model = self.catalog.versions[""][-1]
+            instance = LiveCopy(model, "", self._view()).instance()
+            self._observed[index] = _fields_of(model, instance)
+            self._check_invariant(instance)
 
     def _check_query(self, method: Signature, arguments: bytes, text: str) -> None:
-        copy = self._loaded()
-        copy.invoke("", method, arguments)
-        try:
-            copy.model.check_attributes(copy.instance)
-            changed = _difference(self._state(), _fields_of(copy))
-        except Misfit:
-            changed = "its object"
+        model, view = self.catalog.versions[""][-1], self._view() or RowView({})
+        copy = LiveCopy(model, "", view, True)
+        copy.saves_queries = True
+        result, edits = copy.call(method, arguments)
+        if edits is None:
+            changed = "its object" * isinstance(results.exception(result, {}), StateError)
+        else:
+            view.edits = edits
+            after = _fields_of(model, LiveCopy(model, "", view).instance())
+            changed = _difference(self._state(), after)
         if changed:
             self.warnings.setdefault(
                 method.name,
@@ -269,27 +268,13 @@ class ChangesRun(ClassRun):
                 "with @command if it should last.",
             )
 
-    def _check_command(self) -> None:
-        """Compare all of the leader's live copy with the rows, so that no change is missed."""
-        workload, rows = self._caller.workload, self._reference.rows
-        for node in workload.cluster.nodes.values():
-            draft = workload.replicas[node.id].draft if node.up else None
-            copy = None if draft is None else draft.copies.get(("", ""))
-            if draft is None or copy is None or rows is None or draft.last != rows.last:
-                continue
-            if not draft.ahead and (changed := _difference(self._state(), _fields_of(copy))):
-                self.finding = f"{self.call} changes {changed} unnoticed.\n{_UNNOTICED_ADVICE}"
-                raise Stopped
-            copy.undo()  # reading has marked the keys of its dicts
 
-
-def _fields_of(copy: LiveCopy) -> dict[str, Observed]:
+def _fields_of(model: Model, instance: Any) -> dict[str, Observed]:
     """Return the whole encoding of each field, by the names that messages use for them."""
-    model = copy.model
     label = "the value of {}" if model.is_custom else "the field `{}`"
     return {
         label.format(slot.name): Observed(encode(slot.codec.dump(value, None)), "")
-        for slot, value in zip(model.slots, model.state(copy.instance), strict=True)
+        for slot, value in zip(model.slots, model.state(instance), strict=True)
     }
 
 
@@ -331,7 +316,7 @@ class ReplayRun(ClassRun):
 
     def compare(self, machine: ObjectMachine, index: int, payload: bytes, replies: Any) -> None:
         """Report a problem if a node's machine differs from the reference after an entry."""
-        results = observe_results(machine, payload, replies)
+        outcome = observe_results(machine, payload, replies)
         call = next(it.call for it in reversed(self.log) if it.log_index == index)
         try:
             state = observe(machine)
@@ -340,7 +325,7 @@ class ReplayRun(ClassRun):
             return
         expected = {f"{what} after": it for what, it in self._observed[index].items()}
         observed = {f"{what} after": it for what, it in state.items()}
-        expected["the result of"], observed["the result of"] = self._results[index], results
+        expected["the result of"], observed["the result of"] = self._results[index], outcome
         if what := _difference(expected, observed):
             first, other = excerpts(repr(expected[what]), repr(observed[what]))
             lines = [f"two replicas disagree on {what} {call}:", f"  {first}", f"  {other}"]
@@ -362,7 +347,11 @@ class _ComparedMachine(NodeMachine):
     """A node's machine that is compared with the reference machine after every entry."""
 
     def __init__(self, run: ClassRun, cluster: World, node: NodeId) -> None:
-        super().__init__(cluster, node, ObjectMachine(run.catalog, may_switch=lambda: True))
+        super().__init__(
+            cluster,
+            node,
+            ObjectMachine(run.catalog, may_switch=lambda: True, has_level_7=lambda: True),
+        )
         self.run = run
 
     def apply_batch(self, index: int, payload: bytes) -> Any:

@@ -1,0 +1,89 @@
+"""Lets a command ask for a later command of its object.
+
+An alarm is a row that is stored with the other changes of the command that sets it. The leader
+deletes that row in the batch that holds the changes of the alarm's command (`jobs.py`). A batch
+takes effect whole or not at all, so the alarm takes effect exactly once.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from datetime import datetime
+from typing import Any, Final, ParamSpec
+
+from ringleader.errors import ArgumentError, MisuseError
+from ringleader.services.objects.context import current
+from ringleader.services.objects.decorators import PlainMethod
+from ringleader.services.objects.methods import check_key
+from ringleader.services.objects.rows import Alarm
+from ringleader.services.objects.values import encode
+
+P = ParamSpec("P")
+
+_TIME_S_MAX: Final = 2**52 // 1000
+
+
+def set_alarm(
+    key: str, at: float | datetime, command: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs
+) -> None:
+    """Have a command of this object run once, at a later time. Only a command may call this.
+
+        set_alarm(f"job {job_id}", now() + 30, self.release, job_id)
+
+    The alarm is stored with the other changes of the running command, and takes effect exactly
+    once, whichever member leads by then. On an ordinary instance, as in a unit test, this checks
+    its arguments and does nothing.
+
+    Args:
+        key: names the alarm within its object. An alarm that waits under this key is replaced.
+        at: the earliest time, in seconds since 1970 as `now()` gives them, or with a time zone.
+        command: a command of `self`, which gets the further arguments. Its result is discarded.
+
+    Raises:
+        ArgumentError, LimitError: the key, the time or the command's arguments are invalid.
+        MisuseError: a query or an upgrade has called this, or the class is replayed.
+    """
+    check_key(key, "the key of an alarm")
+    if isinstance(at, datetime) and at.utcoffset() is not None:
+        at = at.timestamp()
+    if isinstance(at, bool) or not isinstance(at, int | float) or not abs(at) < _TIME_S_MAX:
+        raise ArgumentError(
+            f"the time of an alarm must be seconds since 1970, or a datetime with a time zone, not "
+            f"{at!r:.60}"
+        )
+    if not isinstance(command, PlainMethod) or not command.is_command:
+        raise ArgumentError(f"an alarm runs a command such as `self.expire`, not {command!r:.60}")
+    if (copy := _running_copy()) is not None:
+        found = [it for it in copy.model.coded if it.function is command.function and it.is_command]
+        if not found or not copy.is_instance(command.instance):
+            raise ArgumentError("an alarm can run only a command of `self`")
+        due_ms = max(0, math.ceil(round(at * 1000, 3)))
+        _note(copy, key, encode(Alarm(due_ms, found[0].call_text, found[0].pack(args, kwargs))))
+
+
+def cancel_alarm(key: str, /) -> None:
+    """Cancel the alarm of this object that waits under a key, if any. Only a command may call this.
+
+    Raises:
+        ArgumentError, LimitError: the key is invalid.
+        MisuseError: a query or an upgrade has called this, or the class is replayed.
+    """
+    check_key(key, "the key of an alarm")
+    if (copy := _running_copy()) is not None:
+        _note(copy, key, None)
+
+
+def _note(copy: Any, key: str, alarm: bytes | None) -> None:
+    if copy.alarms is None:
+        copy.alarms = {}
+    copy.alarms[key] = alarm
+
+
+def _running_copy() -> Any:
+    """Return the live copy of the running command, or None outside a replicated method."""
+    if current.copy is None and current.name is not None:
+        raise MisuseError(
+            "only a command can set or cancel an alarm, and only while its class is not replayed"
+        )
+    return current.copy

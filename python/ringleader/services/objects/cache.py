@@ -1,0 +1,108 @@
+"""Keeps decoded pages from one call to the next, where a call needs all pages of a table.
+
+That is so for a list, and for the keys of a dict or set without an index. Only immutable values are
+kept, and each page is compared with the stored bytes before it is used. So the cache need not be
+told of changes, and nothing that a method does to it can reach another call.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Hashable
+from itertools import chain
+from operator import is_
+from typing import Any
+
+from ringleader.limits import OBJECT_CACHED_PAGES_MAX
+
+
+def is_same(one: list[Any], other: list[Any]) -> bool:
+    """Return whether two lists hold the very same objects."""
+    return len(one) == len(other) and all(map(is_, one, other))
+
+
+class Decoded:
+    """The decoded pages of one table. One call at a time may use it.
+
+    Attributes:
+        is_whole: False while it is being changed, and so also if that was interrupted.
+    """
+
+    __slots__ = ("_contents", "_inside", "_items", "_numbers", "is_whole", "pages")
+
+    def __init__(self) -> None:
+        self.pages: dict[int, bytes] = {}
+        self.is_whole = True
+        self._contents: dict[int, Any] = {}
+        self._numbers: dict[Any, int] = {}
+        self._items: list[Any] = []
+        self._inside: list[Any] = []
+
+    def _stale(self, pages: dict[int, bytes]) -> tuple[list[Any], list[int]]:
+        """Drop the pages that differ from these. Return their contents, and the ids to decode."""
+        self.is_whole = False
+        old, self.pages = self.pages, pages
+        if old == pages:
+            return [], []
+        dropped = [self._contents.pop(id) for id, data in old.items() if pages.get(id) != data]
+        return dropped, [*pages.keys() - self._contents.keys()]
+
+    def numbers_in(
+        self, pages: dict[int, bytes], keys_in: Callable[[bytes], dict[Any, int]]
+    ) -> dict[Any, int]:
+        """Return the number of each key in these pages."""
+        dropped, missing = self._stale(pages)
+        for key in chain.from_iterable(dropped):
+            del self._numbers[key]
+        for id in missing:
+            numbers = keys_in(pages[id])
+            self._contents[id] = tuple(numbers)
+            self._numbers.update(numbers)
+        self.is_whole = True
+        return self._numbers
+
+    def items_in(
+        self,
+        pages: dict[int, bytes],
+        items_in: Callable[[bytes], list[Any]],
+        inside: Callable[[list[Any]], list[Any]] | None,
+    ) -> tuple[list[Any], list[Any]]:
+        """Return the items in these pages, and what `inside` finds in them."""
+        if inside is not None and not is_same(inside(self._items), self._inside):
+            self.pages, self._contents = {}, {}  # an earlier call has forced a change on a record
+        dropped, missing = self._stale(pages)
+        if dropped or missing:
+            self._contents.update({id: tuple(items_in(pages[id])) for id in missing})
+            self._items = [*chain.from_iterable(map(self._contents.__getitem__, pages))]
+            self._inside = [] if inside is None else inside(self._items)
+        self.is_whole = True
+        return self._items, self._inside
+
+
+class PageCache:
+    """The decoded pages of one replica, of which the least recently used are dropped."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._tables: dict[Hashable, list[Decoded]] = {}
+        self._page_count = 0
+
+    def take(self, key: Hashable) -> Decoded:
+        """Return the pages of a table, which no other call gets until they are given back."""
+        with self._lock:
+            if not (spare := self._tables.get(key)):
+                return Decoded()
+            self._page_count -= len((found := spare.pop()).pages)
+            if not spare:
+                del self._tables[key]
+            return found
+
+    def give_back(self, key: Hashable, decoded: Decoded) -> None:
+        """Keep the pages of a table for the next call."""
+        with self._lock:
+            spare = self._tables.pop(key, [])
+            self._page_count += len(decoded.pages)
+            while self._tables and self._page_count > OBJECT_CACHED_PAGES_MAX:
+                oldest = self._tables.pop(next(iter(self._tables)))
+                self._page_count -= sum(len(each.pages) for each in oldest)
+            self._tables[key] = [*spare, decoded]
