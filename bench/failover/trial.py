@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import combinations, pairwise
 from pathlib import Path
 
@@ -112,11 +113,16 @@ def run(
     def idle(now: float) -> list[str]:
         return [each.name for each in applications if not _works(each.progress(), now)]
 
-    def is_calm() -> bool:
-        for each in applications:
+    def have_begun(some: Sequence[Application]) -> bool:
+        for each in some:
             each.keep_worker()
-        if logs := [log for each in applications for log in each.exited()]:
+        if logs := [log for each in some for log in each.exited()]:
             raise RuntimeError(f"A client has exited: {Path(logs[0]).read_text('utf-8')}")
+        return all(all(each.progress()) for each in some)
+
+    def is_calm() -> bool:
+        if not have_begun(applications):
+            return False
         if names := idle(time.time()):
             raise TimeoutError(f"{', '.join(names)} made no progress")
         return system.is_led_as_planned()
@@ -132,7 +138,9 @@ def run(
         for name in clients:
             settings = system.hosts(name), system.files, system.password
             applications.append(Application(name, directory / f"client-{name}", *settings))
-        for each in applications:
+        for number, each in enumerate(applications):
+            # If all started at once, some handshakes would time out, and those clients would leave.
+            wait_until(partial(have_begun, applications[: max(0, number - 1)]), "the clients begin")
             stack.enter_context(closing(each)).start(wan.namespace(MACHINE))
         wait_until(is_calm, "all clients work, and the leaders are in place", 120, step=0.25)
 
