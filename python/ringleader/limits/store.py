@@ -127,6 +127,8 @@ CLIENT_KEEPALIVE_SECONDS: Final = 300
 CLIENT_WARNING_SECONDS: Final = 60
 #: Shortest time for which a peer must not answer before Sentinel's subscribers are told.
 SENTINEL_DOWN_S_MIN: Final = 1.0
+#: A connection counts as that of a client of Sentinel if its host was sent here this recently.
+SENTINEL_CONNECT_S_MAX: Final = 3.0
 #: The hosts of which a node remembers that they use Sentinel.
 SENTINEL_HOSTS_MAX: Final = 2**14
 #: Time that a client has for a TLS handshake.

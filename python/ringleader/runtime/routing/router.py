@@ -504,6 +504,14 @@ class Router:
         """Answer each command that has arrived by now with an error, if it is due to be sent."""
         self._given_up_s = self.clock.now_s() + self.timeout_s
 
+    def expire_abandoned(self) -> None:
+        """Let the parked commands of closed connections time out now, so that none is sent."""
+        now_s = self.clock.now_s()
+        for commands in self._parked.values():
+            for pending in commands:
+                if pending.origin.is_closed:
+                    pending.deadline_s = now_s
+
     @property
     def needs_ticks(self) -> bool:
         """Whether any command, split or watcher waits for something that `tick` checks."""

@@ -164,9 +164,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             host=runtime.host,
         )
         self._cut_off_clients = CutOffClients(
-            self.server.state.sentinel,
             runtime.reachability.is_cut_off,
             self.server.connections,
+            runtime.router.expire_abandoned,
             runtime.loop.call_soon,
             runtime.logger.warning,
         )

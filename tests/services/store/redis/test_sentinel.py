@@ -9,7 +9,10 @@ from typing import Any
 import pytest
 from services.store.redis.conversation import Talk, replies_in
 from services.store.redis.fake_router import FakeRouter
+from services.store.redis.nodes import Client, Cluster
+from services.store.redis.test_turn import Crowd
 
+from ringleader.limits import SENTINEL_CONNECT_S_MAX
 from ringleader.runtime.base.users import User
 from ringleader.runtime.config.password import hashed
 from ringleader.services.store.redis import failover
@@ -93,11 +96,54 @@ def test_a_client_that_asks_no_other_sentinel_gets_each_other_node(talk: Talk) -
     assert [talk.line(ASK) for _ in range(3)] == [THIRD, None, THIRD]
 
 
+def test_a_node_in_a_minority_names_no_node_of_that_minority(talk: Talk) -> None:
+    talk.router.cut_off.add(0)
+    first, second, third = talk.router.nodes()
+    far = [replace(third, name=f"us-{number}", alive=False) for number in range(3)]
+    talk.router.nodes = lambda: (first, second, *far)  # type: ignore[method-assign]
+    assert [talk.line(ASK) for _ in range(4)] == [None, THIRD, None, THIRD]
+
+
+def test_only_a_connection_that_follows_an_answer_uses_sentinel() -> None:
+    crowd, now_s = Crowd(), 0.0
+    crowd.server.state.sentinel._clock_s = lambda: now_s
+    before = crowd.client()
+    for question in (ASK, "SENTINEL MASTER demo", "SENTINEL MASTERS"):
+        assert not crowd.client().connection.uses_sentinel
+        before.send(question.encode() + b"\r\n")
+        assert crowd.client().connection.uses_sentinel
+        now_s += SENTINEL_CONNECT_S_MAX + 1
+    assert not before.connection.uses_sentinel
+
+
+def test_a_client_that_was_sent_elsewhere_is_not_expected(talk: Talk) -> None:
+    talk.router.cut_off.add(0)
+    other(talk, ASK, ASK, f"{ASK}-db3", "SENTINEL MASTERS", host="a")
+    assert not talk.state.sentinel.expects("a:1")
+
+
+@pytest.mark.parametrize("write", ["SET X old", "EVAL return(redis.call('SET',KEYS[1],'old')) 1 X"])
+def test_the_waiting_write_of_a_client_that_was_sent_away_is_never_sent(write: str) -> None:
+    cluster = Cluster()
+    cluster.ask(write, "c")
+    cluster.cut("c")
+    cluster.tick(100)
+    gone, stays = Client(cluster, "c").send(write), Client(cluster, "c").send("SET Y kept")
+    cluster.tick(2)
+    gone.session.close()
+    cluster["c"].router.expire_abandoned()
+    assert cluster.ask("SET X new", "a") == [b"OK"]
+    cluster.cuts.clear()
+    assert stays.replies() == [b"OK"]
+    cluster.tick(100)
+    assert cluster.ask("GET X;GET Y", "a") == [b"new", b"kept"]
+
+
 def test_the_hosts_of_clients_are_bounded(talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(failover, "SENTINEL_HOSTS_MAX", 2)
     for host in "abac":
         other(talk, ASK, host=host)
-    assert [talk.state.sentinel.has_client(f"{it}:1") for it in "abc"] == [True, False, True]
+    assert [talk.state.sentinel.expects(f"{it}:1") for it in "abc"] == [True, False, True]
 
 
 def test_it_needs_a_login_but_no_dangerous_right_and_no_channel(talk: Talk) -> None:
@@ -140,6 +186,7 @@ class TestEvents:
         assert self.poll(talk, 10, "eu-2") == [b"demo-db3" + self.SWITCH]
 
     def test_nobody_else_can_publish_one(self, talk: Talk) -> None:
+        assert talk.line("PUBLISH failover-end x") == 0, "no client subscribes to it by name"
         talk.line("SUBSCRIBE +switch-master")
         assert "reserved" in other(talk).line("PUBLISH +switch-master x")
         script = "return redis.call('PUBLISH', '+switch-master', 'x')"
@@ -151,8 +198,10 @@ class TestEvents:
 
 class TestCutOff:
     def connect(self, talk: Talk, *lines: str, host: str = "10.9.9.9") -> Any:
+        uses_sentinel = talk.state.sentinel.expects(f"{host}:1")
         session = other(talk, *lines, host=host).session
         made = SimpleNamespace(session=session, abort=session.close, end=session.end)
+        made.uses_sentinel = uses_sentinel
         self.connections[session.id] = made
         return session
 
@@ -166,10 +215,14 @@ class TestCutOff:
         monkeypatch.setattr(failover, "CLIENTS_CHECKED_PER_TURN", 2)
         self.connections: dict[int, Any] = {}
         self.calls: list[Any] = []
+        #: For each call of `expire_abandoned`, the number of sessions that were closed by then.
+        self.expired: list[int] = []
         self.clients = CutOffClients(
-            talk.state.sentinel,
             talk.router.cut_off.__contains__,
             self.connections,
+            lambda: self.expired.append(
+                sum(it.session.origin.is_closed for it in self.connections.values())
+            ),
             self.calls.append,
             lambda event, **fields: None,
         )
@@ -191,22 +244,35 @@ class TestCutOff:
         self, talk: Talk
     ) -> None:
         self.poll()
-        plain, moving = self.connect(talk, "INCR a"), self.connect(talk, ASK, "INCR b", host="b")
+        plain = self.connect(talk, "INCR a")
+        other(talk, ASK)
+        moving = self.connect(talk, "INCR b")
         talk.router.cut_off.add(0)
         self.poll()
         assert (plain.is_finished, moving.is_finished) == (False, True)
+        assert self.expired == [1]
         talk.router.commit()
         plain.drain()
         assert (replies_in(plain.take()), plain.is_finished) == ([1], True)
 
     def test_of_later_clients_only_those_of_sentinel_are_sent_away(self, talk: Talk) -> None:
         self.poll()
+        other(talk, ASK, host="b")
         talk.router.cut_off.add(0)
         self.poll()
         kept = [self.connect(talk, "GET a", "INCR a"), self.connect(talk, ASK, host="b")]
         closed = [self.connect(talk, it, host="b") for it in ("INCR a", "SUBSCRIBE news")]
         self.poll()
         assert [it.closing for it in kept + closed] == [False, False, True, True]
+
+    def test_no_client_is_sent_away_again_by_the_node_that_calls_it_back(self, talk: Talk) -> None:
+        self.poll()
+        talk.router.cut_off.add(3)
+        self.poll()
+        assert other(talk).line(ASK) == OWN
+        session = self.connect(talk, "SELECT 3", "INCR a")
+        self.poll()
+        assert not session.closing
 
     def test_a_start_without_a_leader_sends_nobody_away(self, talk: Talk) -> None:
         talk.router.cut_off.add(0)

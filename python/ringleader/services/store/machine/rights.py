@@ -46,8 +46,8 @@ _ALWAYS: Final = frozenset(("auth", "hello", "quit", "reset"))
 #: them. Only the node publishes there, and every user may subscribe.
 SENTINEL_EVENTS: Final = frozenset(
     b"+switch-master +sdown -sdown +odown -odown +slave +sentinel +reset-master +elected-leader "
-    b"+role-change +convert-to-slave +slave-reconf-done +replica-reconf-done failover-end "
-    b"failover-end-for-timeout fix-slave-config switch-master [-+]sdown [-+]odown".split()
+    b"+role-change +convert-to-slave +slave-reconf-done +replica-reconf-done switch-master "
+    b"[-+]sdown [-+]odown".split()
 )
 _SPECIAL: Final = frozenset(b"*?[\\")
 

@@ -33,6 +33,11 @@ class NodeView:
         return self.alive and not self.is_silent
 
 
+def has_majority(nodes: tuple[NodeView, ...]) -> bool:
+    """Return whether most of these nodes answer."""
+    return 2 * sum(node.answers for node in nodes) > len(nodes)
+
+
 @dataclass(frozen=True, slots=True)
 class ShardView:
     """Describes a shard for CLUSTER commands: its slots, leader, replicas and term.

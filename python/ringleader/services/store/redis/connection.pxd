@@ -25,6 +25,7 @@ cdef class WriteBatch:
 @cython.final
 cdef class RedisConnection:
     cdef public RedisSession session
+    cdef public bint uses_sentinel
     cdef public object _transport
     cdef object _server
     cdef object _state

@@ -95,6 +95,7 @@ class RedisConnection:
         "_waits",
         "_writes",
         "session",
+        "uses_sentinel",
     )
 
     def __init__(self, server: ConnectionOwner) -> None:
@@ -120,6 +121,8 @@ class RedisConnection:
         self._stalled_bytes = -1
         self._stalled_s = 0.0
         self.session: RedisSession | None = None
+        #: True if the client seems to have found this node by Sentinel (`failover.py`).
+        self.uses_sentinel = False
 
     # --- called by the event loop ---------------------------------------------------------------
 
@@ -149,6 +152,7 @@ class RedisConnection:
             _address(sock.get_extra_info("sockname")),
         )
         self.session = session
+        self.uses_sentinel = state.sentinel.expects(session.address)
         state.sessions[session.id] = session
         server.connections[session.id] = self
 

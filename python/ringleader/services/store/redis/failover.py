@@ -17,18 +17,24 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Mapping
-from typing import Protocol, final
+from typing import Protocol, TypeVar, final
 
-from ringleader.limits import CLIENTS_CHECKED_PER_TURN, SENTINEL_DOWN_S_MIN, SENTINEL_HOSTS_MAX
+from ringleader.limits import (
+    CLIENTS_CHECKED_PER_TURN,
+    SENTINEL_CONNECT_S_MAX,
+    SENTINEL_DOWN_S_MIN,
+    SENTINEL_HOSTS_MAX,
+)
 from ringleader.runtime.groups.routing import CommandRouter
-from ringleader.services.store.redis.cluster_info import ClusterInfo, NodeView
+from ringleader.services.store.redis.cluster_info import ClusterInfo, NodeView, has_majority
 from ringleader.services.store.redis.pubsub import PubSub, Subscriber
+
+_T = TypeVar("_T")
 
 
 class Session(Protocol):
     """The part of a `RedisSession` that decides whether its client is sent away."""
 
-    address: str
     database: int
     id: int
     is_readonly: bool
@@ -45,6 +51,8 @@ class Session(Protocol):
 
 class Connection(Protocol):
     """The part of a `RedisConnection` that sends a client away."""
+
+    uses_sentinel: bool
 
     @property
     def session(self) -> Session | None:
@@ -75,13 +83,21 @@ class Peers(Protocol):
 class Sentinel:
     """Names the master of each service, and tells subscribers when a master has gone."""
 
-    def __init__(self, cluster: ClusterInfo, router: CommandRouter, pubsub: PubSub) -> None:
+    def __init__(
+        self,
+        cluster: ClusterInfo,
+        router: CommandRouter,
+        pubsub: PubSub,
+        clock_s: Callable[[], float],
+    ) -> None:
         self._cluster = cluster
         self._router = router
         self._pubsub = pubsub
-        #: The hosts that have asked for a master, the latest last, each with the number of times
-        #: in a row that this node was none.
-        self._hosts: dict[str, int] = {}
+        self._clock_s = clock_s
+        #: For each host: when this node last told it that it is the master of database 0, and how
+        #: many times in a row it has been none. The latest host comes last.
+        self._named_s: dict[str, float] = {}
+        self._refusals: dict[str, int] = {}
         #: For each peer that has answered: since when it no longer does, or infinity.
         self._silent_s: dict[str, float] = {}
 
@@ -105,17 +121,18 @@ class Sentinel:
         """Return the other nodes."""
         return [it for it in self._cluster.nodes() if it.name != self._cluster.name]
 
-    def note_client(self, address: str, refusals: int = 0) -> None:
-        """Remember that a client at this address uses Sentinel."""
-        host = _host(address)
-        self._hosts.pop(host, None)
-        self._hosts[host] = refusals
-        if len(self._hosts) > SENTINEL_HOSTS_MAX:
-            del self._hosts[next(iter(self._hosts))]
+    def names_itself(self, database: int, address: str) -> bool:
+        """Return whether this node is the master of a database, for the client at an address."""
+        is_master = not self._cluster.why_unready(database)
+        if is_master and database == 0:
+            _remember(self._named_s, _host(address), self._clock_s())
+        return is_master
 
-    def has_client(self, address: str) -> bool:
-        """Return whether a client on the host of this address has asked for a master."""
-        return _host(address) in self._hosts
+    def expects(self, address: str) -> bool:
+        """Return whether a new connection counts as that of a client of Sentinel, because its host
+        has just been sent here. Such a client asks before each connection, on another one."""
+        named_s = self._named_s.get(_host(address), -math.inf)
+        return abs(self._clock_s() - named_s) <= SENTINEL_CONNECT_S_MAX
 
     def master(self, database: int, address: str) -> NodeView | None:
         """Return the master of a database for the client at an address, or None if it should ask
@@ -123,14 +140,15 @@ class Sentinel:
 
         Lettuce asks only the first sentinel that accepts its connection. So a host that comes back
         after None gets another node, each in turn, although this node may not know which are up.
+        A node in a minority names those that it does not hear, because the rest are cut off too.
         """
-        if not self._cluster.why_unready(database):
-            self.note_client(address)
+        host = _host(address)
+        refusals = self._refusals.pop(host, 0)
+        if self.names_itself(database, address):
             return self.own()
-        refusals = self._hosts.get(_host(address), 0)
-        self.note_client(address, refusals + 1)
-        others = self.others()
-        others = [it for it in others if it.answers] or others
+        _remember(self._refusals, host, refusals + 1)
+        is_in_majority = has_majority(self._cluster.nodes())
+        others = [it for it in self.others() if it.answers == is_in_majority]
         return others[refusals // 2 % len(others)] if refusals % 2 and others else None
 
     def poll(self, peers: Peers, now_s: float) -> None:
@@ -164,28 +182,30 @@ class CutOffClients:
 
     1. A connection that was open when the node was cut off is closed. In database 0, its commands
        in flight are answered first, because a client that repeats them could apply them twice.
-    2. A client on a host that uses Sentinel can go elsewhere. So it is closed at once, and also if
-       it connects later and waits for something.
+    2. A client of Sentinel can go elsewhere, so it is closed at once. If it arrives later, it is
+       closed when it waits for something, unless the node would name itself as the master again.
     3. Other clients that connect later have no other address. Their commands wait for a leader.
     4. READONLY connections stay, and so do the subscribers of Sentinel's events.
 
     Args:
         connections: the open connections, by the ids of their sessions, which only grow.
+        expire_abandoned: keeps the waiting commands of closed connections from being sent. Their
+            clients repeat them elsewhere, and go on to newer writes.
         call_soon: calls a function in the next iteration of the event loop.
         log: writes an event and its fields to the node's log.
     """
 
     def __init__(
         self,
-        sentinel: Sentinel,
         is_cut_off: Callable[[int], bool],
         connections: Mapping[int, Connection],
+        expire_abandoned: Callable[[], None],
         call_soon: Callable[[Callable[[], None]], object],
         log: Callable[..., object],
     ) -> None:
-        self._sentinel = sentinel
         self._is_cut_off = is_cut_off
         self._connections = connections
+        self._expire_abandoned = expire_abandoned
         self._call_soon = call_soon
         self._log = log
         #: For each database from which the node is cut off: the id of the last session before that.
@@ -195,7 +215,7 @@ class CutOffClients:
         self._rest: deque[Connection] = deque()
 
     def poll(self, databases: tuple[int, ...]) -> None:
-        """Begin to look at all connections, if the node is cut off from any of these databases."""
+        """Begin to look at all connections, if a rule may apply in one of these databases."""
         before, self._known = self._last_ids, databases
         self._last_ids = {
             it: before[it] if it in before else max(self._connections, default=0)
@@ -205,9 +225,11 @@ class CutOffClients:
         if begun := sorted(self._last_ids.keys() - before.keys()):
             event = "closing clients, because this node reaches no leader of their database"
             self._log(event, databases=",".join(map(str, begun)))
-        if self._last_ids and not self._rest:
-            self._rest.extend(self._connections.values())
-            self._close_some()
+        is_looking = bool(self._rest)
+        if begun or (0 in self._last_ids and not is_looking):
+            self._rest = deque(self._connections.values())
+            if not is_looking:
+                self._close_some()
 
     def _close_some(self) -> None:
         """Look at the next few connections, and leave the others to the next turn."""
@@ -215,6 +237,8 @@ class CutOffClients:
             self._close(self._rest.popleft())
         if self._rest:
             self._call_soon(self._close_some)
+        elif self._last_ids:
+            self._expire_abandoned()
 
     def _close(self, connection: Connection) -> None:
         """Close a connection if the rules say so."""
@@ -225,14 +249,22 @@ class CutOffClients:
         subscriber = session.subscriber
         if last_id is None or (subscriber is not None and subscriber.has_only_events):
             return
-        is_old = session.id <= last_id
-        if self._sentinel.has_client(session.address):
-            if is_old or subscriber is not None or session.unanswered_count:
+        if session.id > last_id:
+            is_waiting = subscriber is not None or session.unanswered_count
+            if connection.uses_sentinel and is_waiting and 0 in self._last_ids:
                 connection.abort()
-        elif is_old and (session.database or session.blocker is not None):
+        elif connection.uses_sentinel or session.database or session.blocker is not None:
             connection.abort()
-        elif is_old:
+        else:
             connection.end()
+
+
+def _remember(hosts: dict[str, _T], host: str, value: _T) -> None:
+    """Store a host's value as the latest, and forget the oldest host if there are too many."""
+    hosts.pop(host, None)
+    hosts[host] = value
+    if len(hosts) > SENTINEL_HOSTS_MAX:
+        del hosts[next(iter(hosts))]
 
 
 def _host(address: str) -> str:

@@ -122,7 +122,7 @@ class ServerState(Generic[S]):
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
         self.pubsub = PubSub()
-        self.sentinel = Sentinel(cluster, router, self.pubsub)
+        self.sentinel = Sentinel(cluster, router, self.pubsub, clock_s)
         self.blocking = BlockedCommands(router, cluster.name, warn)
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router)

@@ -28,7 +28,7 @@ from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL
-from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology
+from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology, has_majority
 from ringleader.services.store.redis.commands.connection import integer
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Subcommands, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
@@ -95,7 +95,7 @@ def _topology_for(session: RedisSession) -> Topology:
     """
     cluster = session.state.cluster
     topology = cluster.topology()
-    is_minority = 2 * sum(node.answers for node in topology.nodes) <= len(topology.nodes)
+    is_minority = not has_majority(topology.nodes)
     if is_minority and not session.is_readonly and (why := cluster.why_unready(0)):
         raise CommandError(f"CLUSTERDOWN this node is not ready, so ask another one: {why[0]}")
     return topology

@@ -85,11 +85,10 @@ def master(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
 
 def masters(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run SENTINEL MASTERS: describe this node as the master of each service, up or down."""
-    sentinel, cluster = session.state.sentinel, session.state.cluster
-    sentinel.note_client(session.address)
+    sentinel = session.state.sentinel
     own = sentinel.own()
     return [
-        _master(session, name, own, is_up=not cluster.why_unready(database))
+        _master(session, name, own, is_up=sentinel.names_itself(database, session.address))
         for name, database in sentinel.services().items()
     ]
 
