@@ -146,6 +146,9 @@ class Node:
     def silent(self, peer: str) -> bool:
         return not self.connected(peer)
 
+    def needs_detour(self, peer: str) -> bool:
+        return False
+
     def rtt_ms(self, peer: str) -> float | None:
         return self.group.rtts_ms.get(peer)
 

@@ -28,7 +28,9 @@ class Cluster:
         self.group = group = NodeGroup((NAMES, NAMES), consensus, level=level)
         self.states: dict[str, ServerState[RedisSession]] = {
             name: ServerState(
-                group[name].router, SimpleNamespace(name=name, level=Level(level)), TABLE
+                group[name].router,
+                SimpleNamespace(name=name, level=Level(level), needs_detour=lambda name: False),
+                TABLE,
             )
             for name in NAMES
         }
