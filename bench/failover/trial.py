@@ -25,8 +25,8 @@ ROUND_TRIP_MS = 10
 RECENT_COUNT_MIN, RECENT_SECONDS = 2, 5.0
 #: A fault lasts until all clients work, but within these limits.
 FAULT_SECONDS_MIN, FAULT_SECONDS_MAX = 8.0, 25.0
-#: How long the workers get for the jobs that they have taken when the writers stop.
-DRAIN_SECONDS = 1.0
+#: How long a worker gets to run the jobs that it had taken when the store was read back.
+DRAIN_SECONDS = 3.0
 
 
 @dataclass(frozen=True)
@@ -159,12 +159,15 @@ def run(
             time.sleep(0.1)
         for each in applications:
             each.stop_writer()
-        time.sleep(DRAIN_SECONDS)
 
         outcomes = {}
         for each in applications:
             db = each.client.db
             contents = each.read_back(wan.namespace(WITNESS)) if db is None else system.contents(db)
-            judged = outcome(each.progress(), contents, struck, ended)
+            until = time.monotonic() + DRAIN_SECONDS * bool(each.client.worker)
+            while (judged := outcome(each.progress(), contents, struck, ended)).lost:
+                if time.monotonic() >= until:
+                    break
+                time.sleep(0.1)
             outcomes[each.name] = replace(judged, restarts=each.restarts)
         return outcomes
