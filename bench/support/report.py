@@ -49,6 +49,7 @@ SERVICES = {
     "cluster": "Whole clusters",
     "locks": "The lock service",
     "objects": "Replicated objects",
+    "sizes": "Large replicated objects",
     "wan": "Datacenters apart",
     "databases": "Databases with a home datacenter",
     "queues": "The commands of task queues",
