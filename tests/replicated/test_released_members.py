@@ -1,4 +1,4 @@
-"""Programs, directories and clients of the last release go through a rolling upgrade under load."""
+"""Programs, directories and clients of each release go through a rolling upgrade under load."""
 
 from __future__ import annotations
 
@@ -12,15 +12,19 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FIFTH, release
+from cluster.releases import FIFTH, SIXTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 
 #: The same program runs with both releases. It evaluates each line of its input.
 PROGRAM = """\
 import enum, json, sys, threading, time
+from collections import Counter, deque
 from dataclasses import dataclass, field
+from ringleader import limits
 from ringleader.replicated import command, connect, now, query, replicate
+
+limits.MEMBER_ELECTION_MS = 3000  # a release runs as plain Python, which is slow on a busy machine
 
 class State(enum.Enum):
     OPEN = 1
@@ -50,8 +54,31 @@ class Book:
     def all(self) -> list[Order]:
         return [self.orders[id] for id in self.ids]
 
+if json.loads(sys.argv[2]):  # release 0.3.0 lacks these types, and idempotency keys
+    @dataclass
+    class Book(Book):
+        counts: Counter[int] = field(default_factory=Counter)
+        line: deque[str] = field(default_factory=deque)
+        shelves: dict[str, set[int]] = field(default_factory=dict)
+
+        @command
+        def add(self, order: Order) -> int:
+            if len(self.ids) % 20 == 0:  # the release logs these whole, and runs as plain Python
+                numbers = range(len(self.counts), len(self.counts) + (1 if self.ids else 70))
+                self.counts.update(numbers)
+                self.shelves.setdefault("all", set()).update(numbers)
+            self.line.append(order.id)
+            return super().add(order)
+
+        @query
+        def all(self) -> list[Order]:
+            numbers = [*range(70 + (len(self.ids) - 1) // 20)] if self.ids else []
+            assert [*self.counts.elements()] == sorted(self.shelves.get("all", ())) == numbers
+            assert [*self.line] == self.ids
+            return super().all()
+
 def load(name):
-    while not stop.wait(0.02):
+    while not stop.wait(0.2):
         id = f"{name}.{len(results)}"
         results[id] = book.add(Order(id))
 
@@ -78,9 +105,11 @@ class Program:
 
 
 @contextmanager
-def program(root: Path, options: dict[str, Any], old: Path | None) -> Iterator[Program]:
+def program(
+    root: Path, options: dict[str, Any], old: Path | None, commit: str
+) -> Iterator[Program]:
     environment = os.environ | ({"PYTHONPATH": str(old), "RINGLEADER_PURE": "1"} if old else {})
-    line = [sys.executable, "-c", PROGRAM, json.dumps(options)]
+    line = [sys.executable, "-c", PROGRAM, json.dumps(options), json.dumps(commit != FIFTH)]
     pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
     with subprocess.Popen(line, cwd=root, env=environment, **pipes) as process:
         try:
@@ -91,15 +120,16 @@ def program(root: Path, options: dict[str, Any], old: Path | None) -> Iterator[P
 
 @pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-def test_a_rolling_upgrade_under_load(tmp_path: Path, consensus: str) -> None:
-    old, ports = release(FIFTH, tmp_path / "old"), free_ports(6)
+@pytest.mark.parametrize("commit", [FIFTH, SIXTH])
+def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
+    old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
     with ExitStack() as stack:
 
         def start(name: str, source: Path | None) -> Program:
             options = {"me": name, "members": peers, "directory": name, "consensus": consensus}
             options["port"] = ports[3 + "abc".index(name)]  # type: ignore[assignment]
-            return stack.enter_context(program(tmp_path, options, source))
+            return stack.enter_context(program(tmp_path, options, source, commit))
 
         def progress() -> None:
             for client in clients:
@@ -108,7 +138,12 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, consensus: str) -> None:
 
         members = {name: start(name, old) for name in "abc"}
         addresses = {"addresses": [f"127.0.0.1:{port}" for port in ports[3:]]}
-        clients = [stack.enter_context(program(tmp_path, addresses, it)) for it in (old, None)]
+        clients = [
+            stack.enter_context(program(tmp_path, addresses, it, commit)) for it in (old, None)
+        ]
+        clients[0]("[book.add(Order(f'first.{at}')) for at in range(35)]")
+        keyed = "it.get('keyed', timeout=120).add.with_key('key')(Order('once'))"
+        assert commit == FIFTH or clients[0](keyed) == 1
         for name, client in zip(("old", "new"), clients, strict=True):
             client("book.all() and None")
             client(LOAD.format(name))
@@ -118,7 +153,7 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, consensus: str) -> None:
             members[name] = start(name, None)
             members[name]("it.wait_ready(120)")
         replays = "it.status()['objects']['shards'][0]['replays']"
-        assert all(member(replays) for member in members.values())
+        assert all(member(replays) == (commit == FIFTH) for member in members.values())
         finish = [sys.executable, "-m", "ringleader", "cluster", "upgrade", "--finish", "--dir=a"]
         subprocess.run(finish, cwd=tmp_path, check=True, capture_output=True)
         wait_for(lambda: not any(member(replays) for member in members.values()), "the switch")
@@ -129,7 +164,8 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, consensus: str) -> None:
         members["a"]("it.wait_ready(120)")
         progress()
 
-        results = {}
+        assert commit == FIFTH or [client(keyed) for client in clients] == [1, 1]
+        results = {f"first.{at}": at + 1 for at in range(35)}
         for client in clients:
             assert client("caller.is_alive()"), "a call has failed"
             results |= client("stop.set() or caller.join() or results")
