@@ -60,7 +60,7 @@ class Login:
         try:
             await connection.call(b"AUTH", ADMIN.encode(), admin_password(key).encode())
         except RespError as error:
-            if str(error).startswith("DENIED"):  # the node has closed the connection
+            if str(error).startswith("DENIED"):  # an older node has closed the connection
                 raise
             return False
         return True

@@ -57,6 +57,9 @@ class FakeTransport(asyncio.Transport):
             self.paused = True
             self.connection.pause_writing()
 
+    def set_protocol(self, protocol: Any) -> None:
+        pass
+
     def get_write_buffer_size(self) -> int:
         return len(self.unread)
 

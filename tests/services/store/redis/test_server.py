@@ -30,6 +30,7 @@ from support import waiting
 from support.resp import encoded
 
 from ringleader.limits import TLS_HANDSHAKES_TURN
+from ringleader.runtime.config.password import admin_password
 from ringleader.runtime.net.listener import TlsListener
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
@@ -626,13 +627,42 @@ class TestProtectedMode:
             connection = RedisConnection(server)
             transport = FakeTransport(connection, host)
             connection.connection_made(transport)
+            connection.data_received(encoded("SET", "a", 1))
             assert transport.closing is not serves
             assert server.state.denied_connections == (not serves)
             if not serves:
-                connection.data_received(encoded("SET", "a", 1))
                 assert transport.unread.startswith(b"-DENIED ringleader is running in protected")
                 assert b"password_file" in transport.unread
                 assert not any(len(store.data) for store in router.stores)
+
+    @pytest.mark.parametrize(
+        ("commands", "replies"),
+        [
+            ("LOGIN;GET a;SET a 1;QUIT", "+OK $-1 -NOPERM -DENIED"),
+            ("AUTH admin:key wrong;GET a", "-WRONGPASS -DENIED"),
+            ("AUTH default any;GET a", "-DENIED"),
+            ("HELLO 3 AUTH default any;GET a", "-DENIED"),
+            ("LOGIN;AUTH default any;SET a 1", "+OK -DENIED"),
+            ("LOGIN;HELLO 2 AUTH default any;SET a 1", "+OK -DENIED"),
+            ("LOGIN;RESET;SET a 1", "+OK -DENIED"),
+        ],
+    )
+    def test_another_machine_gets_in_only_by_the_admin_key(
+        self, commands: str, replies: str, run: Callable[[Any], Any], monkeypatch: Any
+    ) -> None:
+        monkeypatch.setattr(
+            "ringleader.services.store.redis.server.is_local_connection", lambda *_: False
+        )
+        text = commands.replace("LOGIN", f"AUTH admin:key {admin_password(b'key')}")
+
+        async def main() -> None:
+            async with serving(is_protected=lambda: True) as server, wire(server) as client:
+                server.state.users.use_admin_key(b"key")
+                await client.send(b"".join(encoded(*it.split()) for it in text.split(";")))
+                lines = (await client.rest()).decode().splitlines()
+                assert [it.split()[0] for it in lines] == replies.split()
+
+        run(main())
 
 
 class TestEnds:

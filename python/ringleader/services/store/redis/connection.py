@@ -9,19 +9,14 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
 from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_PARTIAL_BYTES_PER_SECOND
-from ringleader.services.store.redis.session import Leases, RedisSession
+from ringleader.services.store.redis.session import DENIED, Leases, RedisSession
 from ringleader.services.store.redis.turn import TurnBudget
 
 #: A `RedisServer`, which imports this module.
 ConnectionOwner: TypeAlias = Any
 
 _FULL: Final = b"-ERR max number of clients reached\r\n"
-_DENIED: Final = (
-    b"-DENIED ringleader is running in protected mode because no password is set. In this mode "
-    b"only clients on the node's own machine are served. To serve others, set password_file in the "
-    b"cluster file on all nodes and restart them. Only if all who reach this port may read and "
-    b"write everything, set protected_mode = false there instead.\r\n"
-)
+_DENIED: Final = f"-{DENIED.text}\r\n".encode()
 _STOPPING: Final = b"-ERR this node is being stopped\r\n"
 #: The fixed cost of one `data_received`, counted as bytes.
 _RECEIPT_BYTES: Final = 128
@@ -132,11 +127,6 @@ class RedisConnection:
         server = self._server
         state = server.state
         state.connections_count += 1
-        if server.denies(sock.get_extra_info("peername"), sock.get_extra_info("sockname")):
-            state.denied_connections += 1
-            sock.write(_DENIED)
-            sock.close()
-            return
         if server.is_draining or not server.has_room():
             state.rejected_connections += 1
             sock.write(_STOPPING if server.is_draining else _FULL)
@@ -145,12 +135,10 @@ class RedisConnection:
         self._transport = sock
         self._since_s = server.loop.time()
         sock.set_write_buffer_limits(high=CLIENT_OUTPUT_PAUSE_BYTES)
-        session = RedisSession(
-            state,
-            self._wake,
-            _address(sock.get_extra_info("peername")),
-            _address(sock.get_extra_info("sockname")),
-        )
+        peer, local = sock.get_extra_info("peername"), sock.get_extra_info("sockname")
+        if is_protected := server.denies(peer, local):
+            server.read_in_pieces(self, sock)
+        session = RedisSession(state, self._wake, _address(peer), _address(local), is_protected)
         self.session = session
         self.uses_sentinel = state.sentinel.expects(session.address)
         state.sessions[session.id] = session
@@ -383,7 +371,7 @@ class RedisConnection:
         if session.is_authenticated:
             self._since_s = now_s  # after RESET, it gets the full time to authenticate again
         elif now_s - self._since_s > settings.handshake_s_max:
-            self._time_out(session, transport, b"")
+            self._time_out(session, transport, _DENIED if session.is_protected else b"")
             self.abort()  # even if it has unread replies
             return
         if session.blocked_output or session.closing:

@@ -129,10 +129,15 @@ class _PreAuthReader(asyncio.BufferedProtocol):
 
     __slots__ = ("_buffer", "_connection", "_transport")
 
-    def __init__(self, connection: RedisConnection, buffer: memoryview) -> None:
+    def __init__(
+        self,
+        connection: RedisConnection,
+        buffer: memoryview,
+        transport: asyncio.Transport | None = None,
+    ) -> None:
         self._connection = connection
         self._buffer = buffer
-        self._transport: asyncio.Transport | None = None
+        self._transport = transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Remember the transport, and let the connection open its session."""
@@ -300,9 +305,13 @@ class RedisServer:
             return _PreAuthReader(connection, self._preauth_buffer)
         return cast(asyncio.Protocol, connection)
 
+    def read_in_pieces(self, connection: RedisConnection, transport: asyncio.Transport) -> None:
+        """Read an open socket in small pieces until its client has authenticated."""
+        transport.set_protocol(_PreAuthReader(connection, self._preauth_buffer, transport))
+
     def denies(self, peer: Any, local: Any) -> bool:
         """Return whether a client at the address `peer` is refused by protected mode, which admits
-        only clients on this machine while no password is set."""
+        only clients on this machine, and those with the admin key, while no password is set."""
         if self.state.users.needs_login:
             return False
         return not is_local_connection(peer, local) and self.settings.is_protected()

@@ -32,6 +32,7 @@ cdef class RedisSession:
     cdef public Py_ssize_t watches_in_flight
     cdef public bint is_authenticated
     cdef public bint is_plain
+    cdef public bint is_protected
     cdef public bint is_readonly
     cdef public bint has_refused_watch
     cdef public bint replying

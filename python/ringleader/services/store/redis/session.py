@@ -62,7 +62,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
-from ringleader.runtime.base.users import DEFAULT, User
+from ringleader.runtime.base.users import ADMIN, DEFAULT, User
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.groups.leased_reads import LeasedReader
@@ -126,6 +126,13 @@ _NO_ENTRY: Final[Entry] = (None, -1, None)
 #: A node with a new directory is at the first level until it has met a peer.
 _NO_LEVEL: Final = ReplyError("TRYAGAIN this node does not know the cluster's feature level yet")
 NOAUTH: Final = ReplyError("NOAUTH Authentication required.")
+DENIED: Final = ReplyError(
+    "DENIED ringleader is running in protected mode because no password is set. In this mode only "
+    "clients on the node's own machine are served. To serve others, set password_file in the "
+    "cluster file on all nodes and restart them. Only if all who reach this port may read and "
+    "write everything, set protected_mode = false there instead."
+)
+_ADMIN_LOGIN: Final = [b"AUTH", ADMIN.encode()]
 
 
 class OpenTransaction(Protocol):
@@ -164,6 +171,7 @@ class RedisSession:
         state: the state that all connections of the node share.
         wake: is called with the session when deferred replies are ready, once until `drain`.
         address, local_address: the two ends of the connection, for CLIENT LIST.
+        is_protected: True if protected mode lets this client log in only with the admin key.
 
     Attributes:
         id: the number that CLIENT ID returns. It is unique while the node runs.
@@ -239,6 +247,7 @@ class RedisSession:
         "is_full",
         "is_on_second_port",
         "is_plain",
+        "is_protected",
         "is_readonly",
         "is_throttled",
         "last_command",
@@ -273,10 +282,12 @@ class RedisSession:
         wake: Callable[[RedisSession], None],
         address: str = "",
         local_address: str = "",
+        is_protected: bool = False,
     ) -> None:
         self.state = state
         self.address = address
         self.local_address = local_address
+        self.is_protected = is_protected
         self.id = state.new_id()
         self._parser = RequestParser(state.limits)
         self.origin = Origin(state.lag_max_s)
@@ -599,7 +610,7 @@ class RedisSession:
         """Make the client the user "default", or require it to authenticate."""
         users = self.state.users
         self.user, self.rights = DEFAULT, rights_of(DEFAULT, users.all[DEFAULT])
-        self.is_authenticated = self._parser.trusted = not users.needs_login
+        self.is_authenticated = self._parser.trusted = not (users.needs_login or self.is_protected)
         if not self.is_authenticated:
             self.state.unauthenticated.setdefault(self.id, self)
         self.update_is_plain()
@@ -1042,6 +1053,12 @@ class RedisSession:
     ) -> Reply:
         """Check and begin any command whose name is known; return a reply, PENDING or BLOCKED."""
         transaction = self.transaction
+        if self.is_protected and args[:2] != _ADMIN_LOGIN:
+            may_change_user = local is not None and local.is_open
+            if may_change_user or not self.is_authenticated:
+                self.state.denied_connections += 1
+                self.finish()
+                return DENIED
         try:
             if local is not None:
                 local.check_arity(args)
