@@ -64,8 +64,11 @@ class Bar:
 
     def say(self, text: str) -> None:
         """Print a line on stderr at once. The bar is drawn again below it."""
-        erase = "\r\x1b[2K" if self.is_shown else ""
-        print(f"{erase}{text}\n", end="", file=sys.stderr, flush=True)
+        from rich.control import Control
+        from rich.segment import ControlType
+
+        erase = Control(ControlType.CARRIAGE_RETURN, (ControlType.ERASE_IN_LINE, 2))
+        print(f"{erase if self.is_shown else ''}{text}\n", end="", file=sys.stderr, flush=True)
 
     def state(self) -> tuple[float | None, str]:
         """Return the finished fraction (None if unknown), and a text with the time left
