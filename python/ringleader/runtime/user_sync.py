@@ -10,7 +10,7 @@ in its HELLO. Users have no lease, so a part of the cluster that is cut off goes
 3. A change is acknowledged when it has *spread*: neither the acknowledging node nor any of its
    peers has a connection to a node that lacks it.
 4. A node that gets a change after a time without a coordinator gives up the commands that wait for
-   a leader, because the old users have admitted them.
+   a leader or for their next attempt, because the old users have admitted them.
 5. After a start or a pause, clients wait until a majority of the nodes has answered a new ping, or
    all others are known to be down, but at most for `USER_CHECK_S_MAX`. They also wait while a peer
    is known to have newer users.
@@ -66,8 +66,9 @@ class UserSync:
         return {"users_epoch": self._users_epoch, "users_spread": self._spread()}
 
     def _connected(self) -> list[Peer]:
-        """Return the peers with a connection in either direction."""
-        return [it for it in self._peers.dialer.peers.values() if it.out or it.incoming]
+        """Return the peers with a connection in either direction, which may be a spare."""
+        links = (it for it in self._peers.dialer.links if it.ready and not it.ended)
+        return [*dict.fromkeys(it.peer for it in links if it.peer)]
 
     def _spread(self) -> int:
         """Return the latest change of users that this node and all its connected peers have."""

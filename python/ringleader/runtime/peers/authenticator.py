@@ -129,6 +129,12 @@ class Authenticator:
         if link.handshake is None and can_answer and self.credentials.generators:
             self._challenge(peer, link)
 
+    def on_tick(self, peer: Peer, link: Link[Peer]) -> None:
+        """Authenticate an outgoing connection that began before the cluster had any secret, once
+        that is mandatory. Otherwise no detour could pass it."""
+        if link.handshake is None and peer.about.map and self.needs_proof:
+            self.on_ready(peer, link)
+
     def on_bye(self, link: Link[Peer], bye: c.Bye) -> c.Bye:
         """Learn from a peer's BYE frame whether it demands authentication or does not support it.
 

@@ -15,6 +15,7 @@ exchange their maps by an RPC (`rpc.py`).
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from functools import cache
 from typing import Any, final
 
 from ringleader.errors import RingleaderError
@@ -111,13 +112,13 @@ class HelloExchange:
         source = f"map of epoch {self._dialer.epoch}" if self._dialer.epoch else "file"
         return "unknown", f"{name!r} is not in the cluster {source}"
 
-    def _about(self, peer: Peer) -> About:
+    def _about(self, peer: Peer, more_about: dict[str, Any]) -> About:
         """Return the feature level, disk id and other state that this node reports to `peer`."""
         level, disks, own = self.level, self.disks, self._dialer.own
         more = {} if disks is None else disks.about(peer.name)
         more |= {"no_room": self.no_room, "second_port": own.second_port}
         more["map"], more["client_host"] = self._map_label, own.client_host
-        more |= {"made_at": level.made_at} | self._more_about()
+        more |= {"made_at": level.made_at} | more_about
         more["lease_ms"], more["memory"] = self.lease_ms, self.memory
         if self.clock is not None:
             more["ahead_ms"] = self.clock.advertised_ahead_ms()
@@ -125,7 +126,7 @@ class HelloExchange:
 
     def _send_hello(self, peer: Peer, link: Link[Peer]) -> None:
         """Send the HELLO frame that identifies this node, and remember which state it reported."""
-        link.told = self._about(peer)
+        link.told = self._about(peer, self._more_about())
         hello = c.Hello(
             protocol=c.PROTOCOL,
             cluster=self._dialer.config.name,
@@ -148,11 +149,12 @@ class HelloExchange:
         The HELLO precedes all messages that are still queued. Peers that run a release without
         feature levels get none, because they refuse a second HELLO.
         """
+        more_about = cache(self._more_about)  # it takes O(peers)
         for peer in self._dialer.peers.values():
             if peer.about.knows == FIRST:
                 continue
             for link in (peer.out, peer.incoming):
-                if link is not None and link.told != self._about(peer):
+                if link is not None and link.told != self._about(peer, more_about()):
                     self._send_hello(peer, link)
 
     def on_first(self, link: Link[Peer], hello: c.Hello) -> None:
@@ -177,7 +179,8 @@ class HelloExchange:
             assert peer is not None
             in_use = peer.out if link.dialled else peer.incoming
             if in_use is not None and (link.route or in_use.route):
-                self._add_spare(peer, link)
+                if not self._awaits_users(peer, link, hello):
+                    self._add_spare(peer, link)
                 return
             if self.dials_back and self._dialer.dial_back.holds(link, peer, hello):
                 self._send_hello(peer, link)  # the caller may be waiting to check this node
@@ -189,11 +192,7 @@ class HelloExchange:
             self._refuse(link, reason, text)
             return
         assert peer is not None
-        told = link.told.users_epoch if link.told else None
-        if self.must_catch_up(hello.about.users_epoch, told):
-            link.close()
-            self._dialer.end(link, "one side has yet to take a change of users")
-            self.on_map_mismatch(peer.node)
+        if self._awaits_users(peer, link, hello):
             return
         if hello.incarnation != peer.incarnation:
             peer.incarnation = hello.incarnation
@@ -207,6 +206,16 @@ class HelloExchange:
             clock_ms = hello.wall_ms - self.wall_ms()
             self._dialer.log.info("connected", peer=peer.name, clock_ms=clock_ms)
         self._on_connect(peer, link)
+
+    def _awaits_users(self, peer: Peer, link: Link[Peer], hello: c.Hello) -> bool:
+        """Close a new connection if one side has missed a change of users, and return whether."""
+        told = link.told.users_epoch if link.told else None
+        if not self.must_catch_up(hello.about.users_epoch, told):
+            return False
+        link.close()
+        self._dialer.end(link, "one side has yet to take a change of users")
+        self.on_map_mismatch(peer.node)
+        return True
 
     def _introduce(self, peer: Peer, link: Link[Peer]) -> None:
         """Attach a connection to the peer that has identified itself on it."""

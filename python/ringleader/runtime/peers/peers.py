@@ -753,6 +753,7 @@ class Peers:
             elif peer.out is link:
                 if peer.outbox.window is None and self.level.active >= LINKS:
                     self._switching.attach(peer, link)
+                self.hello.auth.on_tick(peer, link)
                 self._ping(peer, link)
                 peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:
