@@ -154,6 +154,9 @@ class CommandRouter(Protocol):
     clock: ReplicaClock
     timeout_s: float
 
+    def is_overdue(self, deadline_s: float) -> bool:
+        """Return whether a command with this deadline may begin no further attempt."""
+
     @property
     def leader_calls(self) -> LeaderCaller:
         """Return the object that calls functions on the leaders of shards, outside the log."""

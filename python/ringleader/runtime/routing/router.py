@@ -512,6 +512,10 @@ class Router:
                 if pending.origin.is_closed:
                     pending.deadline_s = now_s
 
+    def is_overdue(self, deadline_s: float) -> bool:
+        """Return whether a command with this deadline may begin no further attempt."""
+        return deadline_s <= max(self.clock.now_s(), self._given_up_s)
+
     @property
     def needs_ticks(self) -> bool:
         """Whether any command, split or watcher waits for something that `tick` checks."""

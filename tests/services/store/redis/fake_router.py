@@ -182,6 +182,9 @@ class FakeRouter:
             return self._apply(number, [args])[0]
         return self.stores[number].read(args)
 
+    def is_overdue(self, deadline_s: float) -> bool:
+        return deadline_s <= self.clock.now_s()
+
     def execute_until_known(self, *arguments: Any) -> Reply:
         return self.execute(*arguments[:-1])
 

@@ -73,12 +73,12 @@ class LockClient(Client):
 
 
 class WithUser(OperatedCluster):
-    """Three nodes with one shard, a lock service, and the user "former"."""
+    """Three nodes with a lock service, and the user "former"."""
 
-    def begin(self) -> None:
-        self.operator.has_locks, self.operator.shards = True, 1
+    def begin(self, shards: int = 1) -> None:
+        self.operator.has_locks, self.operator.shards = True, shards
         self.operator.bootstrap(3, 3)
-        self.wait(lambda: (it for it in "123" if len(self.checker.map.groups) < 3))
+        self.wait(lambda: (it for it in "123" if len(self.checker.map.groups) < shards + 2))
         self.wait(self.unfinished)
         self.nodes = [*self.site.nodes.values()]
         rules = "on >secret ~* &* +@all alllocks"
@@ -215,6 +215,57 @@ def test_each_rule_is_needed(mistake: str, monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(*change)
     reports = (run(settings(seed), scenario=MissedChange(fault)) for seed in range(1, 40))
     assert any(it.failure and "the former user" in it.failure.text for it in reports)
+
+
+class WaitingTransaction(WithUser):
+    """A transaction across shards waits on a cut-off node, outside the router's queues."""
+
+    def play(self) -> None:
+        self.begin(shards=2)
+        away = next(it for it in self.nodes if not any(r.leads for r in it.process.runtime.shards))
+        near = next(it for it in self.nodes if it is not away)
+        self.sleep(SECOND)
+        self.network.isolate(away.id)
+        self.call(near, "ACL DELUSER former")
+        client = Client(away, LOGIN, "MSET a 1 b 1")
+        self.sleep(50 * MS)
+        assert client.received == b"+OK\r\n"
+        self.network.heal()
+        self.sleep(6 * SECOND)
+        assert self.call(near, "EXISTS a") == b":0\r\n"
+
+
+def test_a_transaction_of_a_former_user_that_waits_is_given_up() -> None:
+    sound(settings(4), WaitingTransaction)
+
+
+class Spares(WithUser):
+    """The link between two nodes breaks, and returns while their detour is in use.
+
+    The nodes have connected before the cluster required a password.
+    """
+
+    def play(self) -> None:
+        self.begin()
+        self.sleep(SECOND)
+        one, other, _ = self.nodes
+        peers = one.process.runtime.peers
+        peer = peers.dialer.peers[other.own.name]
+        self.network.partition([one.id], [other.id])
+        self.sleep(5 * SECOND)
+        assert peer.out.route
+
+        check, peers.hello.must_catch_up = peers.hello.must_catch_up, lambda *_: True
+        self.network.heal()
+        for _ in range(80):
+            self.sleep(100 * MS)
+            assert all(it.route for it in peers.dialer.links if it.ready and it.peer is peer)
+        peers.hello.must_catch_up = check
+        self.wait(lambda: iter(["it has no direct link"] * bool(peer.out.route)))
+
+
+def test_a_spare_connection_waits_for_equal_users_too() -> None:
+    sound(settings(4), Spares)
 
 
 class CutOffDatacenter(WithUser):

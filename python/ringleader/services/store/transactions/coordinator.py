@@ -222,7 +222,7 @@ class _Transaction:
         router = self._coordinator.router
         if router.shard_count != self._shard_count:
             self._fail(ROUTE_AGAIN)
-        elif router.clock.now_s() >= self.deadline_s or self._why == REMOVED:
+        elif router.is_overdue(self.deadline_s) or self._why == REMOVED:
             self._fail(self._why)
         else:
             self.start()

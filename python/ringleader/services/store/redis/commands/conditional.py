@@ -77,7 +77,7 @@ def _moving(
     from_end, to_end = args[3:] or (b"RIGHT", b"LEFT")
     from_left, _ = is_left(from_end), is_left(to_end)
     pop = [b"LTRIM", source, *((b"1", b"-1") if from_left else (b"0", b"-2"))]
-    while session.state.router.clock.now_s() < deadline_s:
+    while not session.state.router.is_overdue(deadline_s):
         found = yield from _read(session, b"LINDEX", source, b"0" if from_left else b"-1")
         if found is None or found.__class__ is ReplyError:
             return found

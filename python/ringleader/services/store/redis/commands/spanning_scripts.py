@@ -66,7 +66,7 @@ def _retrying(
     session: RedisSession, run: list[bytes], slots: set[int], deadline_s: float
 ) -> Steps[Reply]:
     """Make attempts until one commits or fails for good, or the deadline has passed."""
-    while session.state.router.clock.now_s() < deadline_s:
+    while not session.state.router.is_overdue(deadline_s):
         attempt = _Attempt(session, deadline_s)
         try:
             reply = yield from attempt.running(run)
@@ -146,7 +146,7 @@ class _Attempt:
     def _check(self, reply: Reply) -> None:
         """End the attempt if its time is up, or a shard was split or has refused a command."""
         router = self._session.state.router
-        if router.shard_count != self._shard_count or router.clock.now_s() > self._deadline_s:
+        if router.shard_count != self._shard_count or router.is_overdue(self._deadline_s):
             raise _AttemptError(None)
         if reply.__class__ is ReplyError:
             raise _AttemptError(None if reply.text.startswith("UNCERTAIN") else reply)
