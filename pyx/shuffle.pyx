@@ -3,6 +3,7 @@
 
 cimport cython
 from cpython.exc cimport PyErr_CheckSignals
+from cpython.sequence cimport PySequence_GetItem
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 
@@ -108,7 +109,8 @@ cdef class State:
 
     cdef _Chosen _subset(self, uint64_t tenant, Py_ssize_t size):
         cdef Py_ssize_t slot = <Py_ssize_t>(<uint32_t>tenant % <uint32_t>len(self._recent))
-        cdef _Chosen chosen = <_Chosen>self._recent[slot]
+        # Indexing would borrow the item, which without a GIL another thread may free meanwhile.
+        cdef _Chosen chosen = <_Chosen>PySequence_GetItem(self._recent, slot)
         if chosen is not None and chosen.tenant == tenant and chosen.size == <size_t>size:
             return chosen
         chosen = _Chosen.__new__(_Chosen)

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from ringleader.placement import HashRing, Maglev, Rendezvous
+from ringleader.placement import HashRing, Maglev, Rendezvous, ShuffleShards
 
 NODES = [f"node-{number}" for number in range(8)]
 KEYS = [f"user:{number}" for number in range(50)]
@@ -66,3 +66,15 @@ def test_an_idle_thread_keeps_no_old_table_alive(make: Any) -> None:
     for name in ("first", "second"):  # a ring keeps one old table, to reuse its memory
         locator.add_node(name)
     assert sys.getrefcount(table) == before - 1
+
+
+def test_threads_replace_each_others_cached_subsets() -> None:
+    shards, sizes = ShuffleShards(NODES, 1), [1, 2, 3, 4]  # all sizes share the tenant's slot
+    expected = [{shards.get_node("acme", "key", size=size)} for size in sizes]
+    rounds = 100 if getattr(sys, "_is_gil_enabled", lambda: True)() else 20_000
+
+    def read(size: int) -> set[str]:
+        return {shards.get_node("acme", "key", size=size) for _ in range(rounds)}
+
+    with ThreadPoolExecutor(len(sizes)) as pool:
+        assert list(pool.map(read, sizes)) == expected
