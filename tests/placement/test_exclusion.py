@@ -262,6 +262,27 @@ def test_a_shared_rule_chooses_as_the_policy_does(make: Any, seed: int) -> None:
                     locator.get_nodes(key, policy, exclude=down)
 
 
+@of_kinds(KINDS)
+def test_a_limit_only_shortens_the_handoffs(kind: Kind) -> None:
+    locator = kind.make(NODES)
+    for policy in (POLICY, Replicas(2, "even-dc"), Replicas({NODES[0].dc: 1}, "zone")):
+        for key in ("a", "b", "c"):
+            whole = locator.handoffs(key, policy)
+            for limit in (0, 1, 4, 100):
+                assert locator.handoffs(key, policy, limit) == whole[:limit]
+
+
+def test_a_policy_hands_off_to_all_nodes_but_the_draining_ones() -> None:
+    table = placement.Partitions(6, 3, NODES, min_move_seconds=0)
+    table.rebalance()
+    for name in NAMES[:4]:
+        table.set_weight(name, 0)
+    table.rebalance()  # it moves one replica of a partition, so these nodes keep some
+    for key in range(20):
+        names = table.get_nodes(key, POLICY) + table.handoffs(key, POLICY)
+        assert sorted(names) == sorted(NAMES[4:])
+
+
 def lines_run(work: Any) -> int:
     """How many lines of Python a call executes. Unlike a time, that is the same in every run."""
     count, before = 0, sys.gettrace()
@@ -293,6 +314,7 @@ def test_a_retry_does_not_visit_all_nodes(make: Any, zones: int) -> None:
             fleet.get_nodes(key, Replicas({"eu": 2}, "zone"), exclude=tried, allow_fewer=True)
             fleet.get_nodes(key, POLICY, exclude=Exclusion(tried))
             fleet.handoffs(key, 2, limit=1)
+            fleet.handoffs(key, Replicas(3, "even-zone"), limit=4)
             loads.release(loads.acquire(key, exclude=tried))
 
         retry("first")

@@ -13,6 +13,7 @@ from ringleader import forks, kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     DuplicateNode,
+    EmptyRingError,
     LimitError,
     NodeNotFound,
     NodeTypeError,
@@ -519,8 +520,9 @@ class Located(TableLocator):
 
         The list is built in rounds. In the first round, the policy chooses among the nodes that are
         not in `get_nodes(key, n)`. In each later round, it chooses among the nodes that are still
-        left. If a datacenter has too few nodes left, all of them are chosen. With a policy, a
-        round takes O(nodes).
+        left. If a datacenter has too few nodes left, all of them are chosen. With a policy and a
+        `limit`, a round costs as much as `get_nodes` with `exclude`, or O(nodes) if that would
+        build a table. Without a `limit`, it takes O(nodes).
 
         Args:
             n: the number of distinct nodes, or a `Replicas` policy.
@@ -535,6 +537,8 @@ class Located(TableLocator):
             raise SettingError(f"limit={limit} is negative")
         if isinstance(n, topology.Replicas):
             self._replicas(table, n)  # raises PolicyError if the nodes cannot satisfy it
+            if limit is not None and self._skips_excluded:
+                return self._first_handoffs(table, key, n, limit)
         else:
             n = table.check_wanted(n)
         count = table.live_count
@@ -546,6 +550,18 @@ class Located(TableLocator):
         if isinstance(n, topology.Replicas):
             return [node.name for node in n.handoffs(order, limit)]
         return [node.name for node in order[n:][:limit]]
+
+    def _first_handoffs(
+        self, table: typing.Any, key: columns.Key, policy: topology.Replicas, limit: int
+    ) -> list[str]:
+        """Each round is a lookup that excludes the earlier ones, and so visits few nodes."""
+        names = self._nodes_among(table, key, policy, None, False)
+        try:
+            while len(names) < policy.total + limit:
+                names += self._nodes_among(table, key, policy, names, True)
+        except (EmptyRingError, PolicyError):  # no node is left that the policy may choose
+            pass
+        return names[policy.total :][:limit]
 
     if TYPE_CHECKING:
 
