@@ -249,6 +249,26 @@ def test_lost_replies_do_not_mix_two_transfers(
         assert new.get().size() == notes
 
 
+def test_messages_that_arrive_twice_do_no_harm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    notes, send, sent = 2000, messages.BackupService.send, {}
+    monkeypatch.setattr(messages, "OBJECT_BACKUP_PIECE_BYTES", 1000)
+
+    def send_the_last_again(service: Any, name: str, message: Any) -> None:
+        key = message.transfer, isinstance(message, messages.Answer)
+        for each in filter(None, (sent.get(key), message)):
+            send(service, name, each)
+        sent[key] = None if isinstance(message, messages.Refusal) else message
+
+    monkeypatch.setattr(messages.BackupService, "send", send_the_last_again)
+    with replicate(Tally) as member:
+        member.get().fill(0, notes)
+        member.backup(tmp_path / "backup")
+    with replicate(Tally, restore=tmp_path / "backup") as new:
+        assert new.get().size() == notes
+
+
 def test_a_snapshot_with_a_doubled_piece_is_not_verified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -225,4 +225,4 @@ def _values(kind: inspect.Type, numbers: Iterator[int]) -> list[Any]:
         case inspect.RawType():
             return [msgspec.Raw(b"%d" % next(numbers))]
     assert isinstance(kind, _COLLECTIONS), f"there is no sample of {kind}"
-    return [[value] for value in _values(kind.item_type, numbers)]
+    return [[value] * (kind.min_length or 1) for value in _values(kind.item_type, numbers)]

@@ -166,6 +166,17 @@ def test_a_detour_gets_no_frame_of_a_barred_group_that_was_on_its_way() -> None:
     assert [request.shard for request, _ in line.arrived] == [1, 1, 1]
     assert not line.outbox.has_room((c.REQUESTS, 4), 2**30)
     assert not line.outbox.has_room((c.RELAY, -1), 2**30)
+    line.connect()  # the direct link is back, so what was parked follows
+    line.run(5)
+    assert [len(it.args[0]) for it, _ in line.arrived if it.shard == 4] == [10, 10**6, 10]
+
+
+def test_a_node_that_stops_keeps_nothing_back() -> None:
+    line = Line(rate=1e6, round_trip_s=0.1)
+    line.send(2, 10**6)
+    line.outbox.open_wide()
+    line.outbox.drain()
+    assert not line.outbox.bytes
 
 
 def test_a_flow_that_fills_the_queue_leaves_room_for_others() -> None:

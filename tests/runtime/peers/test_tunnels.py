@@ -24,7 +24,7 @@ async def start(made: Any, level: int = LINKS) -> list[Any]:
         await made.start(
             name, level=Level(level), answers=echo, has_own_timer=False, check_seconds=0.01
         )
-        for name in NAMES
+        for name in made.names
     ]
     await made.connected()
     for node, other in zip(nodes, ("us-1", "eu-1"), strict=False):
@@ -74,6 +74,27 @@ def test_a_request_on_a_broken_link_is_executed_once(run: Callable[[Test], None]
             assert ap.counters("eu-1").bytes_relayed > 10**6
             assert all(node.needs_detour("us-1") for node in (eu, ap))
             assert not eu.needs_detour("ap-1")
+
+    run(test)
+
+
+@pytest.mark.parametrize("is_orderly", [True, False])
+def test_a_detour_moves_to_another_relay(run: Callable[[Test], None], is_orderly: bool) -> None:
+    async def test() -> None:
+        async with cluster(*NAMES, "sa-1") as made:
+            eu, *_ = nodes = await start(made)
+            peer, answers = eu.dialer.peers["us-1"], []
+            eu.call("us-1", request(b"GET", b"k"), answers.append)
+            await checked(nodes, lambda: answers and peer.relays)
+            first = made.nodes[peer.relays[0]]
+            if is_orderly:
+                first.drain()
+            else:
+                first.tunnels.receive = lambda *_: None
+            eu.call("us-1", request(b"INCR", b"k"), answers.append)
+            await checked(nodes, lambda: len(answers) == 2 and peer.relays != (first.name,))
+            assert [it.status for it in answers] == ["done", "done"]
+            assert len(made.requests["us-1"]) == 2
 
     run(test)
 

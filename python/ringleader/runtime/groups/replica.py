@@ -922,7 +922,12 @@ class Replica:
                 if node_of(member) == peer:
                     progress.heard = core.now
         elif self.leader == peer:
-            core.deadline = max(core.deadline, core.now + 2 * core.config.election_ticks)
+            # If the leader dies, its followers must not all campaign at the same tick.
+            members, ticks = core.membership.members, core.config.election_ticks
+            rank = sum(str(it) < str(core.id) for it in members)
+            core.deadline = max(
+                core.deadline, core.now + ticks + ticks * rank // (len(members) or 1)
+            )
 
     # --- disk and log --------------------------------------------------------------------------
 

@@ -371,7 +371,10 @@ def _followed(
     """Return the groups that an unseen node leads or may lead, as `ClusterHealth.followed`."""
     if not unseen:
         return {}
-    found: dict[int, str | None] = {SHARDS_MAX: None}  # no status names the leader of the map
+    found: dict[int, str | None] = {}
+    # No status names the leader of the map, but a replica that knows none says so.
+    if len(groups.get(SHARDS_MAX, ())) < sum(not isinstance(it, str) for it in answers.values()):
+        found[SHARDS_MAX] = None
     for number, names in groups.items():
         has_report = any(not isinstance(answers.get(name, ""), str) for name in names)
         if not has_report and 2 * len(unseen.intersection(names)) > len(names):

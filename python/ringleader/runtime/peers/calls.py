@@ -11,7 +11,7 @@ request's id are that group, so both nodes know it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import Any, Final
 
 from ringleader.limits import (
@@ -276,6 +276,11 @@ class Calls:
         for id in peer.calls:
             if id not in waiting:
                 self._loop.call_soon(self._settle, peer, id, "lost")
+
+    def lose_barred(self, peer: Peer, groups: Container[int]) -> None:
+        """End the requests to a peer about these groups as "lost"."""
+        for id in [id for id in peer.calls if id & _GROUP_MASK in groups]:
+            self._settle(peer, id, "lost")
 
     def _settle(self, peer: Peer, id: int, status: ResponseStatus) -> None:
         """End a request to a peer that will get no response, with the status "unsent" or "lost"."""

@@ -6,7 +6,8 @@ chooses for its own outgoing connections, and nothing above `Peers` needs to kno
 1. A ping that is overdue, or a failed attempt to connect, makes a node open tunnels on a few routes
    at once. They are *spares* until one is chosen.
 2. The node switches to a spare that has answered a ping while the connection in use has not. A peer
-   that is only slow answers on neither, so it causes no detour. The switch loses no frame.
+   that is only slow answers on neither, so it causes no detour. The switch loses no frame. A node
+   also leaves a detour through a relay that is stopping.
 3. The node goes on dialling the peer. It returns to the direct link once that has been steady for
    `PEER_STEADY_SECONDS_MIN`, or for longer if it has failed again soon after the last return.
 4. A node tells its neighbors which peers it does not reach directly, and its detour to each. So a
@@ -76,7 +77,7 @@ class Detours:
         routes = {it.name: it.relays for it in peers if it.out is None or it.out.route}
         for peer in peers:
             out, incoming = peer.out, peer.incoming
-            if out is not None and not out.route and out.told_routes != routes:
+            if out is not None and out.told_routes != routes:
                 out.told_routes = routes
                 self._write(peer, out, [c.frame(c.ROUTES, c.Routes(routes))])
             if out is not None and not out.pings:
@@ -101,7 +102,9 @@ class Detours:
         """Switch to a peer's best spare, if that is better than the connection in use."""
         now_s, out = self._now_s(), peer.out
         working = [it for it in peer.spares if it.ready and not self._is_overdue(it, now_s)]
-        if out is not None and self._is_broken(peer, out, now_s):
+        if out is not None and self._is_ending(out):
+            working = [it for it in working if it.answered_s and not self._is_ending(it)]
+        elif out is not None and self._is_broken(peer, out, now_s):
             since_s = next(iter(out.pings.values()))
             working = [it for it in working if it.answered_s >= since_s]
             if working and not out.route:
@@ -119,6 +122,11 @@ class Detours:
             return False
         is_steady = not spare.route and now_s - spare.steady_since_s >= peer.steady_s
         return is_steady or len(spare.barred) < len(out.barred)
+
+    def _is_ending(self, link: Link[Peer]) -> bool:
+        """Return whether a connection is closing, or passes a node that is stopping."""
+        relays = map(self._dialer.peers.get, link.route[:-1])
+        return link.is_closing or any(it is None or it.is_draining for it in relays)
 
     def _limit_s(self, link: Link[Peer]) -> float:
         """Return for how long a connection that works may leave a ping unanswered."""
@@ -145,7 +153,7 @@ class Detours:
     def _tend_spares(self, peer: Peer, now_s: float) -> None:
         """Open the tunnels that a peer needs, test them, and close those that it does not need."""
         out = peer.out
-        is_needed = out is None or self._is_overdue(out, now_s)
+        is_needed = out is None or self._is_overdue(out, now_s) or self._is_ending(out)
         if out is not None and out.route and peer.is_refused:
             self._close(out)
         # Without need, only a route is of use that leaves out fewer groups.
@@ -188,7 +196,8 @@ class Detours:
             if relay is peer or relay.routes is None or out is None or out.route:
                 continue
             further = relay.routes.get(peer.name)
-            if further == () or relay.is_draining or self._is_overdue(out, now_s):
+            is_fit = dialer.name not in relay.routes and not relay.is_draining
+            if further == () or not is_fit or self._is_overdue(out, now_s):
                 continue
             route = (relay.name, *(further or ()), peer.name)
             is_valid = all(name in dialer.peers for name in route) and len({*route}) == len(route)

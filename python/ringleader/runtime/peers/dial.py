@@ -104,6 +104,7 @@ class Dialer:
         on_dialled: sends the first frame on a connection that this node has just opened.
         on_frame, on_bulk: handle what arrives on the connections, as `LinkOwner` describes.
         on_disconnect: handles the loss of the outgoing connection to a peer, whose `out` is None.
+        on_detour_end: may replace a peer's detour, which has ended, before it counts as lost.
         on_closed: is called with each connection that has closed.
 
     Attributes:
@@ -135,11 +136,12 @@ class Dialer:
         on_frame: Callable[[Link[Peer], int, Any], None],
         on_bulk: Callable[[Link[Peer] | None, int], None],
         on_disconnect: Callable[[Peer], None],
+        on_detour_end: Callable[[Peer], None],
         on_closed: Callable[[Link[Peer]], object],
     ) -> None:
         self.on_frame, self.on_bulk = on_frame, on_bulk
         self._on_dialled = on_dialled
-        self._on_disconnect = on_disconnect
+        self._on_disconnect, self._on_detour_end = on_disconnect, on_detour_end
         self._on_closed = on_closed
         self.host = host
         if config.consensus not in CODECS:
@@ -405,6 +407,8 @@ class Dialer:
         self.dial_back.forget(link)
         if peer is None:
             return
+        if peer.out is link and link.route:
+            self._on_detour_end(peer)
         if peer.answering is link:
             peer.forget_answers()
         if peer.incoming is link:
@@ -415,7 +419,7 @@ class Dialer:
             self._on_disconnect(peer)
         elif link in peer.spares:
             peer.spares.remove(link)
-        elif link.dialled and peer.out is None:
+        elif link.dialled and peer.out is None and not link.route:
             self._log_unreachable(peer, why)
 
     def on_bytes(self, link: Link[Peer], count: int) -> None:

@@ -10,6 +10,7 @@ consensus messages of one group. These rules hold:
 3. A frame is kept until it is acknowledged. When the node switches to another connection
    (`detours.py`), it first sends those frames again, in their order.
 4. The frames of a confined group are never shared with others, so that a detour can leave them out.
+   Their requests and responses are then *parked*, in case a better route is back soon.
 
 Below the feature level `LINKS`, every frame is written at once, and none is kept.
 """
@@ -106,6 +107,7 @@ class Outbox:
         self._fresh: list[Flow] = []
         #: The frames that an earlier connection may not have delivered. They precede all flows.
         self._resent = _Queue()
+        self._parked = _Queue()
         #: The frames that are on their way, each with the `Window.sent` at its end.
         self._unacknowledged: deque[tuple[int, Flow, list[bytes], int]] = deque()
         #: The queues whose first frames are leaving in fragments, by lane.
@@ -127,14 +129,18 @@ class Outbox:
             ping: writes a ping to the link, and tells the window.
         """
         self._link, self.window, self._send, self._ping = link, window, send, ping
-        waiting = [*self._resent.frames, *(it for q in self.flows.values() for it in q.frames)]
-        resent_count = len(self._unacknowledged) + len(self._resent.frames)
-        waiting[:0] = (_Frames(*each[1:]) for each in self._unacknowledged)
+        again = [*(_Frames(*it[1:]) for it in self._unacknowledged), *self._resent.frames]
+        waiting = [it for queue in (self._parked, *self.flows.values()) for it in queue.frames]
         self._clear()
-        for at, frames in enumerate(waiting):
-            if self._may_carry(frames.flow):
-                self._add(frames, self._resent if at < resent_count else None)
+        for frames in again:  # consensus needs no order, so its bulk can take turns again
+            self._add(frames, None if frames.flow[0] == c.MESSAGES else self._resent)
+        for frames in waiting:
+            self._add(frames, None)
         self._set_room()
+
+    def drop_parked(self) -> None:
+        """Discard the frames that the connection may not carry."""
+        self._parked = _Queue()
 
     def detach(self) -> None:
         """Discard all frames, because the peer is no longer connected."""
@@ -143,7 +149,7 @@ class Outbox:
         self._set_room()
 
     def _clear(self) -> None:
-        self.flows, self._resent = {}, _Queue()
+        self.flows, self._resent, self._parked = {}, _Queue(), _Queue()
         self.bytes = self.answer_bytes = 0
         self._unacknowledged.clear()
         self._fresh.clear()
@@ -180,8 +186,9 @@ class Outbox:
     def has_room(self, flow: Flow, bytes_max: int) -> bool:
         """Return whether a flow may take more. The flows that wait already get three quarters of
         `bytes_max`, so that they cannot keep the others out."""
-        is_waiting = flow in self.flows
-        return self._may_carry(flow) and self.bytes < bytes_max - is_waiting * (bytes_max // 4)
+        if not self._may_carry(flow):
+            return flow[0] == c.RESPONSES and self._parked.bytes < bytes_max // 4
+        return self.bytes < bytes_max - (flow in self.flows) * (bytes_max // 4)
 
     def waiting_bytes(self, flow: Flow) -> int:
         """Return the size of the frames that wait in a flow."""
@@ -201,7 +208,11 @@ class Outbox:
         self.room = -1
 
     def _add(self, frames: _Frames, queue: _Queue | None) -> None:
-        """Append frames to `queue`, or by default to their flow."""
+        """Append frames to `queue` or by default to their flow, if the connection may carry it."""
+        if not self._may_carry(frames.flow):
+            if frames.flow[0] in (c.REQUESTS, c.RESPONSES):
+                self._parked.add(frames)
+            return
         if queue is None and (queue := self.flows.get(frames.flow)) is None:
             queue = self.flows[frames.flow] = _Queue()
             self._fresh.append(frames.flow)
@@ -229,6 +240,11 @@ class Outbox:
             self.room = max(0, self.room - size)
         if window.needs_ping:
             self._ping()
+
+    def open_wide(self) -> None:
+        """Let `drain` send everything from now on, because the node is stopping."""
+        if self.window is not None:
+            self.window.bytes = _UNLIMITED
 
     def drain(self) -> None:
         """Send as much of the waiting frames as the window allows."""

@@ -165,6 +165,7 @@ class Peers:
             on_frame=self.on_frame,
             on_bulk=self._on_bulk,
             on_disconnect=self._on_disconnect,
+            on_detour_end=lambda peer: self._detours.choose(peer),
             on_closed=lambda link: self._rpc_calls.pop(link, None),
         )
         self.scheduler = scheduler or Scheduler()
@@ -242,7 +243,8 @@ class Peers:
             return
         self._calls.finish_requests()
         for peer in self.dialer.peers.values():
-            if peer.flush_delay_s:
+            peer.outbox.open_wide()
+            if peer.flush_delay_s or peer.outbox.bytes:
                 mark(peer, self.dirty)
         self.flush()
         if self._ticking is not None:
@@ -310,8 +312,11 @@ class Peers:
             dialer.drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
             self.loop.call_later(CLIENT_DRAIN_SECONDS, dialer.drop, peer, bye)
         dialer.confined = confined or {}
-        for link in dialer.links:
-            link.barred = dialer.barred(link.route)
+        for link in [it for it in dialer.links if it.route]:
+            before, link.barred = link.barred, dialer.barred(link.route)
+            if not link.barred <= before:  # frames of those groups may be waiting for it
+                link.abort()
+                dialer.end(link, "its detour has ended")
         for peer in dialer.peers.values():
             peer.outbox.confine(dialer.confined)
         hello.use_admin_key(admin_key)
@@ -360,13 +365,13 @@ class Peers:
                 if size > outbox.room and outbox.diverts((c.MESSAGES, group), size):
                     self._lone_writer.add(number, message)
                     self._divert(peer, (c.MESSAGES, group))
-                    continue
-                writer.add(number, message)
+                else:
+                    writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
                 self.dialer.log_refusal(peer.name, "message", str(error), DROPPED)
                 continue
-            if delay_s and writer.bytes < PEER_WAITING_BYTES_MAX:
+            if delay_s and size + outbox.bytes < PEER_WAITING_BYTES_MAX:
                 if delay_s > peer.flush_delay_s:
                     self._flush_after(peer, delay_s)
             else:
@@ -390,6 +395,7 @@ class Peers:
         size, outbox = peer.writer.bytes + len(data), peer.outbox
         if size > outbox.room and outbox.diverts(flow := _data_flow(data, group), size):
             self._lone_writer.add_data(data)
+            mark(peer, self.dirty)
             return self._divert(peer, flow)
         peer.writer.add_data(data)
         mark(peer, self.dirty)
@@ -403,7 +409,6 @@ class Peers:
             return False
         peer.counters.messages_out += 1
         peer.outbox.put(flow, pieces)
-        mark(peer, self.dirty)
         return True
 
     def queued_bytes(self, peer_name: str, prefix: bytes) -> int:
@@ -754,6 +759,12 @@ class Peers:
                 if peer.outbox.window is None and self.level.active >= LINKS:
                     self._switching.attach(peer, link)
                 self.hello.auth.on_tick(peer, link)
+                if (
+                    link.barred
+                    and self.host.monotonic_s() - link.steady_since_s > PEER_SILENT_SECONDS
+                ):
+                    peer.outbox.drop_parked()
+                    self._calls.lose_barred(peer, link.barred)
                 self._ping(peer, link)
                 peer.one_way_ticks = peer.one_way_ticks + 1 if peer.incoming is None else 0
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:

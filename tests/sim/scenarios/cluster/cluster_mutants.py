@@ -384,8 +384,7 @@ MUTANTS = {
     "a-broken-link-waits-for-its-timeout": Mutant(
         "21", Detours._is_broken, "back = peer.incoming", "return False", "none", BrokenLinks()),
     "a-switch-sends-nothing-again": Mutant(
-        "21", Outbox.attach, "if self._may_carry(frames.flow):", "if at >= resent_count:", "none",
-        BrokenLinks()),
+        "21", Outbox.attach, "for frames in again:", "for frames in ():", "none", BrokenLinks()),
     "a-request-that-is-sent-again-runs-again": Mutant(
         "15 13", Switching.use, "0 if old is None else self._calls.last_id", "0", "none",
         BrokenLinks(is_one_way=True)),

@@ -8,7 +8,7 @@
     End     gives up early                >
 
 A `Refusal` may take the place of any reply. A message is `PREFIX` and a MessagePack map. If one is
-lost, the transfer is given up, and another one begins.
+lost, the transfer is given up, and another one begins. One that arrives twice is ignored.
 """
 
 from __future__ import annotations
@@ -45,9 +45,10 @@ class Begin(msgspec.Struct, frozen=True, tag="begin"):
 
 
 class Next(msgspec.Struct, frozen=True, tag="next"):
-    """Asks for the next piece of a snapshot."""
+    """Asks for the next piece of a snapshot. `number` grows, unless an older release sends 0."""
 
     transfer: _Number
+    number: _Number = 0
 
 
 class End(msgspec.Struct, frozen=True, tag="end"):
@@ -65,10 +66,11 @@ class Begun(msgspec.Struct, frozen=True, tag="begun"):
 
 
 class Piece(msgspec.Struct, frozen=True, tag="piece"):
-    """Carries the next bytes of a snapshot, or none at its end."""
+    """Carries the next bytes of a snapshot, or none at its end. `number` is that of `Next`."""
 
     transfer: _Number
     data: bytes
+    number: _Number = 0
 
 
 class Refusal(msgspec.Struct, frozen=True, tag="refusal"):
@@ -89,12 +91,21 @@ class _Question(NamedTuple):
     source: str
     until_s: float
     answer: Future[Answer]
+    #: The number of the `Next`, or 0 for a `Begin`.
+    number: int
+
+    def is_answered_by(self, message: Answer) -> bool:
+        """Return whether a message answers this request, and not an earlier one."""
+        if isinstance(message, Piece):
+            return message.number in (0, self.number)
+        return isinstance(message, Refusal) or not self.number
 
 
 class _Waiter(NamedTuple):
     """Sends a reply of `SnapshotTransfers` to the member that has asked."""
 
     transfer: int
+    number: int
     send: Callable[[Message], None]
 
     def resolve(self, reply: Reply) -> None:
@@ -102,7 +113,7 @@ class _Waiter(NamedTuple):
         if isinstance(reply, ReplyError):
             self.send(Refusal(self.transfer, reply.text))
         elif isinstance(reply, bytes):
-            self.send(Piece(self.transfer, reply))
+            self.send(Piece(self.transfer, reply, self.number))
         else:
             self.send(Begun(self.transfer, *reply))
 
@@ -118,6 +129,9 @@ class BackupService(Worker, ClusterListener):
         self._transfers = SnapshotTransfers(self._replica_of, lambda: runtime.config, runtime.wake)
         #: The transfers that this member serves, by the member that asks and its number for them.
         self._origins: dict[tuple[str, int], Origin] = {}
+        #: The number of the last `Next` of each of those transfers, and of this member's own.
+        self._served: dict[tuple[str, int], int] = {}
+        self._asked = 0
         self._questions: dict[int, _Question] = {}
 
     def receive(self, peer: str, data: bytes) -> None:
@@ -144,7 +158,9 @@ class BackupService(Worker, ClusterListener):
     def _handle(self, name: str, message: Message) -> None:
         if isinstance(message, Begin | Next | End):
             self._serve(name, message)
-        elif (question := self._questions.get(message.transfer)) and question.source == name:
+            return
+        question = self._questions.get(message.transfer)
+        if question and question.source == name and question.is_answered_by(message):
             self._questions.pop(message.transfer).answer.set_result(message)
 
     def poll(self) -> None:
@@ -154,7 +170,8 @@ class BackupService(Worker, ClusterListener):
         self._transfers.poll()
         is_active = self._transfers.is_active
         self._origins = {key: origin for key, origin in self._origins.items() if is_active(origin)}
-        for transfer, (source, until_s, _) in list(self._questions.items()):
+        self._served = {key: it for key, it in self._served.items() if key in self._origins}
+        for transfer, (source, until_s, *_) in list(self._questions.items()):
             if not self._reaches(source) or self.runtime.loop.time() > until_s:
                 self._handle(source, Refusal(transfer, "TRYAGAIN it does not answer"))
 
@@ -180,7 +197,11 @@ class BackupService(Worker, ClusterListener):
         elif self.runtime.ready and self._reaches(source):
             wait_s = self.runtime.router.timeout_s + OBJECT_BACKUP_SLACK_S
             until_s = self.runtime.loop.time() + wait_s
-            self._questions[request.transfer] = _Question(source, until_s, answer)
+            number = 0
+            if isinstance(request, Next):
+                self._asked = number = self._asked + 1
+                request = Next(request.transfer, number)
+            self._questions[request.transfer] = _Question(source, until_s, answer, number)
             self.send(source, request)
         else:
             answer.set_result(Refusal(request.transfer, "TRYAGAIN it cannot be reached"))
@@ -195,7 +216,12 @@ class BackupService(Worker, ClusterListener):
     def _serve(self, name: str, request: Begin | Next | End) -> None:
         key = name, request.transfer
         origin = self._origins.get(key) or Origin(0.0)
-        waiter = _Waiter(request.transfer, partial(self.send, name))
+        number = request.number if isinstance(request, Next) else 0
+        last = self._served.get(key, 0)
+        if 0 < number <= last or (isinstance(request, Begin) and key in self._origins):
+            return
+        self._served[key] = max(number, last)
+        waiter = _Waiter(request.transfer, number, partial(self.send, name))
         try:
             if isinstance(request, Begin):
                 describe = partial(self._describe, request.checkpoint)
