@@ -97,7 +97,7 @@ PEER_RELAYS_MAX: Final = 8
 PEER_SPARES_MAX: Final = 8
 #: For how long a direct link that has failed must be steady before it replaces a detour: at first,
 #: and at most if it fails again and again.
-PEER_STEADY_SECONDS_MIN: Final = 5.0
+PEER_STEADY_SECONDS_MIN: Final = 1.0
 PEER_STEADY_SECONDS_MAX: Final = 60.0
 #: If the clocks of two nodes differ by more, the node logs a warning. A clock that differs by
 #: more from the median of all is not used.

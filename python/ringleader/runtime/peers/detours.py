@@ -87,7 +87,7 @@ class Detours:
                     self._ping(peer, out)  # a peer that gets something mostly answers
                 if not (out.route or peer.spares):
                     continue
-            self.choose(peer)
+            self.choose(peer, is_tested=False)
             self._tend_spares(peer, now_s)
 
     def on_tunnel(self, peer: Peer) -> None:
@@ -96,15 +96,22 @@ class Detours:
         if peer.out is not None and not peer.out.pings:
             self._ping(peer, peer.out)
 
+    def on_spare_pong(self, peer: Peer) -> None:
+        """Choose a connection soon. A peer that has just woken up may answer a spare first."""
+        self._dialer.loop.call_later(self._period_s / 2, self.choose, peer)
+
     # --- the choice -----------------------------------------------------------------------------
 
-    def choose(self, peer: Peer) -> None:
-        """Switch to a peer's best spare, if that is better than the connection in use."""
+    def choose(self, peer: Peer, *, is_tested: bool = True) -> None:
+        """Switch to a peer's best spare, if that is better than the connection in use.
+
+        That connection counts as broken only if a spare `is_tested`: it has answered a moment ago.
+        """
         now_s, out = self._now_s(), peer.out
         working = [it for it in peer.spares if it.ready and not self._is_overdue(it, now_s)]
         if out is not None and self._is_ending(out):
             working = [it for it in working if it.answered_s and not self._is_ending(it)]
-        elif out is not None and self._is_broken(peer, out, now_s):
+        elif out is not None and is_tested and self._is_broken(peer, out, now_s):
             since_s = next(iter(out.pings.values()))
             working = [it for it in working if it.answered_s >= since_s]
             if working and not out.route:
@@ -189,7 +196,12 @@ class Detours:
     def _routes_to(self, peer: Peer, barred_max: int | None) -> list[Route]:
         """Return the best routes to a peer that are not being tried, from different datacenters."""
         dialer, now_s = self._dialer, self._now_s()
-        tried = {link.route for link in (peer.out, *peer.spares) if link is not None}
+        # A tunnel may have lost its first frames at a relay, so its route is tried again soon.
+        tried = {
+            link.route
+            for link in (peer.out, *peer.spares)
+            if link and (link.ready or now_s - link.steady_since_s < 2 * PEER_PING_SECONDS)
+        }
         found: list[tuple[int, int, float, Route, str]] = []
         for relay in dialer.peers.values():
             out = relay.out

@@ -777,7 +777,7 @@ class Peers:
         """Handle a pong, which may prove a spare, or make room for frames that wait."""
         self._pings.on_pong(peer, link, pong)
         if link is not peer.out:
-            self.loop.call_soon(self._detours.choose, peer)  # after the input of other connections
+            self._detours.on_spare_pong(peer)
         elif peer.outbox.bytes:
             for group in peer.outbox.groups_in_fragments():
                 self._on_backlog(peer.name, group)
