@@ -198,12 +198,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--seconds", type=float, default=180, help="the length of each part")
     parser.add_argument("--seed", type=int, default=1, help="chooses the requests")
+    parser.add_argument("--margins", type=int, nargs="+", default=[0, 2], help="of router.py")
     parser.add_argument("--factors", type=int, nargs="+", default=[125, 150], help="of HAProxy")
     parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
-    given, options = parser.parse_known_args()  # router.py gets the others, such as --margin
+    given, options = parser.parse_known_args()  # router.py gets the others, such as --bound
     if shutil.which("haproxy") is None:
         parser.error("haproxy is not installed")
-    trials = [Trial(" ".join(["router.py", *options]), partial(ours, options))]
+    trials = [
+        Trial(f"router.py, margin {it}", partial(ours, [*options, f"--margin={it}"]))
+        for it in given.margins
+    ]
     trials += [Trial(f"HAProxy, factor {it}", partial(haproxy, it)) for it in given.factors]
     late_s = asyncio.run(run(trials, given.seconds, given.seed))
     print(f"No request was sent more than {late_s:.2f} s late.", file=sys.stderr)

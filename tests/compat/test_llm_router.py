@@ -261,11 +261,12 @@ def test_the_comparison_with_haproxy_runs() -> None:
         sys.executable,
         str(FOLDER / "compare.py"),
         "--seconds=12",
+        "--margins=2",
         "--factors=150",
         "--json",
     ]
     results = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
-    assert list(results) == ["router.py", "HAProxy, factor 150"]
+    assert list(results) == ["router.py, margin 2", "HAProxy, factor 150"]
     for parts in results.values():
         assert parts["light"]["failed"] == 0
         assert 0 < parts["heavy"]["failed"] < parts["heavy"]["requests"] / 4
