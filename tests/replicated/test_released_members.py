@@ -152,6 +152,13 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: st
             members[name]("it.stop()")
             members[name] = start(name, None)
             members[name]("it.wait_ready(120)")
+        if commit == SIXTH:  # until the upgrade is finished, a member can go back
+            for source in (old, None):
+                progress()
+                members["a"]("it.stop()")
+                members["a"] = start("a", source)
+                members["a"]("it.wait_ready(120)")
+                assert len(members["a"]("history()")) > 35
         replays = "it.status()['objects']['shards'][0]['replays']"
         assert all(member(replays) == (commit == FIFTH) for member in members.values())
         finish = [sys.executable, "-m", "ringleader", "cluster", "upgrade", "--finish", "--dir=a"]
