@@ -52,6 +52,8 @@ OBJECT_BUCKET_KEYS: Final = 24
 OBJECT_INLINE_ITEMS: Final = 64
 #: A method gets an ordinary container if that has one page, and at most this many items.
 OBJECT_ORDINARY_ITEMS: Final = 16
+#: If a call runs again for the real type of a container, all up to this size have theirs.
+OBJECT_RERUN_ITEMS: Final = 1024
 #: The containers within each other in a value of the type `Any`.
 OBJECT_NESTING_MAX: Final = 50
 #: The rows that one command changes.

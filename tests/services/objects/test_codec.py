@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import enum
-from array import array
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, make_dataclass
@@ -15,7 +14,6 @@ from random import Random
 from typing import (
     Annotated,
     Any,
-    ClassVar,
     Generic,
     Literal,
     NamedTuple,
@@ -212,16 +210,6 @@ def test_equal_keys_have_the_same_stable_hash() -> None:
     ]
     hashes = [{*map(stable_hash, group)} for group in groups]
     assert [len(each) for each in hashes] == [1] * len(groups) == [1] * len(set().union(*hashes))
-
-
-@pytest.mark.parametrize("shared", [deque(), array("i"), Paid(1), np.zeros(2), [], ([],)])
-def test_a_mutable_attribute_without_an_annotation_is_refused(shared: Any) -> None:
-    nested = make_dataclass("Item", [("size", int, 0)], namespace={"recent": shared})
-    for cls in (holding(int, int, recent=shared), holding(nested, nested)):
-        with pytest.raises(SchemaError, match=r"\.recent has no annotation"):
-            Catalog(cls)
-    constants = [("table", ClassVar[Any], field(default=None))]
-    Catalog(make_dataclass("Thing", constants, bases=(Base,), namespace={"LIMITS": shared}))
 
 
 @pytest.mark.parametrize("placement", ["hashed", "balanced"])

@@ -21,7 +21,7 @@ mapping_tests = pytest.importorskip("test.mapping_tests", reason="Python lacks i
 class Tolerant(Fields):
     """Answers questions about a container's type, after which a call would run again."""
 
-    def need_ordinary(self) -> None:
+    def need_ordinary(self, name: str | None = None) -> None:
         pass
 
 
@@ -30,7 +30,7 @@ def lazy_class(kind: type) -> type:
     codec = codec_of(kind, "x")._replace(factory=None)
 
     def table(rows: Any) -> Any:
-        owner = Tolerant(RowView(rows), PageCache(), "", is_lazy=True, has_level_7=True)
+        owner = Tolerant(RowView(rows), PageCache(), "", ordinary_max=0, has_level_7=True)
         return table_of(owner, "x", codec)
 
     class Mapping(LAZY[kind]):  # type: ignore[misc,valid-type]

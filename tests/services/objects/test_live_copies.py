@@ -568,6 +568,39 @@ def test_a_lazy_container_passes_for_an_ordinary_one(use: Any) -> None:
     assert stored.call("all_counts") == plain.counts
 
 
+@pytest.mark.parametrize("encode", [json.dumps, msgspec.json.encode])
+def test_the_real_type_of_a_small_container_loads_no_large_one(encode: Any) -> None:
+    stored, kinds = Stored(), []
+    stored.do(lambda it: it.counts.update(dict.fromkeys(range(5000), 1)))
+    stored.do(lambda it: it.groups.update({key: [] for key in range(70)}))
+    stored.do(lambda it: (kinds.append(type(it.counts)), encode(it.groups)))
+    assert len(kinds) == 2
+    assert dict not in kinds
+    stored.do(lambda it: (kinds.append(type(it.counts)), encode(it.groups), encode(it.counts)))
+    assert [it is dict for it in kinds[2:]] == [False, False, True]
+
+
+@pytest.mark.parametrize("has_level_7", [False, True])
+def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(has_level_7: bool) -> None:
+    def scan(state: State) -> Any:
+        counts, found = state.counts, []
+        counts[len(counts) + 1000] = 7
+        for key, value in counts.items():
+            found.append((key, value))
+            if key + 1 in counts:
+                counts[key + 1] += value % 5
+        with pytest.raises(RuntimeError, match="changed size"):
+            [counts.pop(key) for key in counts if key >= 150]
+        return found, [*counts], [*counts.values()], sorted(state.seen)
+
+    stored, plain = Stored(has_level_7=has_level_7), State()
+    fill(plain, 200)
+    stored.do(lambda it: fill(it, 200))
+    for _ in range(3):
+        assert stored.do(scan, "look") == str(scan(plain))
+        stored.do(scan)
+
+
 def test_a_container_ends_with_its_call() -> None:
     stored, kept = Stored(), []
     stored.do(lambda it: fill(it, 70))

@@ -4,6 +4,7 @@ decorators    `@command` and `@query`
 context       `now()`, `random()` and `object_name()` inside a method
 alarms        `set_alarm()` and `cancel_alarm()` inside a command
 declarations  the fields, methods and versions that a class declares
+constants     the class attributes that no command may change
 signatures    the signatures of methods, and their packed calls
 results       return values and exceptions as bytes
 entries       the commands in the log, and their replies
@@ -20,7 +21,7 @@ methods       the arguments and results of methods
 models        a member's classes, and which of them fit a shard
 rows          the stored objects
 pages, keys   the pages of a container's items, their directory, and the index of their keys
-tables        what a call has read and changed of a container, with `cache` for whole lists
+tables        what a call has read and changed of a container, with `cache` for whole tables
 containers    the dicts, sets and deques that load their items one by one
 fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object

@@ -1,8 +1,8 @@
 """Keeps decoded pages from one call to the next, where a call needs all pages of a table.
 
-That is so for a list, and for the keys of a dict or set without an index. Only immutable values are
-kept, and each page is compared with the stored bytes before it is used. So the cache need not be
-told of changes, and nothing that a method does to it can reach another call.
+That is so for a list, for a scan of a dict or set, and for its keys if it has no index. Only
+immutable values are kept, and each page is compared with the stored bytes before it is used. So the
+cache need not be told of changes, and nothing that a method does to it can reach another call.
 """
 
 from __future__ import annotations
@@ -44,8 +44,8 @@ class Decoded:
         old, self.pages = self.pages, pages
         if old == pages:
             return [], []
-        dropped = [self._contents.pop(id) for id, data in old.items() if pages.get(id) != data]
-        return dropped, [*pages.keys() - self._contents.keys()]
+        ids = {id for id, _ in old.items() ^ pages.items()}
+        return [self._contents.pop(id) for id in ids if id in old], [*ids & pages.keys()]
 
     def numbers_in(
         self, pages: dict[int, bytes], keys_in: Callable[[bytes], dict[Any, int]]

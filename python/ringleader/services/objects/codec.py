@@ -848,18 +848,24 @@ _CONTAINERS: Final[dict[Any, type]] = {
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
 
 
-def codec_of(annotation: Any, where: str, stored: list[Any] | None = None) -> Codec:
+def codec_of(
+    annotation: Any,
+    where: str,
+    stored: list[Any] | None = None,
+    met: list[records.Record] | None = None,
+) -> Codec:
     """Compile an annotation.
 
     Args:
         where: names the field or parameter in an error.
         stored: the shape that a shard has stored for it, which says how to read older values.
+        met: gets the records within the type.
 
     Raises:
         SchemaError: the type cannot be replicated.
     """
     try:
-        return _Compiler(where, {}, (), stored).compile(annotation)
+        return _Compiler(where, {}, (), stored, [] if met is None else met).compile(annotation)
     except SchemaError:
         raise
     except (TypeError, NameError, ValueError, RecursionError) as error:
@@ -876,6 +882,7 @@ class _Compiler(NamedTuple):
     bound: dict[Any, tuple[_Compiler, Any]]
     outer: tuple[type, ...]
     stored: list[Any] | None
+    met: list[records.Record]
 
     def _part(self, annotation: Any, kind: str, step: int | str) -> Codec:
         return self._replace(stored=shapes.part_of(self.stored, kind, step)).compile(annotation)
@@ -957,12 +964,17 @@ class _Compiler(NamedTuple):
                 f"{self.where} makes {record.name} contain itself, so its depth has no limit: keep "
                 f"the {record.name} values in a dict, and refer to them by key"
             )
+        self.met.append(record)
         variables = getattr(kind, "__parameters__", ())
         bound = {name: (self, arg) for name, arg in zip(variables, args, strict=False)}
         stored = shapes.fields_of(self.stored)
         codecs = [
             _Compiler(
-                f"{self.where}.{it.name}", bound, (*self.outer, kind), stored.get(it.key, [None])[0]
+                f"{self.where}.{it.name}",
+                bound,
+                (*self.outer, kind),
+                stored.get(it.key, [None])[0],
+                self.met,
             ).compile(it.annotation)
             for it in record.fields
         ]

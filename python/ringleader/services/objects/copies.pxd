@@ -19,7 +19,7 @@ cdef class LiveCopy:
     cdef readonly bint is_unreadable
     cdef public bint saves_queries
     cdef object _instance_id
-    cdef bint _is_lazy
+    cdef object _ordinary_max
     cdef list _is_loaded
     cdef object _rows
     cdef list _slots
@@ -30,6 +30,7 @@ cdef class LiveCopy:
     cdef _row(self, row)
     cpdef load(self, Py_ssize_t at)
     cpdef tuple call(self, Signature method, arguments)
+    cdef tuple _call(self, Signature method, arguments)
     cdef _blames_laziness(self, error)
     @cython.locals(running=dict, has_raised=bint)
     cdef tuple _attempt(self, Signature method, arguments)

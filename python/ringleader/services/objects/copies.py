@@ -7,6 +7,7 @@ field that a call does not use costs nothing, and undoing a call means not savin
 
 from __future__ import annotations
 
+import math
 import threading
 from types import MemberDescriptorType
 from typing import Any, Final
@@ -129,8 +130,8 @@ class LiveCopy:
         "_fields",
         "_initial",
         "_instance_id",
-        "_is_lazy",
         "_is_loaded",
+        "_ordinary_max",
         "_rows",
         "_slots",
         "alarms",
@@ -150,7 +151,7 @@ class LiveCopy:
         self._rows: Any = rows
         #: The rows with which the object begins, if it does not exist.
         self._initial: Any = None
-        self._is_lazy = True
+        self._ordinary_max: float = 0
         self.has_run = self.is_unreadable = self.saves_queries = False
         self._fields: Any = None
         self.alarms: dict[str, bytes | None] | None = None
@@ -187,7 +188,7 @@ class LiveCopy:
                 self._rows,
                 self.model.cache,
                 self.name,
-                is_lazy=self._is_lazy,
+                ordinary_max=self._ordinary_max,
                 has_level_7=self.has_level_7,
             )
         return self._fields  # type: ignore[no-any-return]
@@ -226,6 +227,20 @@ class LiveCopy:
 
     def call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
         """Run a method. Return its result, and its changes or None if the call has no effect."""
+        if (constants := self.model.constants) is None or not method.is_command:
+            return self._call(method, arguments)
+        before = constants.note()
+        try:
+            outcome = self._call(method, arguments)
+        finally:
+            changed = constants.restore(before)
+        if changed is None:
+            return outcome
+        self.has_run = False
+        why = f"{method.where} changed nothing: {changed.problem}"
+        return results.refusal(StateError, why), None
+
+    def _call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
         try:
             while True:
                 try:
@@ -240,13 +255,13 @@ class LiveCopy:
                 if not fields.needs_ordinary:
                     self.is_unreadable = True
                     return results.refusal(VersionError, _unreadable(self.model, fields)), None
-                self._is_lazy = False
+                self._ordinary_max = fields.needs_ordinary
         finally:
             self._end()
 
     def _blames_laziness(self, error: BaseException) -> None:
         """Have the call run again if it has failed because a container is not an ordinary one."""
-        if self._fields is not None and self._fields.has_lazy and is_caused_by_laziness(error):
+        if self._fields is not None and self._fields.lazy_sizes and is_caused_by_laziness(error):
             self._fields.need_ordinary()
 
     def _attempt(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
@@ -389,7 +404,7 @@ class LiveCopy:
         """
         if self._rows is None:
             return self.model.new()
-        self._is_lazy = False
+        self._ordinary_max = math.inf
         try:
             return self.model.build([*map(self._stored().load, self.model.slots)])
         except Interrupted:

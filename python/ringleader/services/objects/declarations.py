@@ -19,7 +19,7 @@ from ringleader.errors import (
 )
 from ringleader.kernels import hashing
 from ringleader.limits import OBJECT_NAME_BYTES_MAX
-from ringleader.services.objects import records, results
+from ringleader.services.objects import constants, results
 from ringleader.services.objects.decorators import Command, Marked
 from ringleader.services.objects.signatures import Signature, hints_of
 
@@ -59,6 +59,7 @@ class Declaration:
         marked: the decorated functions, by name.
         methods: the commands and queries as callers use them, by name.
         label: the class's constant `version`, or None.
+        shared: the mutable class attributes without an annotation.
 
     Raises:
         SchemaError: the class cannot be replicated safely.
@@ -73,6 +74,7 @@ class Declaration:
         self.cls: Any = cls
         self.name = cls.__name__
         self.is_custom = self._defines_snapshots()
+        self.shared: tuple[constants.Attribute, ...] = ()
         self.annotations = self._custom_state() if self.is_custom else self._dataclass_state()
         self.fields = tuple(self.annotations)
         self.exceptions = results.exceptions_of(cls)
@@ -115,7 +117,10 @@ class Declaration:
                     f"{self.name}.{name} is not a field, so it would not be saved: put "
                     f"`@dataclass` on {self.name} itself, and use no `InitVar`"
                 )
-        records.check_class_attributes(self.cls, hints)
+        self.shared = constants.attributes_of(self.cls, hints)
+        for attribute in self.shared:
+            if isinstance(attribute.value, list | dict | set | bytearray):
+                raise SchemaError(attribute.problem)
         return {name: hints[name] for name in names}
 
     def _find_methods(self) -> dict[str, Marked[..., Any]]:

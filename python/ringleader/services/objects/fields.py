@@ -18,7 +18,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
-from ringleader.limits import OBJECT_INLINE_ITEMS, OBJECT_PIECE_ITEMS
+from ringleader.limits import OBJECT_INLINE_ITEMS, OBJECT_PIECE_ITEMS, OBJECT_RERUN_ITEMS
 from ringleader.services.objects.cache import Decoded, PageCache
 from ringleader.services.objects.codec import (
     Codec,
@@ -79,21 +79,22 @@ class Fields(Saving):
 
     Args:
         cache, owner: where decoded pages are kept, and what stands for the object there.
-        is_lazy: whether large containers load their items one by one.
+        ordinary_max: a container with at most this many items is not lazy.
 
     Attributes:
-        has_lazy: whether the call has got a lazy container.
-        needs_ordinary: whether the call must run again with ordinary containers.
+        lazy_sizes: the stored size of each table for which the call has got a lazy container.
+        needs_ordinary: the `ordinary_max` with which the call must run again, or else 0.
         problem: the field or table with a value that the class cannot load, and the error.
     """
 
     def __init__(
-        self, rows: RowView, cache: PageCache, owner: Any, *, is_lazy: bool, has_level_7: bool
+        self, rows: RowView, cache: PageCache, owner: Any, *, ordinary_max: float, has_level_7: bool
     ) -> None:
-        self.rows, self.has_level_7, self._is_lazy = rows, has_level_7, is_lazy
+        self.rows, self.has_level_7, self._ordinary_max = rows, has_level_7, ordinary_max
         self.spill = self._spill if has_level_7 else None
         self.decode: Callable[[bytes], Any] = Decoder(ext_hook=self._reference).decode
-        self.has_lazy = self.needs_ordinary = False
+        self.lazy_sizes: dict[str, int] = {}
+        self.needs_ordinary = 0
         self.problem: tuple[str, Exception] | None = None
         self.edits: RowEdits = {}
         self._cache, self._owner = cache, owner
@@ -113,10 +114,15 @@ class Fields(Saving):
 
     # --- what tables need ----------------------------------------------------------------------
 
-    def need_ordinary(self) -> None:
-        """Have the call run again with ordinary containers."""
+    def need_ordinary(self, name: str | None = None) -> None:
+        """Have the call run again with an ordinary container for a table, or for the smallest.
+
+        That holds for all of a similar size, so a call runs only a few times, and yet a much larger
+        container is not loaded because of a small one.
+        """
         if self.decode is not _ended:
-            self.needs_ordinary = True
+            size = min(self.lazy_sizes.values()) if name is None else self.lazy_sizes[name]
+            self.needs_ordinary = max(self.needs_ordinary, 8 * size, OBJECT_RERUN_ITEMS)
             raise Interrupted
 
     def unreadable(self, name: str, error: Exception) -> BaseException:
@@ -124,9 +130,9 @@ class Fields(Saving):
         self.problem = self.problem or (name, error)
         return Interrupted()
 
-    def decoded(self, table: Table) -> Decoded:
-        """Return the cached pages of a table, which no other call uses meanwhile."""
-        if (key := (self._owner, table.name, table.codec.load)) not in self._taken:
+    def decoded(self, table: Table, what: str) -> Decoded:
+        """Return the cached keys or items of a table, which no other call uses meanwhile."""
+        if (key := (self._owner, table.name, table.codec.load, what)) not in self._taken:
             self._taken[key] = self._cache.take(key)
         return self._taken[key]
 
@@ -176,9 +182,9 @@ class Fields(Saving):
 
     def _container(self, table: Table) -> Any:
         lazy = LAZY.get(table.codec.classes[0])
-        if lazy is None or not self._is_lazy or table.is_small:
+        if lazy is None or table.size <= self._ordinary_max or table.is_small:
             return table.ordinary()
-        self.has_lazy = True
+        self.lazy_sizes[table.name] = table.size
         return lazy(table)
 
     def _reference(self, code: int, data: memoryview) -> Any:

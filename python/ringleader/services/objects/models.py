@@ -26,6 +26,7 @@ from ringleader.services.objects import fields, records, shapes
 from ringleader.services.objects.bounded import is_bounded
 from ringleader.services.objects.cache import PageCache
 from ringleader.services.objects.codec import LEVEL_7_ADVICE, Codec, Misfit, codec_of
+from ringleader.services.objects.constants import Constants
 from ringleader.services.objects.declarations import (
     Declaration,
     fingerprint_of,
@@ -77,6 +78,7 @@ class Model(Declaration):
         bounded: the fingerprints of the methods that can neither wait nor loop.
         delete, names: the built-in methods.
         coded: the coded form of each method.
+        constants: the class attributes that no command may change, if there are any.
         stored: the encoded `outline`.
         removed: the stored names of the former fields.
         default_rows: the rows of an object that was new when this model was made.
@@ -92,7 +94,12 @@ class Model(Declaration):
         super().__init__(cls)
         self.kind = kind
         self.declared = frozenset(self.fields)
-        codecs = [codec_of(it, f"{self.name}.{name}") for name, it in self.annotations.items()]
+        met: list[records.Record] = []
+        codecs = [
+            codec_of(it, f"{self.name}.{name}", met=met) for name, it in self.annotations.items()
+        ]
+        shared = [*self.shared, *(it for record in met for it in record.shared)]
+        self.constants = Constants(shared) if shared else None
         coded = [CodedMethod(cls, *each, self.exceptions, kind) for each in self.marked.items()]
         self.coded = coded
         self.methods = {method.name: method.preferred for method in coded}
@@ -102,7 +109,7 @@ class Model(Declaration):
         state = [codec.shape for codec in codecs]
         self.bounded = {
             form.fingerprint
-            for method in ([] if self.is_custom else coded)
+            for method in ([] if self.is_custom or shared else coded)
             if is_bounded(method.function, cls, self.fields, state + method.shapes)
             for form in (method, method.preferred)
         }
@@ -265,7 +272,7 @@ class Model(Declaration):
                 paged.append(slot)
         if not paged:
             return True
-        stored = fields.Fields(rows, self.cache, None, is_lazy=True, has_level_7=False)
+        stored = fields.Fields(rows, self.cache, None, ordinary_max=0, has_level_7=False)
         try:
             return all(map(stored.has_default, paged))
         finally:

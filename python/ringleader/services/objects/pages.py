@@ -44,7 +44,7 @@ class Pages:
         has_directory: whether the rows have one.
     """
 
-    __slots__ = ("_blocks", "_last", "_name", "_opened", "_root", "_rows", "has_directory")
+    __slots__ = ("_all", "_blocks", "_last", "_name", "_opened", "_root", "_rows", "has_directory")
 
     def __init__(self, rows: RowView, name: str) -> None:
         self._rows, self._name = rows, name
@@ -52,6 +52,7 @@ class Pages:
         self.has_directory = root is not None
         self._root: list[int] = [_ONLY_BLOCK] if root is None else decode(root)
         self._blocks: dict[int, list[int]] = {}
+        self._all: dict[int, bytes] | None = None
         #: The items of the pages that were used by id, and those of the last such page.
         self._opened: dict[int, dict[int, Raw]] = {}
         self._last: dict[int, Raw] = {}
@@ -62,7 +63,7 @@ class Pages:
                 data = self._rows.get((self._name + DIRECTORY, _row(number)))
                 ids = [] if data is None else decode(data)
             else:
-                ids = sorted(id + (id < 0) for id in self._rows.ids(self._name) if id != HEAD)
+                ids = [*self.all_data()]
             self._blocks[number] = ids
         return ids
 
@@ -94,6 +95,17 @@ class Pages:
         if data is None:
             raise LookupError(f"the page {id} of {self._name} is missing")
         return data
+
+    def all_data(self) -> dict[int, bytes]:
+        """Return the bytes of all pages by id, in order. The caller must not change the result."""
+        if self._all is None and self.has_directory:
+            self._all = {id: self.data(id) for id in self.ids()}
+        elif self._all is None:
+            rows = self._rows.named(self._name)
+            rows.pop(HEAD, None)
+            is_ready = (ids := sorted(rows)) == [*rows] and min(ids[:1], default=0) >= 0
+            self._all = rows if is_ready else {id + (id < 0): rows[id] for id in ids}
+        return self._all
 
     def items(self, id: int) -> dict[int, Raw]:
         """Return the encodings of a page's items, by number."""

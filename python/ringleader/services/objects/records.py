@@ -7,11 +7,8 @@ only when the user's code makes a value. Neither attrs nor pydantic is imported 
 
 from __future__ import annotations
 
-import array
-import collections.abc as abc
 import copy
 import dataclasses
-import enum
 import functools
 import inspect
 import sys
@@ -22,6 +19,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from ringleader.errors import SchemaError
+from ringleader.services.objects.constants import Attribute, attributes_of
 
 MISSING: Final[Any] = object()
 
@@ -89,37 +87,6 @@ def is_generated(method: Any) -> bool:
     return code is not None and code.co_qualname.startswith("__create_fn__.")
 
 
-def _is_mutable(value: Any) -> bool:
-    """Return whether a value is data that can be changed in place."""
-    cls = type(value)
-    if isinstance(value, tuple):
-        return any(map(_is_mutable, value))
-    if hasattr(cls, "__get__") or isinstance(value, type | enum.Enum):
-        return False
-    containers = abc.MutableSequence, abc.MutableMapping, abc.MutableSet, array.array
-    if isinstance(value, containers) or cls.__name__ in ("ndarray", "SimpleNamespace", "count"):
-        return True
-    is_record = dataclasses.is_dataclass(cls) or any(
-        hasattr(cls, mark) for mark in ("__attrs_attrs__", "__struct_fields__", "model_fields")
-    )
-    return is_record and cls.__hash__ is None
-
-
-def check_class_attributes(cls: type, annotated: Iterable[str]) -> None:
-    """Raise SchemaError if all instances of a class share a mutable value that looks like a field.
-
-    A name in capitals stands for a constant, and so does an annotation with `ClassVar`.
-    """
-    for base in cls.__mro__:
-        for name, value in vars(base).items():
-            is_exempt = name.startswith("__") or name.isupper() or name == "_field_defaults"
-            if not is_exempt and name not in annotated and _is_mutable(value):
-                raise SchemaError(
-                    f"{cls.__name__}.{name} has no annotation, so it would not be saved: make it "
-                    "a field, or annotate it with `ClassVar` if it never changes"
-                )
-
-
 def undeclared_attribute(value: Any, names: Set[str], attributes: Any = None) -> str | None:
     """Return an attribute of a value that is none of its fields and no cache, or None."""
     if attributes is None:
@@ -142,6 +109,7 @@ class Record(NamedTuple):
         get: is like `getattr` with a default.
         unset: returns the fields that were not set explicitly, if the class remembers that.
         removed: the stored names of its former fields.
+        shared: its mutable class attributes without an annotation.
     """
 
     cls: type
@@ -153,6 +121,7 @@ class Record(NamedTuple):
     undeclared: Callable[[Any, Set[str]], str | None] = undeclared_attribute
     unset: Callable[[Any], Set[str]] | None = None
     removed: tuple[str, ...] = ()
+    shared: tuple[Attribute, ...] = ()
 
 
 def _field(name: str, annotation: Any, default: Any = MISSING, factory: Any = MISSING) -> Field:
@@ -285,6 +254,6 @@ def record_of(cls: type, where: str) -> Record | None:
         else:
             return None
         record = read(cls, hints := typing.get_type_hints(cls, include_extras=True))
-        check_class_attributes(cls, hints)
+        record = record._replace(shared=attributes_of(cls, hints))
     check_keys((field.key for field in record.fields), f"{where}, a {record.name},")
     return record._replace(removed=removed_fields(cls, [field.key for field in record.fields]))

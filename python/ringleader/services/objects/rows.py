@@ -112,13 +112,10 @@ class RowView:
         """Return the bytes of a row, or None."""
         return self.edits.get(row, self.base.get(row))
 
-    def ids(self, name: str) -> set[int]:
-        """Return the ids of all rows with this name. This looks at every row of the object."""
-        ids = {id for own, id in [*self.base] if own == name}
-        for (own, id), data in self.edits.copy().items():
-            if own == name:
-                (ids.discard if data is None else ids.add)(id)
-        return ids
+    def named(self, name: str) -> dict[int, bytes]:
+        """Return all rows with this name, by id. This looks at every row of the object."""
+        rows = self.base | self.edits
+        return {id: data for (own, id), data in rows.items() if own == name and data is not None}
 
     @property
     def is_large(self) -> bool:

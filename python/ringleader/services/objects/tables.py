@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
-from ringleader.limits import OBJECT_ORDINARY_ITEMS
+from ringleader.limits import OBJECT_ORDINARY_ITEMS, OBJECT_PAGE_ITEMS
 from ringleader.services.objects.cache import Decoded, is_same
 from ringleader.services.objects.codec import Codec, Misfit, is_native, subscript
 from ringleader.services.objects.keys import KeyIndex, NoStableHash, stable_hash
@@ -46,14 +46,14 @@ class Owner(Protocol):
     has_level_7: bool
     decode: Callable[[Any], Any]
 
-    def need_ordinary(self) -> None:
-        """Have the call run again with ordinary containers."""
+    def need_ordinary(self, name: str) -> None:
+        """Have the call run again with an ordinary container for a table."""
 
     def unreadable(self, name: str, error: Exception) -> BaseException:
         """Return what ends the call, because the class cannot load a stored value."""
 
-    def decoded(self, table: Table) -> Decoded:
-        """Return the cached pages of a table, which no other call uses meanwhile."""
+    def decoded(self, table: Table, what: str) -> Decoded:
+        """Return the cached keys or items of a table, which no other call uses meanwhile."""
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
@@ -77,7 +77,6 @@ class Table:
 
     def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
         self.name, self.codec, self._owner = name, codec, owner
-        self.need_ordinary = owner.need_ordinary
         #: Counts the changes that end an iteration.
         self._version = 0
         self._open(owner.rows)
@@ -91,6 +90,10 @@ class Table:
         #: The items that were set, and those that were read and can change, by number.
         self._values: dict[int, Any] = {}
 
+    def need_ordinary(self) -> None:
+        """Have the call run again with an ordinary container for this table."""
+        self._owner.need_ordinary(self.name)
+
     def _loaded(self, codec: Codec, plain: Any) -> Any:
         try:
             return codec.load(plain)
@@ -98,6 +101,11 @@ class Table:
             raise
         except Exception as error:
             raise self._owner.unreadable(self.name, error) from None
+
+    def _all_loaded(self, codec: Codec, plains: Any) -> Any:
+        if is_native(codec) and {*map(type, plains)} <= {*codec.classes}:
+            return plains
+        return [self._loaded(codec, plain) for plain in plains]
 
     def _page(self, id: int) -> list[list[Any]]:
         return self._owner.decode(self._pages.data(id))  # type: ignore[no-any-return]
@@ -170,8 +178,8 @@ class KeyedTable(Table):
         self._all_numbers: dict[Any, int] | None = None
         if self._head is None or self._index.is_stored:
             self.size = self._index.size
-        elif len(ids := [*islice(self._pages.ids(), 2)]) < 2:
-            self.size = sum(len(self._pages.items(id)) for id in ids)
+        elif len(pages := self._pages.all_data()) < 2:
+            self.size = sum(len(self._pages.items(id)) for id in pages)
         else:
             self.size = len(self._stored_numbers())
 
@@ -189,8 +197,8 @@ class KeyedTable(Table):
     def _stored_numbers(self) -> dict[Any, int]:
         """Return the number of each stored key. This is for the lookups that no index answers."""
         if self._all_numbers is None:
-            pages = {id: self._pages.data(id) for id in self._pages.ids()}
-            decoded = self._owner.decoded(self) if len(pages) > 1 else Decoded()
+            pages = self._pages.all_data()
+            decoded = self._owner.decoded(self, "keys") if len(pages) > 1 else Decoded()
             self._all_numbers = decoded.numbers_in(pages, self._keys_in)
         return self._all_numbers
 
@@ -302,7 +310,39 @@ class KeyedTable(Table):
         self, *, keys: bool = True, values: bool = True, backwards: bool = False
     ) -> Iterator[Any]:
         """Return an iterator over the keys, the values, or the pairs of both."""
-        return self._walk(self._version, self._entries(backwards), keys, values)
+        version, entries = self._version, self._entries(backwards)
+        is_sealed = all(part.is_sealed for part in self.codec.parts)
+        if backwards or not is_sealed or self._front or self._gone or self._head is None:
+            return self._walk(version, entries, keys, values)
+        # The cache needs all pages, so it serves only an iteration that has come a good way.
+        start = max(OBJECT_PAGE_ITEMS, self.size // 32)
+        if start >= self.size - len(self._back):
+            return self._walk(version, entries, keys, values)
+        return chain(
+            self._walk(version, islice(entries, start), keys, values),
+            self._walk_cached(version, start, keys, values),
+            self._walk(version, zip(self._back, repeat(_ABSENT)), keys, values),
+        )
+
+    def _walk_cached(
+        self, version: int, start: int, has_keys: bool, has_values: bool
+    ) -> Iterator[Any]:
+        decoded, kept = self._owner.decoded(self, "items"), self._values
+        items, _ = decoded.items_in(self._pages.all_data(), self._items_in, None)
+        for number, key, value in islice(items, start, None):
+            if version != self._version:
+                break
+            if kept:
+                value = kept.get(number, value)
+            yield key if not has_values else (key, value) if has_keys else value
+
+    def _items_in(self, page: bytes) -> list[tuple[int, Any, Any]]:
+        """Return the number, the key and the value of each item in a page."""
+        numbers, plains = self._owner.decode(page)
+        if self._item is None:
+            return [*zip(numbers, self._all_loaded(self._key, plains), repeat(None))]
+        keys, values = map(self._all_loaded, self.codec.parts, zip(*plains, strict=True))
+        return [*zip(numbers, keys, values, strict=True)]
 
     def _walk(
         self, version: int, entries: Iterator[tuple[int, Any]], has_keys: bool, has_values: bool
@@ -328,17 +368,11 @@ class KeyedTable(Table):
         if version != self._version:
             raise RuntimeError(f"{'dictionary' if item else 'Set'} changed size during iteration")
 
-    def _all_items(self, *, loads_values: bool) -> dict[Any, tuple[int, Any, Any]]:
-        item, found = self._item if loads_values else None, {}
-        for number, plain in chain.from_iterable(self._stored_runs(False)):
-            key = self._key_of(plain)
-            found[key] = number, key, _ABSENT if item is None else self._loaded(item, plain[1])
-        return found
-
     def ordinary(self) -> Any:
         """Return an ordinary container with the stored items."""
         kind = self.codec.classes[0]
-        self._given = self._all_items(loads_values=True)
+        pages = map(self._items_in, self._pages.all_data().values())
+        self._given = {item[1]: item for item in chain.from_iterable(pages)}
         if self._item is None:
             return set(self._given)
         items = {key: given[2] for key, given in self._given.items()}
@@ -385,7 +419,9 @@ class KeyedTable(Table):
     def assign(self, value: Any, out: RowEdits) -> None:
         """Add the rows that may differ. A dict's keys keep their place until one is out of line."""
         is_set, owner = self._item is None, self._owner
-        stored = self._all_items(loads_values=False) if self._given is None else self._given
+        if (stored := self._given) is None:
+            pages = (self._keys_in(page).items() for page in self._pages.all_data().values())
+            stored = {key: (number, key, _ABSENT) for key, number in chain.from_iterable(pages)}
         is_sealed = self._item is None or self._item.is_sealed
         edits: Edits = {}
         new: list[tuple[bytes, Any]] = []
@@ -521,16 +557,14 @@ class SequenceTable(Table):
             raise RuntimeError("deque mutated during iteration")
 
     def _items_in(self, page: bytes) -> list[Any]:
-        plains, item = self._owner.decode(page)[1], self._item
-        if is_native(item) and {*map(type, plains)} <= {*item.classes}:
-            return plains  # type: ignore[no-any-return]
-        return [self._loaded(item, plain) for plain in plains]
+        return self._all_loaded(self._item, self._owner.decode(page)[1])  # type: ignore[no-any-return]
 
     def ordinary(self) -> Any:
         """Return an ordinary list or deque with the stored items."""
-        item, pages = self._item, {id: self._pages.data(id) for id in self._pages.ids()}
+        item, pages = self._item, self._pages.all_data()
         if item.is_immutable and len(pages) > 1:
-            self._known = self._owner.decoded(self).items_in(pages, self._items_in, item.inside)
+            decoded = self._owner.decoded(self, "items")
+            self._known = decoded.items_in(pages, self._items_in, item.inside)
             items = self._known[0].copy()
         else:
             items = [*chain.from_iterable(map(self._items_in, pages.values()))]

@@ -10,7 +10,6 @@ import contextlib
 import dataclasses
 import datetime
 import enum
-import inspect
 from collections import Counter
 from collections.abc import Callable, Iterable
 from types import GenericAlias
@@ -20,7 +19,6 @@ import msgspec
 from msgspec import inspect as types
 
 from ringleader.errors import SchemaError
-from ringleader.services.objects import records
 from ringleader.services.objects.containers import LAZY_CLASSES
 
 
@@ -220,9 +218,6 @@ def _describe_record(info: Any, where: str, is_replicated: bool, outer: tuple[ty
         raise SchemaError(f"{where} has the type {name}, which is not a dataclass: make it one")
     if is_replicated:
         refuse_post_init(cls, f"{where} has the type {name}, which")
-        own = getattr(cls, "__origin__", cls)
-        names = {it for base in own.__mro__ for it in inspect.get_annotations(base)}
-        records.check_class_attributes(own, names)
     fields = []
     for field in info.fields:
         path = f"{where}.{field.name}"

@@ -66,10 +66,16 @@ def problems(machines: Mapping[int, ObjectMachine]) -> list[str]:
 
 
 def warnings(catalog: Catalog, machines: Mapping[int, ObjectMachine]) -> list[str]:
-    """Return why shards replay their commands, although the class has not asked for that."""
+    """Return why shards replay although the class has not asked for that, and what replay loses."""
+    found = []
+    if any(machine.rows is None for machine in machines.values()) and catalog.can_replay:
+        models = catalog.versions.get("")
+        constants = models[-1].constants if models else None
+        shared = catalog.schema.newest.shared if constants is None else constants.attributes
+        found = [attribute.problem for attribute in shared]  # replay cannot undo their changes
     if catalog.why_replayed and not catalog.choice:
-        return [f"every replica runs the commands, because {catalog.why_replayed}"]
-    return [
+        return [*found, f"every replica runs the commands, because {catalog.why_replayed}"]
+    return found + [
         f"every replica of shard {shard} still runs the commands, because {machine.why_replayed}"
         for shard, machine in sorted(machines.items())
         if machine.why_replayed
