@@ -58,7 +58,7 @@ def test_the_host_for_clients_is_used_if_only_it_answers(
     if kind == "port":
         assert bench._nodes((), None, str(file))[0] == [(host, port)]
     else:
-        assert options._from_cluster_file(None, str(file), None, None)[0] == f"{host}:{port}"
+        assert options._from_cluster_file(None, str(file), None)[0] == f"{host}:{port}"
 
 
 def test_nodes_without_a_client_host_need_no_event_loop() -> None:

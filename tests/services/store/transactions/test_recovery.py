@@ -48,7 +48,7 @@ class Trap:
         return step
 
     def _calling(self, node: Any, call: Callable[..., bool]) -> Callable[..., bool]:
-        return lambda peer, request, done: call(peer, request, self._counting(node, done))
+        return lambda peer, request, done, _: call(peer, request, self._counting(node, done))
 
 
 @pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])

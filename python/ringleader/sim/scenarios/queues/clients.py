@@ -98,7 +98,9 @@ class QueueClients(Clients):
         has_id = call.is_alone and call.kind not in kinds
         is_early = self.site.clock.now_us < call.invoked_us + TIMEOUT_US
         is_member = call.node in self.site.checker.map.nodes
-        if has_id and is_early and is_member and not self.has_expired_sessions:
+        reachability = self.site.nodes[call.node].process.runtime.reachability
+        may_stay = is_member and not reachability.is_cut_off(call.queue.database)
+        if has_id and is_early and may_stay and not self.has_expired_sessions:
             self.site.checker.violate(17, f"{call} is given up before its timeout")
 
     def excuse_losses(self) -> None:
