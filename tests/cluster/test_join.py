@@ -147,7 +147,7 @@ def test_a_bad_join_changes_nothing(one: Growing, tmp_path: Path) -> None:
 def test_a_bad_admin_request_changes_nothing(one: Growing, tmp_path: Path) -> None:
     first, epoch = one.nodes["eu-1"], one.seen().epoch
     refused(run("cluster", "add", "eu-1", "--dir", first.directory), "already")
-    refused(run("cluster", "remove", "eu-1", "--dir", first.directory), "replica")
+    refused(run("cluster", "remove", "eu-1", "--dir", first.directory), "add 1 first")
     one.says("eu-1", '"request": "remove"')
     admin.write_key(tmp_path, b"open sesame", [(first.host, first.peer_port)], Tls())
     refused(run("cluster", "pause", "--dir", tmp_path), "not this cluster's")

@@ -40,7 +40,15 @@ from ringleader.runtime.membership.planner import (
     reconcile,
     split,
 )
-from ringleader.runtime.membership.planner.requests import Cancel, OpenDatabase, SetPolicy, Split
+from ringleader.runtime.membership.planner.requests import (
+    Cancel,
+    OpenDatabase,
+    Pause,
+    Resume,
+    SetDatabase,
+    SetPolicy,
+    Split,
+)
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.peers.detours import Detours
 from ringleader.runtime.peers.outbox import Outbox
@@ -245,6 +253,26 @@ class CancelledPolicy(ClusterScenario):
             self.operator.ask(Cancel(self.checker.map.groups[number].job))
 
 
+class LostOutsidePolicy(ClusterScenario):
+    """A node loses its log while it holds a replica that a database's new policy excludes."""
+
+    def play(self) -> None:
+        site, operator = self.site, self.operator
+        site.is_calm = False
+        operator.bootstrap(5, 3)
+        operator.ask(SetDatabase(1, replicas={"eu": 1, "us": 1, "ap": 1}))
+        self.wait(self.unfinished)
+        for request in (Pause(), SetDatabase(1, replicas={"eu": 2, "us": 1})):
+            operator.ask(request)
+            self.wait(lambda: map(str, operator.open.values()))
+        (node,) = (it for it in site.nodes.values() if it.own.dc == "ap")
+        node.crash(0)
+        node.wipe()
+        self.clock.run(self.clock.now_us + 6 * site.election_us)
+        operator.ask(Resume())
+        self.finish()
+
+
 class RestartedMember(ClusterScenario):
     """A member of a new database restarts before it has learnt of that database."""
 
@@ -351,7 +379,8 @@ MUTANTS = {
         "12", ClusterMap.leaders_of, "self.own_policy(number).leaders", "None", DATABASES),
     # The map refuses that move, so the database is never repaired.
     "database-rebuilt-outside-its-policy": Mutant(
-        "12", coordinator._is_rebuilt, "not group.database or", "True or", DATABASES),
+        "12", coordinator._is_rebuilt, "not group.database or", "True or", "databases",
+        LostOutsidePolicy),
     "cancel-leaves-a-database-outside-its-policy": Mutant(
         "12", reconcile._return_to_policies, "only=astray", "only=[]", "databases",
         CancelledPolicy),

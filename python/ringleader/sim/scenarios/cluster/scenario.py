@@ -271,7 +271,9 @@ class _HungDiskScenario(ClusterScenario):
         if self.plan.step is None:
             node.hang_for_good()
         if self.plan.is_replaced:
+            before = checker.map.nodes.keys()
             self.operator.replace(node.id)
+            self.wait(lambda: iter(["no node has joined"] * (checker.map.nodes.keys() <= before)))
         else:
             self.operator.ask(requests.Remove(node.id))
         self.finish()
