@@ -137,7 +137,7 @@ MUTANTS = {
         found_by="6 18"),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 400, Path(__file__).with_suffix(".json"))
 
 
 if __name__ == "__main__":
