@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import random
 import time
 from pathlib import Path
 
 import pytest
 from cluster.history import Load
-from cluster.processes import Cluster
+from cluster.processes import Cluster, wait_until
 from support.scale import SEED, scaled
 
 
@@ -39,10 +40,21 @@ def test_kill_9_under_load(tmp_path: Path, consensus: str) -> None:
         print(f"{load.tally}; the longest pause was {load.longest_pause():.2f} s")
 
 
+def wait_for_preferred_leaders(cluster: Cluster) -> None:
+    """Just after a start, leaders go to their preferred nodes, which may fail a pipeline."""
+
+    def have_arrived() -> bool:
+        shards = json.loads(cluster.run("eu-1", "status", "--json"))["shards"]
+        return all(shard["leader"] == shard["replicas"][0] for shard in shards)
+
+    wait_until(have_arrived, "each shard has its preferred leader")
+
+
 def test_the_loss_of_a_leader_and_then_of_all(tmp_path: Path, consensus: str) -> None:
     """The others go on without it, and without being told; and what was written stays."""
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
         cluster.start()
+        wait_for_preferred_leaders(cluster)
         keys = [f"k{number}" for number in range(500)]
         with cluster.connect("eu-2") as connection:
             connection.send(*(("SET", key, f"value of {key}") for key in keys))
@@ -63,6 +75,7 @@ def test_the_loss_of_a_leader_and_then_of_all(tmp_path: Path, consensus: str) ->
         assert cluster.leader("k", other) != leader
         cluster.kill()
         cluster.start()
+        wait_for_preferred_leaders(cluster)
         assert cluster.call(leader, "GET", "k") == b"after"
         with cluster.connect("eu-3") as connection:
             connection.send(*(("GET", key) for key in keys))
