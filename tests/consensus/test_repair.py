@@ -32,6 +32,8 @@ ELECTION = 10
 
 
 class Machine:
+    divergence = None  # the node asks for it
+
     def __init__(self) -> None:
         self.commands: list[bytes] = []
 

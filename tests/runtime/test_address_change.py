@@ -223,7 +223,7 @@ def test_a_visitor_s_map_is_not_taken_while_the_cluster_is_in_reach(
 ) -> None:
     peers, agent = Mock(connected=lambda name: name in connected.split(), disks=None), Mock()
     peers.name, agent.liveness.coordinator = "n2", lambda: coordinator
-    server = AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock())
+    server = AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock(), Mock())
     server.use(grown.map, effective(grown.config, grown.map))
     offered = replace(grown.map, epoch=2)
     if moves_n1:

@@ -73,7 +73,6 @@ class Admission:
             vote.
         restart: is set when this node must stop and start again.
         must_refetch: whether that start must be a refetch.
-        discard_shared: deletes this node's replicas of all groups that have other replicas.
         fenced: is set when this node must stop, because it has bootstrapped a second cluster.
     """
 
@@ -136,7 +135,6 @@ class Admission:
         self.disks.damage = identity.read(directory).get(identity.RETIRED, "")
         self.fenced, self.restart = asyncio.Event(), asyncio.Event()
         self.must_refetch = self._is_in_map = False
-        self.discard_shared: Callable[[], None] = lambda: None
         self._listens_until_s = math.inf
         self._map: ClusterMap | None = None
         #: The evidence that this node belonged to a prior cluster, or "".
@@ -156,18 +154,19 @@ class Admission:
         registry: ReplicaRegistry,
         on_failure: Callable[[StorageError], None],
         on_admit: Callable[[], None],
+        discard_shared: Callable[[], None],
     ) -> None:
         """Start the replicas that the cluster file gives this node, if it may vote.
 
         This does nothing once the cluster map decides on the replicas.
 
         `on_failure` is called if the permission to vote cannot be recorded on disk. `on_admit`
-        is called just before a new node begins to vote.
+        is called just before a new node begins to vote. `discard_shared` deletes this node's
+        replicas of all groups that have other replicas.
         """
         self._registry, self._peers, self._on_failure = registry, registry.peers, on_failure
-        self._on_admit, registry.on_loss = on_admit, self.retire
+        self._on_admit, self._discard_shared = on_admit, discard_shared
         self.premap = PremapReplicas(registry, self.logger, self._on_rebuilt)
-        self._peers.hello.on_prior_cluster = self._on_prior_cluster
         if registry.wal.groups and self.disks.state == disks.NEW and not self.disks.restored:
             self.disks.admit({})  # meanwhile, a release without disk ids has used this directory
         self._start_replicas(self.specs.values())
@@ -198,7 +197,7 @@ class Admission:
             return
         self.logger.error("this node lost entries that it had acknowledged", why=why)
         if self.has_adopted_map and not self.can_refetch:
-            self.discard_shared()
+            self._discard_shared()
             return
         self.disks.damage = why
         self._registry.halt()
@@ -321,7 +320,7 @@ class Admission:
         """Check soon whether this node may vote, as a peer has told which disks it knows."""
         asyncio.get_running_loop().call_soon(self._check_disks)
 
-    def _on_prior_cluster(self, evidence: str, is_peer: bool) -> bool:
+    def on_prior_cluster(self, evidence: str, is_peer: bool) -> bool:
         """Record evidence that this node belonged to a prior cluster. Return whether it must stop.
 
         `is_peer` tells whether the evidence comes from a node of the present cluster.

@@ -139,9 +139,7 @@ class AgentHost:
             node_state=node_state,
             make_splitter=admission.services.shard_owner.splitter,
         )
-        admission.discard_shared = self.agent.replicas.discard_shared
         self.agent.round_trips = registry.config.round_trips or registry.config.wan
-        registry.diverged = lambda: self.agent.executor.diverged
 
     def start(self) -> None:
         """Start the replicas that `map.json` lists, and bring the file `admin.key` up to date."""

@@ -6,7 +6,7 @@ polls, so that it adds no work to clients' commands.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from ringleader.consensus.driver import CLOSED
@@ -23,7 +23,7 @@ from ringleader.runtime.monitor.health import (
     ShardStatus,
     known_lag,
 )
-from ringleader.runtime.monitor.leaders import LeaderChangeLogger, group_label
+from ringleader.runtime.monitor.leaders import LeaderChange, LeaderChangeLogger, group_label
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.space import DiskMonitor
 from ringleader.runtime.monitor.state import Fault, describe_error
@@ -47,7 +47,15 @@ _EVENTS = {
 class NodeObserver:
     """Logs changes of leaders, replicas, memory and disk space, and guards disks from filling."""
 
-    def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
+    def __init__(
+        self,
+        config: ClusterConfig,
+        logger: Logger,
+        router: Router,
+        peers: Peers,
+        wake: Callable[[], None],
+        on_leader: Callable[[LeaderChange], None],
+    ) -> None:
         self._host = host = peers.host
         self.logger = logger
         self.router = router
@@ -55,14 +63,14 @@ class NodeObserver:
         #: The time at which the certificate in use or its authority expires, in s since 1970.
         self.certificate_end_s: float | None = None
         self.turns = SlowTurns(
-            logger, config.tick_ms / 1000, is_shared=config.is_embedded, host=host
+            logger, config.tick_ms / 1000, wake, is_shared=config.is_embedded, host=host
         )
         self.space = DiskMonitor(logger)
         self._layout = config.layout
         self._shards = config.layout.of(peers.name)
         warn_after_s = ELECTIONS_QUIET * config.election_ms / 1000
         self.leaders = LeaderChangeLogger(
-            config.groups_of(peers.name), logger, self._absence, warn_after_s
+            config.groups_of(peers.name), logger, self._absence, warn_after_s, on_leader
         )
         self._own_absence = ""
         self._cgroup_bytes, self._cgroup_cpus = host.cgroup_limits()

@@ -45,14 +45,14 @@ class ReplicaRegistry:
 
     Args:
         on_dirty: is called with a replica that has commands to propose in the next turn.
+        on_loss: is called with the reason if a replica turns out to have lost entries.
+        diverged: returns the nodes whose replica has diverged, by group.
 
     Attributes:
         running: all replicas, by group number.
         serving: the replicas that belong to services: all except the replica of the cluster map.
         shards: the replicas of shards, ordered by number.
         sizes: the bytes in memory of each serving replica, as of the last call of `changed`.
-        on_loss: is called with the reason if a replica turns out to have lost entries.
-        diverged: returns the nodes whose replica has diverged, by group.
     """
 
     def __init__(
@@ -66,6 +66,8 @@ class ReplicaRegistry:
         pacer: Pacer,
         meter: CommandMeter,
         on_dirty: Callable[[Replica], None],
+        on_loss: Callable[[str], None],
+        diverged: Callable[[], Mapping[int, Collection[str]]],
     ) -> None:
         self.config = config
         self.wal = wal
@@ -76,8 +78,7 @@ class ReplicaRegistry:
         self.serving: dict[int, Replica] = {}
         self.shards: list[Replica] = []
         self.sizes: dict[int, int] = {}
-        self.diverged: Callable[[], Mapping[int, Collection[str]]] = dict
-        self.on_loss: Callable[[str], None] = ignore
+        self.on_loss, self.diverged = on_loss, diverged
         self._services = services
         self._pacer = pacer
         self._meter = meter
@@ -88,7 +89,7 @@ class ReplicaRegistry:
         self._unquiesced: dict[int, Driver] = {}
         #: The longest lease in ms that each peer protects, as of its last HELLO.
         self._leases_ms: dict[str, int] = {}
-        peers.hello.lease_ms, peers.hello.on_lease = config.lease_ms, self._limit_leases
+        peers.hello.lease_ms = config.lease_ms
         self.quiescence = NodeQuiescence(
             clock,
             config.election_ticks,
@@ -185,7 +186,7 @@ class ReplicaRegistry:
             self.peers.loop.call_soon(self.on_loss, why)
         return replica
 
-    def _limit_leases(self, peer: str, lease_ms: int) -> None:
+    def limit_leases(self, peer: str, lease_ms: int) -> None:
         """Keep all leases within the one that a peer's HELLO names, which is 0 if it names none.
 
         A lease relies on the election timeouts of the followers, which may differ from this node's.

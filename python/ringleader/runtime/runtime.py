@@ -159,7 +159,11 @@ class Runtime:
         self.metrics = Metrics(self.status, self.services.metrics)
         self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(
-            self.status, self.metrics.page, layout=lambda: outline.encode(self.config), host=host
+            self.status,
+            self.metrics.page,
+            layout=lambda: outline.encode(self.config),
+            host=host,
+            routes=[service.route for service in services],
         )
         self.contexts = tls.TlsContexts.of(config.tls)
         self.peers = Peers(
@@ -174,6 +178,11 @@ class Runtime:
             on_bulk_frame=self._allow_for_large_frame,
             on_backlog=self._allow_for_backlog,
             on_route=self._adapt_to_round_trips,
+            on_lease=lambda peer, lease_ms: self.registry.limit_leases(peer, lease_ms),
+            on_map_mismatch=lambda node: self.admin_server.on_map_mismatch(node),
+            must_catch_up=lambda theirs, told: self.user_sync.must_catch_up(theirs, told),
+            on_prior_cluster=admission.on_prior_cluster,
+            defer_chunk=lambda group, chunk: self.snapshot_sender.holds(group, chunk),
             scheduler=Scheduler(self.loop.call_soon, self.wake, host.budget_s),
             level=self.level,
             disks=admission.disks,
@@ -201,8 +210,8 @@ class Runtime:
             self.peers.scheduler,
             self.level,
             host.random_bytes,
+            self.wake,
         )
-        self.router.requests.wake = self.router.shared_gets.wake = self.wake
         self.reachability = Reachability(
             self.router, self.peers.answers, lambda: self.config.election_ms / 1000
         )
@@ -214,10 +223,11 @@ class Runtime:
             lambda: self.admin_server.can_exchange,
             self.router.give_up_waiting,
         )
-        self.observer = NodeObserver(config, logger, self.router, self.peers)
+        self.observer = NodeObserver(
+            config, logger, self.router, self.peers, self.wake, self.services.leader_changed
+        )
         #: The groups that hold old log segments and cannot take snapshots; each is logged once.
         self._stuck: set[int] = set()
-        self.observer.turns.on_work = self.wake
         self.pacer = LoopPacer(
             self.loop, turn.attempt, self.wake, host.budget_s, host.executor("snapshots")
         )
@@ -246,6 +256,8 @@ class Runtime:
                 self.pacer,
                 self.metrics,
                 turn.proposer.add,
+                on_loss=admission.retire,
+                diverged=lambda: self.agent_host.agent.executor.diverged,
             )
             losses = LossMonitor(
                 self.registry.running, self.level, logger, self.observer.label, config.tick_ms
@@ -259,6 +271,7 @@ class Runtime:
             self.agent_host = AgentHost(
                 admission, self.registry, self._use_map, self.wake, self._state
             )
+            self._user_editor = UserEditor(self.agent_host, self.level, self.loop, self.user_sync)
             self.admin_server = AdminServer(
                 self.peers,
                 self.agent_host.agent,
@@ -267,9 +280,8 @@ class Runtime:
                 self.agent_host.enter,
                 self.status,
                 self.raise_level,
+                self._user_editor.await_spread,
             )
-            self._user_editor = UserEditor(self.agent_host, self.level, self.loop, self.user_sync)
-            self.admin_server.await_users = self._user_editor.await_spread
             self.snapshot_sender = ThrottledSender(
                 self.peers, self.metrics.write_counts, self.agent_host.agent.executor.is_voter
             )
@@ -280,7 +292,10 @@ class Runtime:
                 **{it.prefix: it.receive for it in self.services.listeners if it.prefix},
             }
             on_step("loading the data into memory")
-            admission.start(self.registry, self._on_storage_failure, self._raise_level_to_vote)
+            discard = self.agent_host.agent.replicas.discard_shared
+            admission.start(
+                self.registry, self._on_storage_failure, self._raise_level_to_vote, discard
+            )
             self.agent_host.start()
         except BaseException:
             self.disk.close()

@@ -58,6 +58,9 @@ from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
 from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 from ringleader.runtime.membership.splitter import Reports, Splitter
 from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.http_request import HttpRequest
+from ringleader.runtime.monitor.http_server import MakeResponse
+from ringleader.runtime.monitor.leaders import LeaderChange
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.monitor.metrics import Metric
 from ringleader.runtime.net.tls import TlsContexts
@@ -248,6 +251,10 @@ class Service:
         """
         return LocalNodeStatus()
 
+    def route(self, request: HttpRequest) -> MakeResponse | None:
+        """Return what answers a request on the HTTP port, or None if its path is another's."""
+        return None
+
     def metrics(self, status: LocalNodeStatus) -> Iterable[Metric]:
         """Return the service's metrics. They come from `status` alone, as the node may not run."""
         return ()
@@ -385,6 +392,9 @@ class ClusterListener(Service):
 
     def use_map(self, map: ClusterMap) -> None:
         """Follow a newer cluster map. `runtime.config` and the router reflect it already."""
+
+    def leader_changed(self, change: LeaderChange) -> None:
+        """Learn that one of this node's groups has a new leader, or has long been without one."""
 
     def peer_changed(self, is_connected: bool) -> None:
         """Handle a peer's connection, or its loss together with the data that was queued for it.

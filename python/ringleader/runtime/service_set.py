@@ -11,6 +11,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
 from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.leaders import LeaderChange
 from ringleader.runtime.monitor.metrics import Metric
 from ringleader.runtime.routing.claims import FIRST_BYTES
 from ringleader.runtime.service import (
@@ -101,6 +102,11 @@ class ServiceSet:
     def metrics(self, status: LocalNodeStatus) -> list[Metric]:
         """Return the metrics that the services read from the node's status."""
         return [metric for service in self.all for metric in service.metrics(status)]
+
+    def leader_changed(self, change: LeaderChange) -> None:
+        """Tell the listeners of a new leader, or of a long time without one."""
+        for service in self.listeners:
+            service.leader_changed(change)
 
     def with_hook(self, hook: Callable[[Worker], object]) -> list[Worker]:
         """Return the services that override this hook of `Worker`."""

@@ -59,7 +59,6 @@ class UserSync:
         self._failures: dict[str, int] = {}
         self._polling: asyncio.TimerHandle | None = None
         users.confirm(-math.inf)
-        peers.hello.must_catch_up = self._must_catch_up
 
     def about(self) -> dict[str, int]:
         """Return the fields of this node's HELLO that describe its users."""
@@ -104,7 +103,7 @@ class UserSync:
                     link.abort()
                     self._peers.dialer.end(link, "has not taken a change of users")
 
-    def _must_catch_up(self, users_epoch: int, told: int | None) -> bool:
+    def must_catch_up(self, users_epoch: int, told: int | None) -> bool:
         """Return whether a new connection must be closed, because one side has older users.
 
         Args:

@@ -90,8 +90,7 @@ def test_a_history_that_is_too_long_is_refused() -> None:
 def test_an_election_is_listed_once_and_a_restart_invents_none() -> None:
     def log(name: str, *leaders: tuple[str, int]) -> list[Event]:
         kept, silent = EventLog(name), SimpleNamespace(info=lambda *_, **__: None)
-        logger = LeaderChangeLogger(CONFIG.layout.shards, silent, lambda _: "x", 9)  # type: ignore[arg-type]
-        logger.on_change = kept.on_leader
+        logger = LeaderChangeLogger(CONFIG.layout.shards, silent, lambda _: "x", 9, kept.on_leader)
         for leader in leaders:
             logger.observe({0: leader, 1: leader}, 0)
         return list(kept)

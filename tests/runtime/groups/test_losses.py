@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from consensus.test_repair import Group
+from consensus.test_repair import Group, Machine
 from msgspec.structs import replace
 from structlog.testing import CapturingLogger
 
@@ -62,7 +62,7 @@ def faults_of_target(driver: Any) -> dict[int, state.Fault]:
 
 def test_the_target_of_a_move_reports_a_snapshot_only_once_it_votes(family: Any) -> None:
     def loading(core: Any) -> Any:
-        return SimpleNamespace(core=core, machine=None, failed=None, restoring=True)
+        return SimpleNamespace(core=core, machine=Machine(), failed=None, restoring=True)
 
     voter = Group(family)["c"]
     assert faults_of_target(loading(voter)) == {0: state.Fault(state.LOADING)}

@@ -42,6 +42,7 @@ def disk_of(name):
 
 class Tape:
     data = b""
+    divergence = None
 
     def apply(self, entries):
         commands = entries.commands()

@@ -95,7 +95,7 @@ def opened(map: cluster_map.ClusterMap, name: str = "n1", disk: str = "01") -> t
     """Return the peers and the agent of a node that uses these maps in turn."""
     peers, agent = Mock(connected=lambda name: False), Mock()
     peers.name, peers.disks.id = name, bytes.fromhex(disk)
-    server = AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock())
+    server = AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock(), Mock())
     server.use(BEFORE, CONFIG)
     server.use(map, CONFIG)
     return peers, agent

@@ -67,7 +67,7 @@ def test_a_request_is_refused_or_gives_a_map_that_nodes_can_use(
     peers.name, peers.disks = "n1", None
     agent.adopt = found.append
     agent.submit = lambda request, done: found.append(granted(MAP, request))
-    AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock()).use(MAP, CONFIG)
+    AdminServer(peers, agent, None, bytes, Mock(), Mock(), Mock(), Mock()).use(MAP, CONFIG)
     for request in damaged(encode(whole)):
         with contextlib.suppress(FormatError, decide.AdminRequestRefused):
             peers.rpc_handlers[purpose].serve(Mock(key=b"secret", names=None), request)

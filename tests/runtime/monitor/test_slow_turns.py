@@ -20,7 +20,7 @@ def test_a_slow_turn_names_its_longest_part(monkeypatch: pytest.MonkeyPatch, tic
     monkeypatch.setattr(SYSTEM, "monotonic_s", lambda: now[0])
     monkeypatch.setattr(turns, "time", SimpleNamespace(thread_time=lambda: now[0]))
     logger: Any = CapturingLogger()
-    slow = turns.SlowTurns(logger, tick_s)
+    slow = turns.SlowTurns(logger, tick_s, lambda: None)
 
     def work(seconds: float) -> None:
         now[0] += seconds
@@ -56,8 +56,8 @@ def test_only_the_work_of_a_sleeping_node_is_timed(
     monkeypatch.setattr(SYSTEM, "monotonic_s", lambda: now[0])
     monkeypatch.setattr(turns, "time", SimpleNamespace(thread_time=lambda: now[0]))
     logger: Any = CapturingLogger()
-    slow, asked = turns.SlowTurns(logger, 0.01), []
-    slow.on_work = lambda: asked.append(now[0])
+    asked = []
+    slow = turns.SlowTurns(logger, 0.01, lambda: asked.append(now[0]))
     slow.beat(0.1)
     now[0] = 0.02
     slow.tick()
@@ -76,7 +76,7 @@ def test_an_overloaded_node_logs_its_longest_turns_and_counts_the_others(
     monkeypatch.setattr(SYSTEM, "monotonic_s", lambda: now[0])
     monkeypatch.setattr(turns, "time", SimpleNamespace(thread_time=lambda: now[0]))
     logger: Any = CapturingLogger()
-    slow = turns.SlowTurns(logger, 0.01)
+    slow = turns.SlowTurns(logger, 0.01, lambda: None)
 
     def logged_after(*lengths_s: float) -> list[tuple[int, int]]:
         for seconds in lengths_s:

@@ -9,6 +9,9 @@ from ringleader.node.console.history import Recorder
 from ringleader.node.console.site import Console
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.monitor.http_request import HttpRequest
+from ringleader.runtime.monitor.http_server import MakeResponse
+from ringleader.runtime.monitor.leaders import LeaderChange
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
 
@@ -20,15 +23,17 @@ class ConsoleService(Worker, ClusterListener):
     poll_period_s = 1.0
 
     def attach(self, runtime: ServiceContext) -> None:
-        """Add the console's pages to the node's HTTP server, and begin to record events."""
+        """Build the console, and begin to record events."""
         super().attach(runtime)
         assert isinstance(runtime, Runtime)
         self._host = runtime
         self._recorder = Recorder(runtime, self.requests)
         self._recorder.events.add("started", runtime.name)
-        runtime.observer.leaders.on_change = self._recorder.events.on_leader
         self._console = self.make_console(self._recorder)
-        runtime.health.console = self._console.route
+
+    def route(self, request: HttpRequest) -> MakeResponse | None:
+        """Return what answers a request for one of the console's pages."""
+        return self._console.route(request)
 
     async def start(self) -> None:
         """Let the consoles of other nodes fetch this node's figures on its peer port, too."""
@@ -54,6 +59,10 @@ class ConsoleService(Worker, ClusterListener):
     def use_map(self, map: ClusterMap) -> None:
         """Record the moves, splits and changes of nodes in a newer cluster map."""
         self._recorder.events.use_map(map)
+
+    def leader_changed(self, change: LeaderChange) -> None:
+        """Record an election."""
+        self._recorder.events.on_leader(change)
 
     def peer_changed(self, is_connected: bool) -> None:
         """Record that a peer answers, or no longer does."""

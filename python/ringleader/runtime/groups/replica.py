@@ -272,8 +272,7 @@ class Replica:
         self._last_attached = 0
         self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
-        make = getattr(machine, "make_holds", None)  # the map's machine has no such method
-        self.holds: Holds = (make and make(has_time, self._on_unlock)) or cast(Holds, NoHolds())
+        self.holds: Holds = machine.make_holds(has_time, self._on_unlock) or cast(Holds, NoHolds())
         self.stale = StaleReads(self, self._budget)
         self.reader = LeasedReader(self, self._budget)
         #: The sequence number of the last command that `holds` has admitted.

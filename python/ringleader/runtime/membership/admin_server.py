@@ -106,6 +106,7 @@ class AdminServer:
             ticks.
         status: returns this node's status.
         raise_level: raises the cluster's feature level, and returns the obstacles.
+        await_users: passes on the reply to a change of users, once the nodes have that change.
     """
 
     def __init__(
@@ -117,16 +118,14 @@ class AdminServer:
         enter: Callable[[], None],
         status: Callable[[], LocalNodeStatus],
         raise_level: Callable[[int], list[str]],
+        await_users: Callable[[AdminReply, Callable[[AdminReply], None]], None],
     ) -> None:
         self._status = status
         #: Further pages of the HTTP port that the RPC `page` serves, by path. Services add them.
         self.pages: dict[bytes, Callable[[], bytes]] = {}
         #: Takes the request of an RPC `backup`, and the function for its reply. A service sets it.
         self.serve_backup: Callable[[bytes, Callable[[bytes], None]], None] | None = None
-        #: Passes on the reply to a change of users, once the nodes have that change.
-        self.await_users: Callable[[AdminReply, Callable[[AdminReply], None]], None] = (
-            lambda reply, done: done(reply)
-        )
+        self._await_users = await_users
         self._raise_level = raise_level
         self._peers = peers
         self._agent = agent
@@ -158,7 +157,6 @@ class AdminServer:
             if self._recent_keys:
                 self._peers.loop.call_later(_WATCH_S, self._recent_keys.pop, 0)
             self._recent_keys += current
-        self._peers.hello.on_map_mismatch = self._on_map_mismatch
         self._peers.rpc_handlers = self._unmapped | {
             _MAP: RpcHandler(first, self._serve_map, _WRONG_KEY, is_for_peers=True)
         }
@@ -200,7 +198,7 @@ class AdminServer:
 
     def _reply_later(self, call: RpcCall, reply: bytes) -> None:
         """Answer a change of users once the nodes have it."""
-        self.await_users(decoded(reply, AdminReply), lambda it: call.reply(encode(it)))
+        self._await_users(decoded(reply, AdminReply), lambda it: call.reply(encode(it)))
 
     def _with_rotations(self, request: bytes, key: bytes) -> bytes:
         """Stamp an admin request with the version of the admin key that its caller has proved.
@@ -371,9 +369,9 @@ class AdminServer:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
             await asyncio.gather(*(self._exchange(node, pause_s=0) for node in others))
 
-    def _on_map_mismatch(self, node: PeerNode) -> None:
+    def on_map_mismatch(self, node: PeerNode) -> None:
         """Start to compare and exchange cluster maps with a node, unless that is in progress."""
-        if node.name not in self._exchanges:
+        if self.can_exchange and node.name not in self._exchanges:
             task = self._exchanges[node.name] = self._peers.loop.create_task(self._exchange(node))
             task.add_done_callback(lambda _: self._exchanges.pop(node.name))
 

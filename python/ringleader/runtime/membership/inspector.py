@@ -118,7 +118,8 @@ def _fault(driver: Driver) -> Fault | None:
     """Return the most serious reason why a replica cannot serve, or None."""
     if driver.failed is not None:
         return Fault(state.FAILED, state.describe_error(driver.failed))
-    if (why := getattr(driver.machine, "divergence", None)) is not None:
+    machine: Any = driver.machine
+    if (why := machine.divergence) is not None:
         return Fault(state.DIVERGED, why)
     if (file := snapshot_file(driver)) is not None and file.damage:
         return Fault(state.DAMAGED, file.damage)

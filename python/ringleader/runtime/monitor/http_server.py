@@ -18,7 +18,7 @@ Each connection has one request. Its size, its time, and the number of connectio
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from email.utils import formatdate
 from http import HTTPStatus
 from typing import TypeAlias, cast
@@ -55,7 +55,7 @@ _HEADERS = {
 
 #: A response: its status, its content type and its body.
 HttpResponse: TypeAlias = tuple[HTTPStatus, str, bytes]
-
+MakeResponse: TypeAlias = Callable[[], Awaitable[HttpResponse]]
 
 _CHECKS = {
     "/ready": Severity.UNREADY,
@@ -71,10 +71,7 @@ class HealthServer:
         status: returns the node's current status.
         metrics: returns the body of /metrics.
         layout: returns the body of /layout.
-
-    Attributes:
-        console: sees each request first. It returns a coroutine function that makes the response,
-            or None if the path is not the console's.
+        routes: see each request first, and return None if its path is not theirs.
     """
 
     def __init__(
@@ -83,11 +80,9 @@ class HealthServer:
         metrics: Callable[[], bytes] | None = None,
         layout: Callable[[], bytes] | None = None,
         host: Host = SYSTEM,
+        routes: Sequence[Callable[[HttpRequest], MakeResponse | None]] = (),
     ) -> None:
-        self._host = host
-        self.console: (
-            Callable[[HttpRequest], Callable[[], Awaitable[HttpResponse]] | None] | None
-        ) = None
+        self._host, self._routes = host, routes
         self._layout = layout
         self._status = status
         self._metrics = metrics
@@ -213,11 +208,10 @@ class _Connection(asyncio.Protocol):
             return
         assert self._transport is not None
         method, about = request.method, self._transport.get_extra_info
-        console = self._server.console if method in {"GET", "HEAD"} else None
+        request = request._replace(peer=about("peername"), local=about("sockname"))
+        routes = self._server._routes if method in {"GET", "HEAD"} else ()
         try:
-            if console and (
-                make := console(request._replace(peer=about("peername"), local=about("sockname")))
-            ):
+            if make := next(filter(None, (route(request) for route in routes)), None):
                 self._answered = True
                 self._task = asyncio.create_task(self._send_later(method, make))
             else:
@@ -236,7 +230,7 @@ class _Connection(asyncio.Protocol):
         )
         self._transport.close()
 
-    async def _send_later(self, method: str, make: Callable[[], Awaitable[HttpResponse]]) -> None:
+    async def _send_later(self, method: str, make: MakeResponse) -> None:
         """Wait for the web console's response, and send it if the connection is still open."""
         try:
             answer = await make()

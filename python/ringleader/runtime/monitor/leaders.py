@@ -51,8 +51,6 @@ class LeaderChangeLogger:
     Args:
         absence: returns why a node cannot lead or vote, such as "is stopping"; or "".
         warn_after_s: an election that takes longer gets a warning.
-
-    Attributes:
         on_change: is told of each new leader, and of each warning.
     """
 
@@ -62,8 +60,9 @@ class LeaderChangeLogger:
         logger: Logger,
         absence: Callable[[str], str],
         warn_after_s: float,
+        on_change: Callable[[LeaderChange], None] = lambda change: None,
     ) -> None:
-        self.on_change: Callable[[LeaderChange], None] = lambda change: None
+        self.on_change = on_change
         self._groups: dict[int, _Group] = {}
         self._logger = logger
         self._absence = absence

@@ -51,17 +51,22 @@ class SlowTurns:
     last line. Its `ago_ms` says when that turn ended, and its `left_out` counts the others.
 
     With `is_shared`, an application competes for the GIL, so a slow turn is logged as no warning.
+    `on_work` must make the node call `pause` as soon as the work at hand is done.
     """
 
     def __init__(
-        self, logger: Logger, tick_s: float, *, is_shared: bool = False, host: Host = SYSTEM
+        self,
+        logger: Logger,
+        tick_s: float,
+        on_work: Callable[[], None],
+        *,
+        is_shared: bool = False,
+        host: Host = SYSTEM,
     ) -> None:
         self._now_s, self._may_alarm = host.monotonic_s, host.has_signals
         self.count = 0
         self.seconds = 0.0
-        #: Must make the node call `pause` as soon as the work at hand is done.
-        self.on_work: Callable[[], None] = lambda: None
-        self._logger = logger
+        self._logger, self._on_work = logger, on_work
         self._is_shared = is_shared
         self._tick_s = tick_s
         self._has_alarm = False
@@ -103,7 +108,7 @@ class SlowTurns:
         """Note that the event loop is at work, although the node's timer may be asleep."""
         if self._is_asleep and (now_s := self._now_s()) < self._begun_s:
             self._begun_s = self._sampled_s = now_s
-            self.on_work()
+            self._on_work()
 
     def pause(self, wait_s: float | None) -> None:
         """Log if the work since `tick` was slow, now that the event loop goes back to sleep.

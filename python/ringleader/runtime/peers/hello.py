@@ -49,14 +49,8 @@ class HelloExchange:
 
     Attributes:
         restored: identifies the restore that the cluster began with, as in `About.restored`.
-        lease_ms: the longest lease that this node protects. `on_lease` gets that of each HELLO.
+        lease_ms: the longest lease that this node protects.
         no_room, memory: as in `About`. Call `announce` after a change.
-        on_map_mismatch: is called, repeatedly, with a node that is reachable but may have another
-            cluster map.
-        must_catch_up: says whether a connection must wait for an exchange of maps. It gets the
-            `users_epoch` of the peer's first HELLO, and that of this node's, if one was sent.
-        on_prior_cluster: is called with evidence of a prior cluster (`datadir.prior_cluster`), and
-            with whether a peer gave it. If it returns True, this node stops and must not connect.
     """
 
     def __init__(
@@ -72,6 +66,10 @@ class HelloExchange:
         dials_back: bool,
         on_incarnation: Callable[[Peer], None],
         on_connect: Callable[[Peer, Link[Peer]], None],
+        on_lease: Callable[[str, int], None],
+        on_map_mismatch: Callable[[PeerNode], None],
+        must_catch_up: Callable[[int, int | None], bool],
+        on_prior_cluster: Callable[[str, bool], bool],
     ) -> None:
         self._dialer, self._refuse = dialer, dialer.refuse
         self.name = dialer.name
@@ -87,10 +85,8 @@ class HelloExchange:
         self.restored: bytes | None = disks.restored if disks is not None else b""
         self.lease_ms = self.memory = 0
         self.no_room = False
-        self.on_lease: Callable[[str, int], None] = lambda peer, lease_ms: None
-        self.on_map_mismatch: Callable[[PeerNode], None] = lambda node: None
-        self.must_catch_up: Callable[[int, int | None], bool] = lambda theirs, told: False
-        self.on_prior_cluster: Callable[[str, bool], bool] = lambda evidence, is_peer: False
+        self.on_lease, self.on_map_mismatch = on_lease, on_map_mismatch
+        self.must_catch_up, self.on_prior_cluster = must_catch_up, on_prior_cluster
         #: The names of the nodes that were removed from the cluster.
         self.removed: Collection[str] = ()
         self._map_label = b""

@@ -90,6 +90,14 @@ class Peers:
         on_backlog: called with a peer's name and a group whose messages, on their way to or from
             that peer, have made progress but are not complete.
         on_route: called when the connection to a peer has taken another route.
+        on_lease: called with a peer's name and the longest lease in ms that its HELLO names.
+        on_map_mismatch: called, repeatedly, with a reachable node that may have another map.
+        must_catch_up: says whether a connection must wait for an exchange of maps. It gets the
+            `users_epoch` of the peer's first HELLO, and that of this node's, if one was sent.
+        on_prior_cluster: called with evidence of a prior cluster (`datadir.prior_cluster`), and
+            with whether a peer gave it. If it returns True, this node stops and must not connect.
+        defer_chunk: is offered each snapshot chunk between replicas of which one was added later.
+            It returns True if it takes the chunk, to send it later.
         scheduler: processes bursts of requests and responses in steps, so that heartbeats overtake
             them.
         level: the cluster's feature level. It rises when a peer reports a higher one.
@@ -128,6 +136,11 @@ class Peers:
         on_bulk_frame: Callable[[str], None] = lambda sender: None,
         on_backlog: Callable[[str, int], None] = lambda name, group: None,
         on_route: Callable[[], None] = lambda: None,
+        on_lease: Callable[[str, int], None] = lambda name, lease_ms: None,
+        on_map_mismatch: Callable[[PeerNode], None] = lambda node: None,
+        must_catch_up: Callable[[int, int | None], bool] = lambda theirs, told: False,
+        on_prior_cluster: Callable[[str, bool], bool] = lambda evidence, is_peer: False,
+        defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False,
         scheduler: Scheduler | None = None,
         level: Level | None = None,
         disks: Disks | None = None,
@@ -192,6 +205,10 @@ class Peers:
             dials_back=dials_back,
             on_incarnation=self._calls.on_incarnation,
             on_connect=self._use,
+            on_lease=on_lease,
+            on_map_mismatch=on_map_mismatch,
+            must_catch_up=must_catch_up,
+            on_prior_cluster=on_prior_cluster,
         )
         self.auth: Authenticator = hello.auth
         self.announce, self.raise_level = hello.announce, hello.raise_level
@@ -218,9 +235,7 @@ class Peers:
         self._queue_bytes_max = queue_bytes_max
         self._quiet_ticks_max = max(2, round(silent_seconds / PEER_PING_SECONDS))
         self.on_bulk_frame = on_bulk_frame
-        #: Is offered each snapshot chunk between replicas of which one was added later. It returns
-        #: True if it takes the chunk, to send it later.
-        self.defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False
+        self._defer_chunk = defer_chunk
         #: Stands for all nodes that the map does not have: it is never connected.
         self._unknown_peer = Peer(self.dialer.own, 0.0, MessagesWriter(self.dialer.codec))
         self._unknown_peer.trouble = "is not in the cluster map"
@@ -352,7 +367,7 @@ class Peers:
                 if (
                     may_wait
                     and isinstance(message, SnapshotChunk)
-                    and self.defer_chunk(group, message)
+                    and self._defer_chunk(group, message)
                 ):
                     continue
                 number += replica_id_bits(message.sender, message.to)

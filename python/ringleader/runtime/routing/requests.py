@@ -220,10 +220,10 @@ class Requests:
         repeats: the number of attempts that followed one with an unknown outcome.
     """
 
-    def __init__(self, router: RequestRouter, rules: RequestRules) -> None:
-        self._router = router
-        self._rules = rules
-        self.wake: Callable[[], None] | None = None
+    def __init__(
+        self, router: RequestRouter, rules: RequestRules, wake: Callable[[], None] | None
+    ) -> None:
+        self._router, self._rules, self.wake = router, rules, wake
         self.repeats = 0
         #: The connections that hold commands, and have no request in flight.
         self._due: list[Origin] = []

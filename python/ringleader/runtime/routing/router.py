@@ -99,6 +99,7 @@ class Router:
         scheduler: runs long jobs. By default they run at once.
         level: the feature level, which decides whether long replies go to other nodes as streams,
             and pipelines as one request. By default they do not.
+        wake: schedules a turn. Without it, commands leave at once, and no GET is shared.
 
     Attributes:
         leaders: knows where each shard's replicas and leader are.
@@ -124,6 +125,7 @@ class Router:
         scheduler: Scheduler | None = None,
         level: Level | None = None,
         random_bytes: Callable[[int], bytes] = SYSTEM.random_bytes,
+        wake: Callable[[], None] | None = None,
     ) -> None:
         self.random_bytes = random_bytes
         self.name = name
@@ -150,8 +152,8 @@ class Router:
         self.leader_calls = LeaderCalls(leaders)
         self._refresher = freshness.Refresher(leaders)
         rules: Any = getattr(commands, "REQUEST_RULES", None)
-        self.requests = Requests(self, rules)
-        self.shared_gets = SharedGets(self)
+        self.requests = Requests(self, rules, wake)
+        self.shared_gets = SharedGets(self, wake)
         #: The commands and the shards whose writes get a request id.
         self._once: Container[RoutedCommand] = rules.once if rules else ()
         self._once_shards: set[int] = set()

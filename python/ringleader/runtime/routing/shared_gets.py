@@ -79,8 +79,8 @@ class SharedGets:
         count: the number of GETs that leaders have answered in this way.
     """
 
-    def __init__(self, router: RequestRouter) -> None:
-        self.wake: Callable[[], None] | None = None
+    def __init__(self, router: RequestRouter, wake: Callable[[], None] | None) -> None:
+        self.wake = wake
         self.blocks: dict[int, _Block] = {}
         self.count = 0
         self._router, self._leaders = router, router.leaders

@@ -196,7 +196,7 @@ def test_a_returning_node_does_nothing_for_a_former_user(fault: str, seed: int) 
 
 
 MISTAKES = {
-    "connects with old users": ("cut", UserSync, "_must_catch_up", lambda *_: False),
+    "connects with old users": ("cut", UserSync, "must_catch_up", lambda *_: False),
     "acknowledges early": ("cut", UserSync, "has_spread", lambda *_: True),
     "sends waiting commands": ("cut", Router, "give_up_waiting", lambda *_: None),
     "serves after a pause": ("pause", Users, "confirm", lambda *_: None),

@@ -24,6 +24,8 @@ def replacement(map: ClusterMap) -> bytes:
 class MapMachine:
     """The state machine of the map group. Its state is the cluster map, in `map`."""
 
+    divergence: Final = None
+
     def __init__(self, start: ClusterMap = EMPTY) -> None:
         self.map = start
 
@@ -44,6 +46,9 @@ class MapMachine:
             return False
         self.map = new or self.map
         return new is not None
+
+    def make_holds(self, has_time: object, on_unlock: object) -> None:
+        """Return None, because the map has no locks for which a command could wait."""
 
     def snapshot(self) -> bytes:
         """Return the encoded cluster map as a snapshot of this state machine."""

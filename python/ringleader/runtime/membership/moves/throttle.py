@@ -162,7 +162,6 @@ class ThrottledSender:
         self._write_counts = write_counts
         self._is_due = False
         self._observed_s = 0.0
-        peers.defer_chunk = self._holds
 
     def use(self, map: ClusterMap) -> None:
         """Take the snapshot rate limit and the replica moves from a new cluster map, and resume."""
@@ -178,7 +177,7 @@ class ThrottledSender:
             self._observed_s = now_s
             self.throttle.observe(self._write_counts)
 
-    def _holds(self, group: int, chunk: SnapshotChunk) -> bool:
+    def holds(self, group: int, chunk: SnapshotChunk) -> bool:
         """Return whether a snapshot chunk is for a replica move, and so is queued for later."""
         holds = self.throttle.holds(group, chunk, self._loop.time())
         self._schedule()
