@@ -18,12 +18,11 @@ class Timers:
 
     Attributes:
         request_run: is called with the seconds after which `run` must be called. Each call replaces
-            the last one. An owner that calls `run` periodically need not set it.
+            the last one. An owner that calls `run` periodically may ignore it.
     """
 
-    def __init__(self, now_s: Callable[[], float]) -> None:
-        self.now_s = now_s
-        self.request_run: Callable[[float], None] = lambda delay_s: None
+    def __init__(self, now_s: Callable[[], float], request_run: Callable[[float], None]) -> None:
+        self.now_s, self.request_run = now_s, request_run
         self._heap: list[Timer] = []
         self._numbers = itertools.count()
         self._cancelled_count = 0

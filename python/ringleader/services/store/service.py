@@ -33,6 +33,7 @@ from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topo
 from ringleader.services.store.redis.failover import CutOffClients
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
+from ringleader.services.store.redis.state import NodeHooks
 from ringleader.services.store.split_log import SplitLog
 from ringleader.services.store.splitter import StoreSplitter, stable_shards
 
@@ -97,8 +98,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         )
         assert isinstance(store, Store)
         store.keys.counts = self.server.state.key_counts
-        store.trial = Trial(store, self._sandbox.run, refusal, replica.clock.now_s)
-        store.trial.on_denied = self.runtime.users.denials.add
+        on_denied = self.runtime.users.denials.add
+        store.trial = Trial(store, self._sandbox.run, refusal, replica.clock.now_s, on_denied)
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
 
@@ -162,6 +163,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             logger=runtime.logger,
             flush_soon=runtime.wake,
             host=runtime.host,
+            node=NodeHooks(
+                self._sandbox, runtime.peers, runtime.wake, self._set_timer, self._await_command
+            ),
         )
         self._cut_off_clients = CutOffClients(
             runtime.reachability.is_cut_off,
@@ -170,11 +174,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             runtime.loop.call_soon,
             runtime.logger.warning,
         )
-        self.server.state.scripts.sandbox = self._sandbox
-        self.server.state.pubsub.links, self.server.state.pubsub.wake = runtime.peers, runtime.wake
-        self.server.state.blocking.timers.request_run = self._set_timer
         self._commits_due = Deadline(runtime.loop, self._send_commits)
-        self.server.state.transactions.sender.on_deferred = self._await_command
         blocking, transactions = self.server.state.blocking, self.server.state.transactions
         self.inputs = blocking.waits.changed, transactions.sleeping, transactions.sender.deferred
         self.outputs = (self.server.woken,)

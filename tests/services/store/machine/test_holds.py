@@ -149,7 +149,9 @@ def test_a_held_request_does_not_use_up_its_session(monkeypatch: pytest.MonkeyPa
 
 def test_a_blocked_pop_does_not_find_a_locked_list_empty() -> None:
     shard = Shard()
-    waits = key_waits.KeyWaits(shard.group["a"].router, Timers(shard.group["a"].time.now_s))
+    waits = key_waits.KeyWaits(
+        shard.group["a"].router, Timers(shard.group["a"].time.now_s, lambda delay_s: None)
+    )
     shard.lock(1, "b")
     answers: list[Any] = []
     for keys in ([b"f"], [b"f", b"b"]):  # both have slots of this shard

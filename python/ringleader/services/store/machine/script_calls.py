@@ -90,9 +90,9 @@ class ScriptCalls:
 
     Args:
         begin: begins each checked call in place of the store.
+        on_denied: is told of each call that the script's user may not make, unless it is None.
 
     Attributes:
-        on_denied: is told of each call that the script's user may not make, unless it is None.
         writes: the commands that repeat the script's changes on the replicas.
         refusal: the error of a write for which there is no room, or None. That write was executed
             nevertheless, and the caller decides whether the script's changes stay.
@@ -113,14 +113,18 @@ class ScriptCalls:
     )
 
     def __init__(
-        self, store: Store, refusal_of: Refusal, begin: Callable[[list[bytes]], Reply] | None = None
+        self,
+        store: Store,
+        refusal_of: Refusal,
+        begin: Callable[[list[bytes]], Reply] | None = None,
+        on_denied: OnDenied | None = None,
     ) -> None:
         self._begin_call = begin or store.begin
         self._store = store
         self._refusal_of = refusal_of
         self._is_read_only = False
         self._rights: rights.Rights | None = None
-        self.on_denied: OnDenied | None = None
+        self.on_denied = on_denied
         #: The only slots that the script may use, or None if it may use all keys.
         self._slots: set[int] | None = None
         self._messages: list[bytes] = []

@@ -87,6 +87,7 @@ class Trial:
         refusal: is asked before each write whether there is room for it. If not, a script is undone
             unless it leaves the store no larger. So workers can still drain a full queue.
         clock_s: bounds the time of a script, of a batch, and of the copy's life.
+        on_denied: is told of each call of a script that its user may not make.
     """
 
     def __init__(
@@ -95,10 +96,10 @@ class Trial:
         runner: Runner,
         refusal: Refusal = lambda command, args: None,
         clock_s: Callable[[], float] = lambda: 0.0,
+        on_denied: OnDenied | None = None,
     ) -> None:
         self._store = store
-        #: Is told of each call of a script that its user may not make.
-        self.on_denied: OnDenied | None = None
+        self._on_denied = on_denied
         self._runner = runner
         self._refusal_of = refusal
         self._clock_s = clock_s
@@ -244,10 +245,9 @@ class Trial:
         self, copy: Store, args: list[bytes], text: bytes, before: _Savepoint, room: int
     ) -> _Tried:
         """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
-        calls = ScriptCalls(copy, self._refusal_of)
+        calls = ScriptCalls(copy, self._refusal_of, on_denied=self._on_denied)
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()
-        calls.on_denied = self.on_denied
         try:
             reply = yield from calls.running(self._runner, args, text, self._clock_s)
             done = yield from scripts.packing(calls.writes, reply)

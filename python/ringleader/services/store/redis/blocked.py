@@ -79,7 +79,7 @@ class BlockedCommands:
     """Runs the blocking commands of a node's clients, and the waits at the shards that it leads.
 
     Attributes:
-        timers: set its `request_run` to have `tick` called only when that is needed.
+        timers: they pass `request_tick` the seconds after which `tick` must be called.
         commands: the commands that have no reply yet, and whose clients are connected.
         unsettled_count: the pops and push-backs in flight.
         pushed_back_count, lost_count: the elements that reached no client and were pushed back, and
@@ -87,9 +87,15 @@ class BlockedCommands:
         is_stopping: True if no command may wait any more.
     """
 
-    def __init__(self, router: CommandRouter, name: str, warn: Callable[..., object]) -> None:
+    def __init__(
+        self,
+        router: CommandRouter,
+        name: str,
+        warn: Callable[..., object],
+        request_tick: Callable[[float], None],
+    ) -> None:
         self.router = router
-        self.timers = Timers(router.clock.now_s)
+        self.timers = Timers(router.clock.now_s, request_tick)
         self.waits = key_waits.KeyWaits(router, self.timers)
         self.commands: dict[BlockedCommand, None] = {}
         self.unsettled_count = self.pushed_back_count = self.lost_count = 0

@@ -119,14 +119,17 @@ class PubSub:
         interrupted_count: those that were closed because they may have missed messages.
     """
 
-    def __init__(self) -> None:
+    def __init__(
+        self,
+        call_soon: Callable[[Callable[[], None]], object] | None,
+        links: Links | None,
+        wake: Callable[[], None],
+        log: Callable[..., object],
+    ) -> None:
+        self.call_soon, self.links, self.wake, self.log = call_soon, links, wake, log
         self.channels: dict[bytes, dict[Subscriber, None]] = {}
         self.patterns: dict[bytes, dict[Subscriber, None]] = {}
         self.subscribers: dict[Subscriber, None] = {}
-        self.call_soon: Callable[[Callable[[], None]], object] | None = None
-        self.links: Links | None = None
-        self.wake: Callable[[], None] = lambda: None
-        self.log: Callable[..., object] = lambda event, **fields: None
         self.evicted_count = self.interrupted_count = 0
         self._matchers: dict[bytes, Callable[[bytes], object]] = {}
         #: The work that is left for later turns, each with its memory.

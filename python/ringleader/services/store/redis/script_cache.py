@@ -18,8 +18,8 @@ class ScriptCache:
         texts: the scripts by their SHA1.
     """
 
-    def __init__(self) -> None:
-        self.sandbox = Sandbox()
+    def __init__(self, sandbox: Sandbox) -> None:
+        self.sandbox = sandbox
         self.texts = TextCache()
 
     def load(self, text: bytes) -> bytes:

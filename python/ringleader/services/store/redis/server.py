@@ -57,7 +57,7 @@ from ringleader.services.store.redis.connection import RedisConnection, WriteBat
 from ringleader.services.store.redis.memory_limiter import ClientMemoryLimiter, pop_for_turn
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
-from ringleader.services.store.redis.state import ServerState
+from ringleader.services.store.redis.state import NO_NODE, NodeHooks, ServerState
 from ringleader.services.store.redis.turn import TurnBudget
 
 #: Traffic triggers checks of client memory. For monitoring, every Nth sweep does so too.
@@ -198,6 +198,7 @@ class RedisServer:
         logger: Logger | None = None,
         flush_soon: Callable[[], None] | None = None,
         host: Host = SYSTEM,
+        node: NodeHooks = NO_NODE,
     ) -> None:
         self._host = host
         self._flush_soon = flush_soon or (lambda: self._call_soon(self.flush))
@@ -219,12 +220,14 @@ class RedisServer:
             turn=TurnBudget(self._call_soon, host.budget_s),
             clock_s=host.wall_s,
             warn=self._warn,
+            log=self.log_info,
+            call_soon=self._call_soon,
+            stopwatch_s=host.budget_s,
+            node=node,
         )
-        self.state.stats.clock_s = host.budget_s
         settings.users.listeners.append(partial(follow_users, self.state))
         self.connections: dict[int, RedisConnection] = {}
         self.writes = WriteBatch(self._call_soon, self.state.turn)
-        self.state.pubsub.call_soon, self.state.pubsub.log = self._call_soon, self.log_info
         self.is_draining = False
         #: The queues for the next turn: unauthenticated clients, those with little input, the rest.
         self._unauthenticated: deque[RedisConnection] = deque()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
@@ -13,16 +13,18 @@ from ringleader.limits import (
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
 )
+from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.users import Users
+from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.keys import KeyCounts
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.failover import Sentinel
-from ringleader.services.store.redis.pubsub import PubSub
+from ringleader.services.store.redis.pubsub import Links, PubSub
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.replication_waits import ReplicationWaits
 from ringleader.services.store.redis.requests import RequestLimits
@@ -44,6 +46,26 @@ class CountedSession(Protocol):
 S = TypeVar("S", bound=CountedSession)
 
 
+class NodeHooks(NamedTuple):
+    """What a server gets from the node that runs it. The defaults suit one that runs alone.
+
+    Attributes:
+        sandbox: the Lua runtime, which the node's replicas share.
+        links, wake: as in `PubSub`.
+        request_run: as in `Timers`, for `BlockedCommands.tick`.
+        on_deferred: as in `Sender`.
+    """
+
+    sandbox: Sandbox | None = None
+    links: Links | None = None
+    wake: Callable[[], None] = ignore
+    request_run: Callable[[float], None] = ignore
+    on_deferred: Callable[[], None] | None = None
+
+
+NO_NODE: Final = NodeHooks()
+
+
 class ServerState(Generic[S]):
     """The settings, open sessions and counters that all Redis connections of a node share.
 
@@ -61,8 +83,10 @@ class ServerState(Generic[S]):
         idle_s_max: a connection that sends nothing for this long is closed; 0: never.
         turn: limits the time that clients get in each iteration of the event loop; by default there
             is no limit.
-        warn: writes a line to the log.
+        warn, log: write a warning, or another line, to the log.
+        call_soon: as in `PubSub`.
         clock_s: seconds since 1970.
+        stopwatch_s: the clock that times commands.
 
     Attributes:
         sessions: the open connections, by id.
@@ -96,7 +120,11 @@ class ServerState(Generic[S]):
         port: int = 0,
         turn: TurnBudget | None = None,
         warn: Callable[..., object] = lambda event, **fields: None,
+        log: Callable[..., object] = lambda event, **fields: None,
+        call_soon: Callable[[Callable[[], None]], object] | None = None,
         clock_s: Callable[[], float] = time.time,
+        stopwatch_s: Callable[[], float] = time.monotonic,
+        node: NodeHooks = NO_NODE,
     ) -> None:
         self.router = router
         self.cluster = cluster
@@ -116,20 +144,20 @@ class ServerState(Generic[S]):
         self._warn = warn
         self._warned_s = self._unanswered_s = 0.0
         self.table = dict(table)  # `commands.gates` changes it
-        self.scripts = ScriptCache()
+        self.scripts = ScriptCache(node.sandbox or Sandbox())
         self.version = REDIS_VERSION
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
-        self.pubsub = PubSub()
+        self.pubsub = PubSub(call_soon, node.links, node.wake, log)
         self.sentinel = Sentinel(cluster, router, self.pubsub, clock_s)
-        self.blocking = BlockedCommands(router, cluster.name, warn)
+        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run)
         self.replication_waits = ReplicationWaits(router)
-        self.transactions = Coordinator(router)
+        self.transactions = Coordinator(router, node.on_deferred)
         self.last_on_slot: dict[int, DeferredReply] = {}
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
-        self.stats = stats.CommandStats(table, clock_s)
+        self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
         self.reset_counts()
         self._last_id = 0

@@ -48,9 +48,11 @@ class _Total:
 class CommandStats:
     """Keeps the calls and total time of each command, and a log of slow ones, newest first."""
 
-    def __init__(self, names: Iterable[bytes], wall_s: Callable[[], float]) -> None:
+    def __init__(
+        self, names: Iterable[bytes], wall_s: Callable[[], float], clock_s: Callable[[], float]
+    ) -> None:
         self._wall_s = wall_s
-        self.clock_s: Callable[[], float] = time.monotonic
+        self.clock_s = clock_s
         self.slow: deque[list[Reply]] = deque(maxlen=SLOWLOG_ENTRIES)
         self._slow_count = 0
         #: The bytes that clients have sent and received.

@@ -75,9 +75,9 @@ class Coordinator:
         committed, retried: the numbers of committed transactions, and of repeated attempts.
     """
 
-    def __init__(self, router: CommandRouter) -> None:
+    def __init__(self, router: CommandRouter, on_deferred: Callable[[], None] | None = None) -> None:
         self.router = cast("Router", router)
-        self.sender = Sender(self.router)
+        self.sender = Sender(self.router, on_deferred)
         self.recovery = Recovery(self.sender)
         self.sleeping: list[tuple[float, bytes, _Transaction]] = []
         self.open: dict[_Transaction, None] = {}

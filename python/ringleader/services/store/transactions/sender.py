@@ -29,12 +29,12 @@ class Sender:
             `send_deferred` soon. While it is None, commits leave at once.
     """
 
-    def __init__(self, router: Router) -> None:
+    def __init__(self, router: Router, on_deferred: Callable[[], None] | None = None) -> None:
         self.router = router
         self.unanswered = 0
         self.reports: defaultdict[int, list[bytes]] = defaultdict(list)
         self.deferred: list[tuple[int, list[bytes], Callable[[Reply], None]]] = []
-        self.on_deferred: Callable[[], None] | None = None
+        self.on_deferred = on_deferred
 
     def send(
         self, shard: int, args: list[bytes], done: Callable[[Reply], None], is_repeat: bool = False

@@ -137,8 +137,9 @@ class _Attempt:
         # This store gives the script only its time and the feature level.
         empty = Store(lambda: state.cluster.level.active, has_time=lambda: False)
         empty.keys.now = self.time_ms or state.router.clock.wall_ms()
-        calls = ScriptCalls(empty, lambda command, args: None, self._calling)
-        calls.on_denied = state.users.denials.add
+        calls = ScriptCalls(
+            empty, lambda command, args: None, self._calling, state.users.denials.add
+        )
         self.writes = calls.writes
         # No shard waits for this script, so `_check` limits its time, and not this clock.
         return (yield from calls.running(state.scripts.sandbox.run, run, run[-2], lambda: 0.0))
