@@ -43,13 +43,13 @@ class UserEditor:
 
         def ask() -> None:
             if self._level.active < level.USERS and not self._level.is_starting_at(level.USERS):
-                done(AdminReply("refused", NEEDS_LEVEL))
+                done(AdminReply("refused", NEEDS_LEVEL, code="needs_level"))
             else:
                 self._host.enter()
                 self._host.agent.submit(request, on_reply, is_allowed)
 
         def on_reply(reply: AdminReply) -> None:
-            is_early = reply.outcome == "later" or reply.reason == NEEDS_LEVEL
+            is_early = reply.outcome == "later" or reply.has_code("needs_level")
             if is_early and not is_allowed():
                 done(AdminReply("later", _CHANGED))
             elif is_early and self._loop.time() < until_s:

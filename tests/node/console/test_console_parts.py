@@ -19,6 +19,7 @@ from ringleader.node.console.tasks import CachedResult, TaskRunner
 from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.monitor.causes import Down, Silent
 from ringleader.runtime.monitor.http_request import HttpRequest
 from ringleader.runtime.users import Users
 from ringleader.services.locks.listing import LockListing
@@ -140,9 +141,13 @@ def test_messages_keep_their_bytes() -> None:
 @pytest.mark.parametrize(
     ("why", "heard", "words"),
     [
-        ("connection refused", set(), "c is down: connection refused"),
-        ("no answer within 2 s", set(), "c hangs or is cut off"),
-        ("no answer within 2 s", {"c"}, "c runs, but this machine cannot read its http_port"),
+        (Down("connection refused"), set(), "c is down: connection refused"),
+        (Silent("no answer within 2 s"), set(), "c hangs or is cut off"),
+        (
+            Silent("no answer within 2 s"),
+            {"c"},
+            "c runs, but this machine cannot read its http_port",
+        ),
         (gather.LATE, {"c"}, "c has not answered yet"),
     ],
 )
@@ -151,6 +156,7 @@ def test_absent_nodes_and_troubled_shards_come_first(why: str, heard: set[str], 
     answers["a"]["shards"][500]["role"] = "candidate"
     answers["b"]["peers"] = {"c": {"connected": True, "answers": "c" in heard}}
     now = finish(overview.summary(CONFIG, answers, {}, None))
+    assert msgspec.json.encode(now)
     assert now["problems"][0].startswith(words)
     assert "no leader for shard 500" in now["problems"][0]
     assert now["problem_count"] == 2

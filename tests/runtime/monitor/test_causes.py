@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
+from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.monitor import causes, verdict
@@ -101,6 +102,11 @@ def test_there_is_a_problem_exactly_if_there_is_a_finding() -> None:
 
 
 def test_a_timeout_means_the_same_on_the_http_port_and_on_the_peer_port() -> None:
-    for why in ("no answer within 2 s", "10.0.0.1:16379: no answer in time"):
-        assert causes.absence(why, is_heard=False)[0] == "silent"
-    assert causes.absence("10.0.0.1:16379: Connection refused", is_heard=False)[0] == "down"
+    for cause, state in ((TimeoutError(), "silent"), (ConnectionRefusedError(), "down")):
+        by_rpc = UnreachableError("any words")
+        by_rpc.__cause__ = cause
+        by_http, by_rpc = (causes.absence(causes.reason_of(it), False) for it in (cause, by_rpc))
+        assert by_http == by_rpc
+        assert by_rpc[0] == state
+    refusal = causes.reason_of(RefusedError("it has refused the key"))
+    assert causes.absence(refusal, is_heard=False)[1] == "gives no status"

@@ -11,6 +11,7 @@ from rich.console import Console
 
 from ringleader.cli.cluster.status import next_steps, show, state_of
 from ringleader.runtime.config.parse import parse_config
+from ringleader.runtime.monitor.causes import Down
 from ringleader.runtime.monitor.collect import is_serving, merge_statuses, problems
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.metrics import Metrics
@@ -107,7 +108,7 @@ def test_a_failed_disk_is_one_problem() -> None:
 
 def test_others_are_not_blamed_for_a_dead_node() -> None:
     left = status(peers={"a": {"connected": False}}, shards=[{"id": 0}, {"id": 1}])
-    seen = merge_statuses(CONFIG, {"a": "refused", "b": left, "c": left})
+    seen = merge_statuses(CONFIG, {"a": Down("refused"), "b": left, "c": left})
     assert problems(seen) == ["a is down: refused; there is no leader for shard 0, 1"]
 
 

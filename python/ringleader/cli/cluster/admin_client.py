@@ -21,7 +21,6 @@ from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership.planner import admin_key
-from ringleader.runtime.membership.planner.recovery import SESSIONS_MAY_LAST
 from ringleader.runtime.membership.planner.requests import (
     AdminEnvelope,
     AdminReply,
@@ -158,7 +157,7 @@ class AdminClient:
             while (
                 reply := self._ask(AdminEnvelope(request, dry_run), AdminReply)
             ).outcome == "later":
-                if reply.reason.startswith(SESSIONS_MAY_LAST):
+                if reply.has_code("sessions_may_last"):
                     if not has_told:
                         click.echo(f"Waiting, because {reply.reason}.", err=True)
                     until, has_told = time.monotonic() + COORDINATOR_S, True
@@ -166,10 +165,8 @@ class AdminClient:
                     raise NotDoneError(f"{reply.reason}. It is safe to run the command again")
                 time.sleep(POLL_S)
         if reply.outcome == "refused":
-            # These are the words of a coordinator that cannot decode a newer kind of request.
-            is_older = reply.reason.startswith("this release does not understand")
             remedy = "; upgrade all nodes, and run `ringleader cluster upgrade --finish`"
-            raise RefusedError(reply.reason + remedy * is_older)
+            raise RefusedError(reply.reason + remedy * reply.has_code("not_understood"))
         return reply
 
     def warn_of(self, request: AdminRequest) -> None:

@@ -90,6 +90,7 @@ def _status(client: AdminClient, watch: bool) -> str:
         client.next_status()
     status = client.seen
     client.result |= msgspec.structs.asdict(status)
+    del client.result["findings"]  # `problems` has them
     client.result["policy"] = msgspec.structs.asdict(status.policy)  # with its defaults
     client.result["database_policies"] = {
         number: msgspec.structs.asdict(it) for number, it in status.database_policies.items()
@@ -106,7 +107,7 @@ def _lacks_leader(status: ClusterStatus) -> bool:
 
     Nodes report only about once a second, so the group may already have a new leader.
     """
-    return bool(status.coordinator) and any("no leader for" in it for it in status.problems)
+    return bool(status.coordinator) and status.found.lacks_leader
 
 
 def _add(client: AdminClient, name: str, dc: str | None, zone: str, weight: float) -> str:

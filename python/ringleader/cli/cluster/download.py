@@ -23,6 +23,7 @@ from ringleader.node.backup.file import check_selection, new_store
 from ringleader.node.backup.source import count_open_databases
 from ringleader.runtime.backup.file import BackupWriter, ReportProgress, name_of
 from ringleader.runtime.backup.policies import Policies
+from ringleader.runtime.base import released
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.layout import ShardLayout
@@ -344,7 +345,7 @@ class Download:
                 return message
             advice += ". --no-locks leaves out the lock service" * (spec.number == CELL_GROUP)
             raise SettingError(f"{name} refuses: {message.rstrip('.')}: {advice}")
-        is_old = message.startswith("unknown subcommand")
+        is_old = released.lacks_subcommand(str(error))
         return "its release does not support backups" if is_old else message
 
     def _unavailable(self, spec: ShardLayout, failures: dict[str, str]) -> GroupUnavailableError:

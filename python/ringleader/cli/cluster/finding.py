@@ -14,6 +14,7 @@ from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.membership import standalone
 from ringleader.runtime.membership.map import relocation
 from ringleader.runtime.membership.map.effective import effective, stored_map
+from ringleader.runtime.monitor.causes import reason_of
 from ringleader.runtime.monitor.collect import FetchPage, fetch_page
 from ringleader.runtime.peers import admin
 
@@ -121,7 +122,7 @@ def page_fetcher(config: ClusterConfig, directory: str | None) -> FetchPage:
                 Path(directory), address, admin.PAGE, path.encode(), seconds
             )
         except (RefusedError, UnreachableError) as error:
-            return str(error)
+            return reason_of(error)
 
     return ask
 

@@ -21,7 +21,7 @@ import msgspec
 from ringleader.errors import RingleaderError
 from ringleader.node.console.tasks import CachedResult, Steps, TaskRunner
 from ringleader.runtime.config.cluster import NodeConfig
-from ringleader.runtime.monitor.causes import LATE
+from ringleader.runtime.monitor.causes import LATE, reason_of
 from ringleader.runtime.monitor.collect import ANSWER_SECONDS, fetch_page
 from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, StatusSample
 from ringleader.runtime.peers import admin
@@ -93,7 +93,7 @@ async def fetch(host: Runtime, node: NodeConfig, path: str) -> bytes | str:
             host.directory, address, admin.PAGE, path.encode(), ANSWER_SECONDS
         )
     except (RingleaderError, OSError) as error:
-        return str(error)
+        return reason_of(error)
 
 
 class Poller(Generic[T]):

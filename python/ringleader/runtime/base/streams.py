@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeAlias, final
 
 from ringleader.errors import FormatError
 from ringleader.limits import SCHEDULER_STEP_ITEMS, STREAM_PIECE_BYTES, STREAM_VALUE_BYTES
+from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import (
     SHAPES,
     CommandError,
@@ -397,8 +398,8 @@ def too_large(size: int, most: int) -> ReplyError:
     Its code is UNCERTAIN, because any other code would promise that nothing was written.
     """
     return ReplyError(
-        f"UNCERTAIN the command was executed, but its reply of at least {size} bytes is too large: "
-        f"limits.client_output_bytes_max is {most}"
+        f"{released.EXECUTED}, but its reply of at least {size} bytes is too large: "
+        f"{released.TOO_LARGE} is {most}"
     )
 
 

@@ -14,6 +14,7 @@ import struct
 from collections.abc import Callable, Container
 from typing import Any, Final, NamedTuple
 
+from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import ReplyError
 
 #: The feature level from which all nodes know request ids.
@@ -29,9 +30,7 @@ NO_SESSION: Final = ReplyError("TRYAGAIN the shard has ended its session with th
 SPLIT: Final = ReplyError("TRYAGAIN the shard was split before it executed this command")
 GIVEN_UP: Final = ReplyError("TRYAGAIN the node no longer waits for this request")
 #: The answer to a repeated request whose reply was too large for its record.
-EXECUTED: Final = ReplyError(
-    "UNCERTAIN the command was executed, but its reply was lost with the shard's leader"
-)
+EXECUTED: Final = ReplyError(f"{released.EXECUTED}, but its reply was lost with the shard's leader")
 
 
 class RequestRules(NamedTuple):

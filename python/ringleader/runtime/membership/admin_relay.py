@@ -229,9 +229,8 @@ def _decoded(data: bytes, respond: Respond) -> AdminEnvelope | None:
     try:
         return msgspec.msgpack.decode(data, type=AdminEnvelope)
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        respond(
-            encode(AdminReply("refused", f"this release does not understand the request: {error}"))
-        )
+        why = f"this release does not understand the request: {error}"
+        respond(encode(AdminReply("refused", why, code="not_understood")))
         return None
 
 
@@ -264,10 +263,10 @@ def _outcome(
     except decide.AdminRequestRefused as error:
         kind = str(request.__struct_config__.tag).lower()
         liveness.host.log("refused a request", request=kind, why=str(error))
-        return map, AdminReply("refused", str(error), map.epoch)
+        return map, AdminReply("refused", str(error), map.epoch, code=error.code)
     new = map if envelope.dry_run else decision.map
     if isinstance(request, Recover) and (why := recovery.wait_for_sessions(map, new, observed)):
-        return map, AdminReply("later", why)
+        return map, AdminReply("later", why, code="sessions_may_last")
     plan = decision.plan
     if isinstance(request, Drain) and request.seconds:
         # A dry run shows these notes, and the command of an older release decides by them.

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ringleader.runtime.base import released
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
@@ -45,7 +46,6 @@ BEYOND_REPAIR: Final = (
 RECOVERY_INTERRUPTED: Final = (
     "a survivor restarted before it took over; run `ringleader cluster recover` again"
 )
-_ONE_OF_TWO: Final = "one of two replicas"
 NO_MAP: Final = "the cluster has no map yet"
 NO_COORDINATOR: Final = "no coordinator answers, so the cluster cannot change"
 
@@ -137,6 +137,20 @@ class JobStatus(Struct, frozen=True):
     left_s: float | None
 
 
+class Findings(Struct, frozen=True):
+    """What programs must tell apart in `ClusterStatus.problems`.
+
+    Attributes:
+        map_problems: the problems of the map and the moves, which no node's own status shows.
+        remedies: what an operator must do about lost replicas.
+        lacks_leader: whether no node claims to lead a group of which a majority is up.
+    """
+
+    map_problems: list[str]
+    remedies: list[str]
+    lacks_leader: bool
+
+
 class ClusterStatus(Struct, frozen=True):
     """The status of a whole cluster as one node sees it: health, nodes, admin jobs (such as adding
     a node) and replica moves.
@@ -156,6 +170,7 @@ class ClusterStatus(Struct, frozen=True):
             older release, which lacks this field, has computed the status.
         databases: the databases from 1 on.
         database_policies: their own settings, by the number of the database.
+        findings: None from a released node, so ask `found`.
     """
 
     name: str = ""
@@ -175,6 +190,12 @@ class ClusterStatus(Struct, frozen=True):
     unchecked: tuple[str, ...] | None = None
     databases: tuple[DatabaseStatus, ...] = ()
     database_policies: dict[int, DatabasePolicy] = {}
+    findings: Findings | None = None
+
+    @property
+    def found(self) -> Findings:
+        """The findings, whichever release has computed the status."""
+        return self.findings or Findings(*released.findings(self.problems))
 
 
 def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[ClusterHealth]:
@@ -212,38 +233,39 @@ def _problems(
     health: ClusterHealth,
     tally: _Tally,
     is_coordinator: bool,
-) -> Steps[list[str]]:
+) -> Steps[tuple[list[str], Findings]]:
     """Return a sentence for each cause of problems. What an outage does to the coordinator and to
     the moves is part of the outage's sentence, which is the first."""
     map = tally.map
     dcs = {name: node.dc for name, node in map.nodes.items()}
     found = yield from causes.problems(health, states, dcs)
-    follows = [NO_COORDINATOR] * (not is_coordinator)
-    for words, numbers in sorted(tally.stranded.items()):
-        if stranded := numbers.intersection(health.leaderless):
-            follows.append(f"{words}: {health.describe(stranded)}")
+    remedies = [
+        f"{words}: {health.describe(stranded)}"
+        for words, numbers in sorted(tally.stranded.items())
+        if (stranded := numbers.intersection(health.leaderless))
+    ]
+    follows = [NO_COORDINATOR] * (not is_coordinator) + remedies
     own = [f"{name} has a new address: restart it" for name in liveness.misplaced(map)]
     if stuck := [move for move in tally.moves if move.is_stuck]:
         text = f"a move stands still: {health.describe({move.group for move in stuck})}"
-        (follows if all(move.why.endswith(" is down") for move in stuck) else own).append(text)
+        is_outage = all(it.step != "undo" and states.get(it.target) is causes.DOWN for it in stuck)
+        (follows if is_outage else own).append(text)
     own += [f"moves wait for room: {why}" for _, why in sorted(tally.full.items())]
+    unled = (map.groups[number].nodes for number in health.leaderless)
+    findings = Findings(own, remedies, any(2 * len(tally.up.keys() & it) > len(it) for it in unled))
     if found and (health.leaderless or causes.DOWN in states.values()):
-        return ["; ".join([found[0], *follows]), *found[1:], *own]
-    return [*follows, *found, *own]
+        return ["; ".join([found[0], *follows]), *found[1:], *own], findings
+    return [*follows, *found, *own], findings
 
 
 def with_coordinator_problems(
     found: Sequence[str], status: ClusterStatus, is_led: bool
 ) -> list[str]:
-    """Add what only the coordinator knows to the problems that the nodes' own statuses show: the
-    problems of the map and of the moves, and the remedies for lost replicas. `is_led` says that
-    every group has a leader. If not, that explains why no coordinator answers."""
-    starts = (NO_MAP, "a move stands still", "moves wait for room", *[NO_COORDINATOR] * is_led)
-    own = [it for it in status.problems if it.startswith(starts) or it.endswith(": restart it")]
-    marks = (BEYOND_REPAIR, RECOVERY_INTERRUPTED, _ONE_OF_TWO)
-    remedies = [it[min(at) :] for it in status.problems if (at := {*map(it.find, marks)} - {-1})]
-    first = [*found[:1], *remedies]
-    return ["; ".join(first)] * bool(first) + [*found[1:], *own]
+    """Add what only the coordinator knows to the problems that the nodes' own statuses show. If
+    not every group `is_led`, that explains why no coordinator answers."""
+    first = [*found[:1], *status.found.remedies]
+    absent = [NO_COORDINATOR] if is_led and status.epoch and not status.coordinator else []
+    return ["; ".join(first)] * bool(first) + [*found[1:], *absent, *status.found.map_problems]
 
 
 def _databases(
@@ -270,7 +292,7 @@ def status(
     off. Only the coordinator (the leader of the cluster map's group) knows and passes them.
     """
     if map is None:
-        return ClusterStatus(problems=(NO_MAP,))
+        return ClusterStatus(problems=(NO_MAP,), findings=Findings([NO_MAP], [], False))
     up, down, now_s = liveness.up(), liveness.down(map), liveness.host.now_s()
     states = _answers(map, liveness)  # from the same moment as `health`
     health = yield from assess(map, liveness, map.epoch)
@@ -279,7 +301,7 @@ def status(
         track = progress.tracks.get(group.number) if progress else None
         tally.add(group, liveness.sizes.get(group.number, 0), track, now_s)
         yield from yield_point(at)
-    problems = yield from _problems(liveness, states, health, tally, progress is not None)
+    problems, findings = yield from _problems(liveness, states, health, tally, progress is not None)
     rate = progress.rate(now_s) if progress else 0.0
     warnings = [f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)]
     warnings += yield from host_warnings(map.nodes.values(), health.groups, health.describe)
@@ -313,6 +335,7 @@ def status(
         tuple(health.unchecked),
         tuple(_databases(map, liveness, health)),
         {number: it.database.policy for number, it in map.databases.items() if it.database},
+        findings,
     )
 
 
@@ -492,7 +515,7 @@ class _Tally:
             if len(voters) == len(whole) == 2 and len(down := set(whole) - up.keys()) == 1:
                 name = down.pop()
                 remedy = "--refetch" if group.number == MAP_GROUP else f"`remove {name} --gone`"
-                return f"{_ONE_OF_TWO} is on {name}; if its disk is lost, use {remedy}"
+                return f"one of two replicas is on {name}; if its disk is lost, use {remedy}"
         return ""
 
     def _obstacle(self, group: GroupDescriptor, target: str) -> str:

@@ -17,10 +17,19 @@ from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.state import LAGGING, LEADERLESS
 from ringleader.runtime.monitor.verdict import ClusterHealth, Problem, Severity, States
 
+
+class Silent(str):
+    """The reason why a node gave no status, if it did not answer in time."""
+
+
+class Down(str):
+    """The reason why a node gave no status, if its process does not run."""
+
+
 #: Stands for the answer of a node that has not arrived yet.
-LATE: Final = "no answer yet"
+LATE: Final = Silent("no answer yet")
 #: Stands for the state of a node from which the coordinator gets no reports.
-DOWN: Final = "it is down"
+DOWN: Final = Down("it is down")
 #: The most reasons or connections that one problem names.
 _DETAILS_MAX: Final = 3
 #: The consequences of a cause for groups, worst first.
@@ -52,6 +61,13 @@ class _Cause:
         return "; ".join([self.text, *effects])
 
 
+def reason_of(error: BaseException, text: str = "") -> str:
+    """Return why a request for a node's status has failed, as `Silent` or `Down` if it is that."""
+    kinds = {type(error), type(error.__cause__)}
+    kind = Silent if TimeoutError in kinds else Down if ConnectionRefusedError in kinds else str
+    return kind(text or error)
+
+
 def absence(why: str, is_heard: bool) -> tuple[str, str, str]:
     """Classify a node that gave no status, from the error and from whether its peer connection
     still works. Return its state, and what to say of one such node and of several."""
@@ -60,9 +76,9 @@ def absence(why: str, is_heard: bool) -> tuple[str, str, str]:
     if is_heard:
         but = "but this machine cannot read"
         return "unseen", f"runs, {but} its http_port", f"run, {but} their http_port"
-    if why.startswith("no answer") or why.endswith("no answer in time"):  # by HTTP, or by RPC
+    if isinstance(why, Silent):
         return "silent", "hangs or is cut off", "hang or are cut off"
-    if why == DOWN or "refused" in why:
+    if isinstance(why, Down):
         return "down", "is down", "are down"
     return "down", "gives no status", "give no status"
 
@@ -117,7 +133,7 @@ class _Merger:
         for name, state in self.states.items():
             if isinstance(state, str):
                 why = state.removeprefix("no answer: ")
-                absent.setdefault(absence(why, name in self.health.unseen)[1:], {})[name] = why
+                absent.setdefault(absence(state, name in self.health.unseen)[1:], {})[name] = why
                 continue
             own = (verdict.OUTAGE, verdict.DISK) if state.failed else (verdict.OUTAGE,)
             if texts := [it.text for it in self.health.nodes[name] if it.kind in own]:

@@ -88,7 +88,7 @@ async def fetch(
                 with contextlib.suppress(OSError):
                     await writer.wait_closed()
     except TimeoutError:
-        raise OSError(f"no answer within {seconds:g} s") from None
+        raise TimeoutError(f"no answer within {seconds:g} s") from None
     head, _, body = bytes(answer).partition(b"\r\n\r\n")
     parts = head.split(b" ", 2)
     if len(parts) < 3 or not parts[0].startswith(b"HTTP/1.") or not parts[1].isdigit():
@@ -102,9 +102,10 @@ async def fetch_page(node: NodeConfig, path: str, seconds: float = ANSWER_SECOND
     try:
         code, body = await fetch(node.host, node.http_port, path, seconds=seconds)
     except (OSError, ValueError) as error:
+        text = getattr(error, "strerror", None) or str(error) or type(error).__name__
         if (number := getattr(error, "errno", 0) or 0) > 0:  # asyncio's words hide the reason
-            return f"{os.strerror(number).lower()} at {node.host}:{node.http_port}"
-        return getattr(error, "strerror", None) or str(error) or type(error).__name__
+            text = f"{os.strerror(number).lower()} at {node.host}:{node.http_port}"
+        return causes.reason_of(error, text)
     return body if code == 200 else body[:200].decode(errors="replace").strip()
 
 
@@ -230,7 +231,7 @@ def merge_statuses_in_steps(
                 "wal": status.get("wal", {}),
                 "disk_warning": status.get("disk_warning"),
                 "memory_bytes_max": status.get("memory_bytes_max"),
-                "trouble": answer
+                "trouble": str(answer)
                 if isinstance(answer, str)
                 else status.get("waiting")
                 or status.get("disk_warning")
@@ -324,7 +325,8 @@ def _health(
     for name in (node.name for node in config.nodes):
         status = answers.get(name, "was not asked")
         if isinstance(status, str):
-            states[name] = status if status.startswith("no answer") else f"no answer: {status}"
+            is_silent = isinstance(status, causes.Silent)
+            states[name] = status if is_silent else type(status)(f"no answer: {status}")
             continue
         state = node_state(status | LocalNodeStatus(name=name))
         # The node may run with another layout than this one, and then does not know what it lacks.

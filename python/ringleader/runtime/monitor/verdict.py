@@ -369,7 +369,7 @@ def assess(
             yield
     for name, answer in states.items():
         if isinstance(answer, str):
-            health.nodes[name] = [Problem(Severity.UNREADY, answer)]
+            health.nodes[name] = [Problem(Severity.UNREADY, str(answer))]
             continue
         health.nodes[name] = node_problems(answer, faults[name], database_of) + [
             Problem(Severity.CLUSTER, f"not connected to {other}: {why}", kind=LINK)

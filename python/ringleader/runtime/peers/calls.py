@@ -23,7 +23,7 @@ from ringleader.limits import (
     PEER_UNREAD_BYTES_MAX,
     SHARDS_MAX,
 )
-from ringleader.runtime.base import replies
+from ringleader.runtime.base import released, replies
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
 from ringleader.runtime.datadir.level import LINKS
 from ringleader.runtime.peers import codec
@@ -34,7 +34,7 @@ from ringleader.runtime.peers.peer import Done, Peer
 #: UNCERTAIN, because this module does not know whether the command was a write.
 _TOO_LARGE: Final = replies.pack(
     replies.ReplyError(
-        "UNCERTAIN the command was executed, and its reply is too large to be passed on between "
+        f"{released.EXECUTED}, and its reply is too large to be passed on between "
         "nodes: ask the leader of the shard itself"
     )
 )

@@ -395,9 +395,9 @@ class Dialer:
             self.log_refusal(where, reason, text)
         return reason, text
 
-    def end(self, link: Link[Peer], why: str) -> None:
+    def end(self, link: Link[Peer], why: str, refusal: str = "") -> None:
         """Detach an ended connection from its peer, and report a lost peer. Later calls do
-        nothing.
+        nothing. `refusal` is the reason in the peer's BYE, if it has sent one.
         """
         if link.ended:
             return
@@ -415,12 +415,12 @@ class Dialer:
             peer.incoming = None
         if peer.out is link:
             peer.out = None
-            self._log_unreachable(peer, why)
+            self._log_unreachable(peer, why, refusal)
             self._on_disconnect(peer)
         elif link in peer.spares:
             peer.spares.remove(link)
         elif link.dialled and peer.out is None and not link.route:
-            self._log_unreachable(peer, why)
+            self._log_unreachable(peer, why, refusal)
 
     def on_bytes(self, link: Link[Peer], count: int) -> None:
         """Add received bytes to the counter of the connection's peer."""
@@ -456,12 +456,12 @@ class Dialer:
 
     # --- the log --------------------------------------------------------------------------------
 
-    def _log_unreachable(self, peer: Peer, why: str) -> None:
+    def _log_unreachable(self, peer: Peer, why: str, refusal: str = "") -> None:
         """Log that a peer is unreachable, if the reason has changed or a minute has passed."""
         if self.is_stopping or peer.name not in self.peers:
             return
         now = self.loop.time()
-        is_known = peer.name in self.cannot_dial_back and why.startswith("refused us (address)")
+        is_known = peer.name in self.cannot_dial_back and refusal == "address"
         if (why != peer.trouble and not is_known) or now - peer.trouble_at > _REPEAT_SECONDS:
             peer.trouble_at = now
             is_expected = now < self._quiet_until_s and not peer.counters.bytes_in

@@ -418,4 +418,4 @@ class HelloExchange:
             if is_trusted and peer is not None and reason in _MAP_REASONS:
                 self.on_map_mismatch(peer.node)
         link.close()
-        self._dialer.end(link, why)
+        self._dialer.end(link, why, reason)

@@ -40,7 +40,7 @@ from ringleader.limits import (
     STREAM_VALUES_BYTES_MAX,
     STREAMS_SERVED_MAX,
 )
-from ringleader.runtime.base import replies
+from ringleader.runtime.base import released, replies
 from ringleader.runtime.base.replies import (
     CommandError,
     Reply,
@@ -77,8 +77,7 @@ _LOST: Final = "TRYAGAIN the leader was lost before it answered this read"
 _TOO_MANY: Final = ReplyError(f"TRYAGAIN the leader has {STREAMS_SERVED_MAX} long replies unread")
 #: A stream of values may be the reply to a write, such as LPOP with a count.
 _TOO_MANY_AFTER_WRITE: Final = ReplyError(
-    f"UNCERTAIN the command was executed, but the leader has {STREAMS_SERVED_MAX} long replies "
-    "unread"
+    f"{released.EXECUTED}, but the leader has {STREAMS_SERVED_MAX} long replies unread"
 )
 
 

@@ -37,7 +37,6 @@ from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 EPOCH_GAP: Final = 1_000_000
 #: For the same reason, the new replica id of a survivor skips this many.
 _ID_GAP: Final = 100
-SESSIONS_MAY_LAST: Final = "clients of the lock service may still rely on their locks"
 
 
 def obstacle(observed: Observations) -> str:
@@ -55,7 +54,8 @@ def wait_for_sessions(old: ClusterMap, new: ClusterMap, observed: Observations) 
     taken = [it for it in old.reserved_groups if it.takeover != new.groups[it.number].takeover]
     down_ms = [observed.down[name] for it in taken for name in it.nodes if name in observed.down]
     left_ms = observed.session_ms - min(down_ms, default=observed.session_ms)
-    return f"{SESSIONS_MAY_LAST} for {ceil(left_ms / 1000)} s" if left_ms > 0 else ""
+    why = "clients of the lock service may still rely on their locks"
+    return f"{why} for {ceil(left_ms / 1000)} s" if left_ms > 0 else ""
 
 
 def check_nodes(map: ClusterMap, names: Iterable[str], observed: Observations) -> list[str]:

@@ -9,6 +9,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
+from ringleader.runtime.base import released
 from ringleader.runtime.membership.map.cluster_map import Count
 from ringleader.runtime.monitor.tolerance import GroupTolerance
 
@@ -339,9 +340,16 @@ class AdminReply(Struct, frozen=True):
             changed, and "later" if there is no decision yet and the request should be repeated.
         reason: why the outcome is not "done".
         epoch: the epoch of a cluster map that contains the request's effect.
+        code: "needs_level", "sessions_may_last" or "not_understood" for the reasons on which a
+            caller acts, and otherwise "". Released nodes omit it, so ask `has_code`.
     """
 
     outcome: Literal["done", "refused", "later"]
     reason: str = ""
     epoch: int = 0
     plan: ChangePlan = ChangePlan()
+    code: str = ""
+
+    def has_code(self, code: Literal["needs_level", "sessions_may_last", "not_understood"]) -> bool:
+        """Return whether the reason is of this kind, whichever release has given it."""
+        return code == (self.code or released.admin_code(self.reason))

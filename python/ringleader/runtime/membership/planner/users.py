@@ -25,7 +25,7 @@ def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap
         AdminRequestRefused: the feature level is too low, or the request is invalid.
     """
     if map.head.level < level.USERS:
-        raise AdminRequestRefused(NEEDS_LEVEL)
+        raise AdminRequestRefused(NEEDS_LEVEL, "needs_level")
     if isinstance(request, DeleteUsers):
         for name in users.FROM_FILES:  # the passwords in the files would work again
             if name in request.names:

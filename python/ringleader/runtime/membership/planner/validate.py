@@ -33,6 +33,10 @@ DAYS_MAX: Final = 365
 class AdminRequestRefused(RingleaderError):
     """An admin request is invalid, or its moves could never finish. Nothing has changed."""
 
+    def __init__(self, reason: str, code: str = "") -> None:
+        super().__init__(reason)
+        self.code = code  # as in `AdminReply`
+
 
 def check_range(what: str, value: float | None, low: int, high: int) -> None:
     """Refuse an admin request if the number called `what` is outside `low` to `high`.

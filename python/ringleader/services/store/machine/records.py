@@ -21,6 +21,7 @@ from ringleader.limits import (
     STORE_SESSIONS_MAX,
     STORE_STEP_ITEMS,
 )
+from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import (
     INT64_MAX,
     CommandError,
@@ -51,8 +52,6 @@ from ringleader.services.store.machine.snapshot_reader import ARRAY, MAP, NUMBER
 
 #: The record of a request whose replies were too large.
 DONE: Final = b""
-#: The errors that replace a reply of more than `REPLY_RECORD_BYTES_MAX` name this local setting.
-_SETTING: Final = "limits.client_output_bytes_max"
 #: The items in the replies to a pop of one element: the reply, a key, the element and a score.
 _POP_ITEMS: Final = 4
 _BAD_ID: Final = ReplyError("ERR invalid request id")
@@ -189,7 +188,7 @@ def recording(replies: list[Reply], is_pop: bool = False) -> Generator[None, Non
         if held_bytes(replies) > REPLY_RECORD_BYTES_MAX:
             return DONE
         record = pack(replies)
-        if _SETTING.encode() not in record:
+        if released.TOO_LARGE.encode() not in record:
             return record if len(record) <= REPLY_RECORD_BYTES_MAX else DONE
     try:
         record = pack((yield from _Copier().copied(replies)))
@@ -228,8 +227,8 @@ class _Copier:
         if isinstance(reply, list | tuple):
             items = yield from self._all(reply)
             return type(reply)(items) if isinstance(reply, Shaped) else items
-        if isinstance(reply, ReplyError) and _SETTING in reply.text:
-            raise _TooLarge
+        if isinstance(reply, ReplyError) and released.TOO_LARGE in reply.text:
+            raise _TooLarge  # that limit is local, so another replica may have the reply itself
         return reply
 
     def _all(self, items: list[Reply] | tuple[Reply, ...]) -> Generator[None, None, list[Reply]]:

@@ -39,6 +39,7 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
     TRIAL_COPIED_WATCHES_MAX,
 )
+from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError, pack
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import ListingStream
@@ -559,9 +560,7 @@ class Store(ReplicaMachine):
             some = command.run(self.keys, args[:first] + args[at : at + _VALUES_TOGETHER])
             size += sum(map(len, filter(None, some)))
             if size > most + CLIENT_OUTPUT_PAUSE_BYTES:
-                raise CommandError(
-                    f"ERR the reply is too large: limits.client_output_bytes_max is {most}"
-                )
+                raise CommandError(f"ERR the reply is too large: {released.TOO_LARGE} is {most}")
             values += some
         return values
 

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from typing import Final, final
 
+from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import Reply, ReplyError
 
 _CODES: Final = ("UNCERTAIN ", "CLUSTERDOWN ", "TRYAGAIN ")
-#: These errors are answers. A client that sent the command again would apply it twice.
-_EXECUTED: Final = "UNCERTAIN the command was executed"
 
 
 @final
@@ -28,5 +27,6 @@ class Disconnect:
 def or_disconnect(reply: Reply) -> Reply:
     """Return a `Disconnect` for an error that stands for no answer, and any other reply itself."""
     if type(reply) is ReplyError and reply.text.startswith(_CODES):
-        return reply if reply.text.startswith(_EXECUTED) else Disconnect(reply.text)
+        # A client that sent an executed command again would apply it twice.
+        return reply if reply.text.startswith(released.EXECUTED) else Disconnect(reply.text)
     return reply

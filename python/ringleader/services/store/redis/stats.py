@@ -10,7 +10,6 @@ share their time evenly in commandstats, and plain writes and short GETs never r
 
 from __future__ import annotations
 
-import time
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final, Protocol

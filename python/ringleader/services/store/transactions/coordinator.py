@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from itertools import chain
 from operator import attrgetter
 from typing import Final, cast, final
@@ -75,7 +75,9 @@ class Coordinator:
         committed, retried: the numbers of committed transactions, and of repeated attempts.
     """
 
-    def __init__(self, router: CommandRouter, on_deferred: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self, router: CommandRouter, on_deferred: Callable[[], None] | None = None
+    ) -> None:
         self.router = cast("Router", router)
         self.sender = Sender(self.router, on_deferred)
         self.recovery = Recovery(self.sender)
