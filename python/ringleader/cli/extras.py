@@ -26,6 +26,7 @@ NODE_PACKAGES = (
     "lupa",
     "msgspec",
     "cryptography",
+    "h11",
     "prometheus_client",
     "structlog",
 )
