@@ -17,11 +17,12 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT))
 
 from bench.page import __main__ as command  # noqa: E402
-from bench.page import blocks, cells, contents, markers  # noqa: E402
+from bench.page import blocks, cells, contents, digest, markers  # noqa: E402
 from bench.page.comparisons import Comparison, Entry  # noqa: E402
 from bench.page.run import Refused, joined, of_newest_commit  # noqa: E402
 
-FILES = (command.PLOT, *command.BLOCKS)
+FILES = (command.PLOT, *command.BLOCKS, command.README)
+DRIFTED = "The figures have drifted: run `python -m bench.page.digest`."
 COMMIT = "0123456789ab"
 MACHINE = {
     "cpu": "a processor",
@@ -45,7 +46,7 @@ def paired(title: str, **rounds_ns: list[float]) -> dict[str, Any]:
 def results(results_of: dict[str, dict[str, Any]] | None = None, **changes: Any) -> dict[str, Any]:
     """A complete run, in which only the cases of `results_of` have a peer."""
     infos: dict[str, dict[str, Any]] = {}
-    for case, key, _ in contents.HEADLINE_ROWS:
+    for case, key in contents.HEADLINE_ROWS:
         infos.setdefault(case, {})[key] = alone(case, key)
     for name in contents.NEEDED:
         case = name if "/" in name else f"{name}/case"
@@ -237,11 +238,10 @@ def test_only_the_blocks_of_a_text_are_rewritten() -> None:
 def assert_the_readme_repeats_the_page(root: Path) -> None:
     """And the page repeats the full tables."""
     readme, page, tables = (
-        "\n".join(markers.read((root / name).read_text("utf-8")).values())
-        for name in (command.README, command.PAGE, command.TABLES)
+        (root / name).read_text("utf-8") for name in (command.README, command.PAGE, command.TABLES)
     )
-    for line in readme.splitlines():
-        assert line in page, "The README has drifted: run `python -m bench.page`."
+    assert markers.read(readme, digest.GENERATOR) == digest.of_readme(page), DRIFTED
+    page, tables = ("\n".join(markers.read(text).values()) for text in (page, tables))
     for line in page.splitlines():
         row = " | ".join(line.strip("| ").split(" | ")[-5:])  # without the column of the subject
         assert row in tables or " | " not in line, "The page has drifted from the tables."
@@ -249,6 +249,50 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
 
 def test_the_readme_has_the_figures_of_the_page() -> None:
     assert_the_readme_repeats_the_page(ROOT)
+    page, queues = ((ROOT / name).read_text("utf-8") for name in (command.PAGE, digest.QUEUES))
+    assert markers.read(page, digest.GENERATOR) == digest.of_page(queues), DRIFTED
+    assert len(digest.of_readme(page)["Figures"].split("\n- ")) == len(digest.HEADLINES) + 2
+
+
+def test_the_readme_says_what_the_cells_of_the_page_say() -> None:
+    def block(generator: str, name: str, *lines: str) -> str:
+        return "\n".join([markers.BEGIN.format(generator, name), *lines, markers.END])
+
+    def table(*rows: str) -> tuple[str, ...]:
+        return tuple(f"| {row} |" for row in (rows[0], "---", *rows[1:]))
+
+    headlines = table(
+        " | ".join(blocks.PEER_HEAD),
+        "SET, 32 connections | 9/s, 1 ms | V 1.0 | 8/s | not clearly different: 1.1x (1 to 2)",
+        "Linearizable GET, 32 connections | 7/s, 2 ms of CPU | V 1.0 | 14/s | 2x slower (1 to 3)",
+    )
+    pauses = table(
+        "Client | Killed | Silent | Cut off | Lost",
+        "redis-py | 2.0 / 3.0 | 1.0 / 4.0 | 1.5 / down | 0 / 5",
+        "Celery | 6.0 / down | 6.0 / down | down / down | 1 / 0",
+    )
+    queues = table(
+        "broker | framework | acknowledged jobs | lost",
+        "ringleader with Raft | A | 600 | **0**",
+        " | B | 700 | **1**",
+        "Redis with a replica | A | 50 | **5**",
+        "The same with `min-replicas-to-write 1` | A | 40 | **4**",
+    )
+    page = block("bench.page", "Headlines", *headlines, "", "In 2 comparisons, it loses in 1. All.")
+    page += block("bench.failover", "Pauses", *pauses, "With A, 1 of 9 ack", "With B, 5 of 8 ack")
+    page += block(digest.GENERATOR, "Jobs", digest.of_page("\n".join(queues))["Jobs"])
+    said = " ".join(digest.of_readme(page)["Figures"].split())
+    for words in (
+        "ringleader lost 1 of 1,300 acknowledged jobs",
+        "lost 5 of 50, and 4 of 40",
+        "redis-py worked again after 1.0 to 2.0 s (Redis with Sentinel: 3.0 to 4.0 s, or it stayed",
+        "Celery after 6.0 s, or it stayed down (Redis with Sentinel: it stayed down)",
+        "lost 1 of 9 acknowledged writes and jobs, and Redis 5 of 8",
+        "9 `SET`s a second from 32 connections, about as fast as V 1.0.",
+        "7 linearizable `GET`s a second, 2x slower than V 1.0.",
+        "In 2 comparisons, it loses in 1.",
+    ):
+        assert words in said
 
 
 @pytest.fixture

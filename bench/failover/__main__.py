@@ -27,7 +27,7 @@ from bench.failover import clients, table, trial
 from bench.failover.clients import CLIENTS
 from bench.failover.systems import SYSTEMS
 from bench.failover.trial import FAULTS, Outcome
-from bench.page import markers
+from bench.page import digest, markers
 from bench.support import cases, environment, servers
 from bench.support.report import ROOT
 
@@ -100,6 +100,7 @@ def main() -> int:
     if options.write:
         block = {"Pauses": f"{text}\n\n{measured}"}
         PAGE.write_text(markers.rewrite(PAGE.read_text("utf-8"), block, "bench.failover"), "utf-8")
+        digest.main()
     for failure in (failures := table.failures(results)):
         print(failure, file=sys.stderr)
     return 1 if failures else 0

@@ -11,14 +11,14 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.page import blocks, markers, plot
+from bench.page import blocks, digest, markers, plot
 from bench.page.contents import PLOT_SUITE
 from bench.page.run import Refused, joined, of_newest_commit
 from bench.support.report import ROOT, load, results
 
 PAGE, TABLES, README = "docs/performance.md", "bench/RESULTS.md", "README.md"
 PLOT = f"bench/{blocks.PLOT}"
-BLOCKS = {PAGE: blocks.of_page, TABLES: blocks.of_tables, README: blocks.of_readme}
+BLOCKS = {PAGE: blocks.of_page, TABLES: blocks.of_tables}
 
 
 def write(paths: Sequence[Path], root: Path, is_partial: bool) -> str:
@@ -28,10 +28,14 @@ def write(paths: Sequence[Path], root: Path, is_partial: bool) -> str:
         raise Refused("A small run measures nothing, so it is not published.")
     run = joined(files, is_partial=is_partial)
     contents = {PLOT: plot.drawn(run)} if run.cases(PLOT_SUITE) else {}
-    for name, make in BLOCKS.items():
-        generated = make(run)
+    for name in (*BLOCKS, README):
+        if name == README:
+            generated, generator = digest.of_readme(contents[PAGE].decode()), digest.GENERATOR
+        else:
+            generated, generator = BLOCKS[name](run), "bench.page"
+        text = (root / name).read_text("utf-8")
         try:
-            contents[name] = markers.rewrite((root / name).read_text("utf-8"), generated).encode()
+            contents[name] = markers.rewrite(text, generated, generator).encode()
         except Refused as error:
             raise Refused(f"{name}: {error}") from None
     (root / PLOT).unlink(missing_ok=True)

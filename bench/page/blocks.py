@@ -1,4 +1,4 @@
-"""The generated blocks of the performance page, the full tables and the README, in Markdown."""
+"""The generated blocks of the performance page and of the full tables, in Markdown."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def of_page(run: Run) -> dict[str, str]:
         if row.outcome == "loss"
     ]
     return {
-        "Headlines": paragraphs(headlines(run, is_readme=False), left_out(run)),
+        "Headlines": paragraphs(headlines(run), left_out(run)),
         "Losses": table(("Subject", *PEER_HEAD), losses) or "ringleader lost none in this run.",
     }
 
@@ -49,20 +49,15 @@ def of_tables(run: Run) -> dict[str, str]:
     }
 
 
-def of_readme(run: Run) -> dict[str, str]:
-    """Return the block of the README, whose sentences and rows are also on the page."""
-    return {"Figures": headlines(run, is_readme=True)}
-
-
-def headlines(run: Run, *, is_readme: bool) -> str:
+def headlines(run: Run) -> str:
     every = [row for section in SECTIONS for row in rows_of(run, section)]
     by_name = {(row.case, row.key): row for row in every}
     lines = []
-    for case, key, is_in_readme in HEADLINE_ROWS:
+    for case, key in HEADLINE_ROWS:
         row = by_name.get((case, key))
         if row is None and run.cases(case):
             raise Refused(f"HEADLINE_ROWS names {key!r} of {case}, which is no row of the tables.")
-        if row and (is_in_readme or not is_readme):
+        if row:
             lines.append(beside(row, row.best_peer, run.machine["peers"]))
     return paragraphs(table(PEER_HEAD, lines), f"{score(every)} {origin(run)}")
 

@@ -144,21 +144,20 @@ VARIANTS = {
     ),
 }
 
-#: The rows of docs/performance.md: a case, the key of one of its results, and whether the README
-#: repeats it.
+#: The rows of docs/performance.md: a case, and the key of one of its results.
 HEADLINE_ROWS = (
-    ("scalar/subscript[arriving]", "paired", True),
-    ("bulk_u64/bulk_u64[medium]", "paired", True),
-    ("strings/arrow_strings", "paired", False),
-    ("change/build", "paired", False),
-    ("raft/propose_to_applied[3-1024]", "paired", False),
-    ("cluster/load[set-1]", "load", False),
-    ("cluster/load[set-32]", "load", True),
-    ("cluster/load[set-pipelined]", "load", False),
-    ("cluster/load[get-32]", "load", True),
-    ("cluster/leader_killed", "times at equal timeouts", True),
-    ("objects/counter", "times of serial", True),
-    ("locks/lock[32]", "load", False),
+    ("scalar/subscript[arriving]", "paired"),
+    ("bulk_u64/bulk_u64[medium]", "paired"),
+    ("strings/arrow_strings", "paired"),
+    ("change/build", "paired"),
+    ("raft/propose_to_applied[3-1024]", "paired"),
+    ("cluster/load[set-1]", "load"),
+    ("cluster/load[set-32]", "load"),
+    ("cluster/load[set-pipelined]", "load"),
+    ("cluster/load[get-32]", "load"),
+    ("cluster/leader_killed", "times at equal timeouts"),
+    ("objects/counter", "times of serial"),
+    ("locks/lock[32]", "load"),
 )
 
 #: All that a run for the page has to measure.
@@ -171,7 +170,7 @@ def suite_of(name: str) -> str:
 
 def rank(suite: str) -> int:
     """Return a suite's place in a run for the page, in which those with headlines come first."""
-    first = [suite_of(case) for case, _, _ in HEADLINE_ROWS]
+    first = [suite_of(case) for case, _ in HEADLINE_ROWS]
     return first.index(suite) if suite in first else len(first)
 
 

@@ -93,7 +93,7 @@ class Limits:
         "The data that waits to be sent to a slow peer.")
     memory_bytes_max: int = setting(0, (0, 2**50),
         "All data of a node. Near it, the node's shards [refuse new data](guarantees.md#memory), "
-        "and [no replica moves to it](guarantees.md#memory-and-disk-space). 0 means no limit, of "
+        "and [no replica moves to it](changes.md#memory-and-disk-space). 0 means no limit, of "
         "which `ringleader status` warns.")
 
 
