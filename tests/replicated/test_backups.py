@@ -433,7 +433,7 @@ def test_a_replica_that_differs_is_not_the_source(tmp_path: Path, consensus: str
         member = members["a"]
         member.get().add(5)
         assert member.get().value.local() == 5
-        machine_of(member).objects[""].total = 6  # no checkpoint has shown this yet
+        machine_of(member).replay.objects[""].total = 6  # no checkpoint has shown this yet
         member.backup(tmp_path / "backup")
         assert BackupFile(tmp_path / "backup").parts[0].node != "a"
     assert total_in(tmp_path / "backup") == 5
@@ -445,7 +445,7 @@ def test_no_backup_is_made_without_a_majority_that_agrees(tmp_path: Path) -> Non
         member = members["a"]
         member.get().add(5)
         assert member.get().value.local() == 5
-        machine_of(member).objects[""].total = 6
+        machine_of(member).replay.objects[""].total = 6
         with pytest.raises(Unavailable, match=r"no backup was made.*a: no majority"):
             member.backup(folder / "disputed", timeout=2)
         members["b"].stop()

@@ -37,7 +37,7 @@ from ringleader.replicated import (
     replicate,
 )
 from ringleader.runtime.datadir import level
-from ringleader.services.objects import jobs, machine, readers, rows
+from ringleader.services.objects import jobs, machine, readers, replay, rows
 
 #: `Account.wait` and `Account.watch` block until this is set. `STARTS` gets their names.
 RELEASED = threading.Event()
@@ -453,6 +453,18 @@ def level_5(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(level, "bootstrap_level", lambda own, peers: 5)
 
 
+def test_a_new_cluster_never_replays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A member that joins later reads the log from its first entry, and begins with rows too."""
+    built: list[Any] = []
+    monkeypatch.setattr(machine, "ReplayMachine", lambda *args: built.append(args))
+    with running(tmp_path, "ab", shards=2) as cluster:
+        assert [cluster["a"].get(name).add(1) for name in "abcd"] == [1] * 4
+        cluster.start("c", listed="ac", join=True).wait_ready(TIMEOUT_S)
+        assert [cluster["c"].get(name).value() for name in "abcd"] == [1] * 4
+        assert not built
+        assert [replays(member) for member in cluster.members.values()] == [False] * 3
+
+
 def test_a_shard_switches_once_all_its_objects_can_be_saved(tmp_path: Path, level_5: None) -> None:
     with replicate(Account, directory=tmp_path) as member:
         account = member.get()
@@ -479,7 +491,7 @@ class Forced(Counter):
 def test_a_shard_that_would_become_slow_waits_for_a_choice(
     tmp_path: Path, level_5: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(machine, "OBJECT_COMPARED_BYTES_MAX", 100)
+    monkeypatch.setattr(replay, "OBJECT_COMPARED_BYTES_MAX", 100)
     with replicate(Counter, directory=tmp_path) as member:
         member.get().note("x" * 100)
         finish_upgrade(member)

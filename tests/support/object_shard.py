@@ -112,7 +112,7 @@ class Shard:
 
     def submit(self, method: str, *args: Any, on: str = "", claim: int = 0, **kwargs: Any) -> Call:
         """Give a call of the leader's newest class to the session."""
-        found = self.leader.schema.newest.methods[method]
+        found = self.leader.catalog.schema.newest.methods[method]
         call = Call(found, on, found.pack(args, kwargs), 10.0, lambda _: None, claim)
         self.session.submit(call)
         return call
@@ -141,7 +141,7 @@ def restored(machine: ObjectMachine, data: bytes | None = None) -> ObjectMachine
 def every_verb() -> Shard:
     """Return a shard whose log has every verb, and whose snapshot has every kind of frame."""
     shard = Shard(Shop2)
-    old, new = shard.leader.schema.versions
+    old, new = shard.leader.catalog.schema.versions
     shard.log.append(entries.encode_entry(shard.time_ms, old.description, []))
     first: Any = [(1, shard.log[0])]
     shard.leader.apply(first)

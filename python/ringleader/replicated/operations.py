@@ -54,7 +54,7 @@ def _drop_failed_upgrade(node: EmbeddedNode, service: ObjectService, shard: int)
     A member that replayed that entry with a corrected or a deleted class would leave the others.
     """
     machine = service.calls.machines.get(shard)
-    if machine is None or machine.rows is not None:
+    if machine is None or machine.replay is None:
         return
     with contextlib.suppress(OutcomeUnknown):  # the failed conversion is the error to report
         index = log_entry(node, service, shard, entries.checkpoint_args(), "upgrade()")

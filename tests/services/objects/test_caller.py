@@ -38,7 +38,7 @@ def run_with_faults(seed: int) -> set[type]:
     """Lose, delay, refuse and reorder requests, check the promises, and return the outcomes."""
     random = Random(seed)
     shard = Shard(Journal, sessions=SessionTable(idle_ms=400))
-    write = shard.leader.schema.newest.methods["write"]
+    write = shard.leader.catalog.schema.newest.methods["write"]
     session = ClientSession(lambda: random.getrandbits(64), attempt_timeout_s=0.1)
     calls: list[Call] = []
     ended: list[Call] = []
@@ -72,7 +72,7 @@ def run_with_faults(seed: int) -> set[type]:
         if delayed and random.random() < 0.05:
             shard.commit(delayed.pop().args)
         session.expire(now_s)
-    lines = restored(shard.leader).objects.get("", Journal()).lines
+    lines = restored(shard.leader).replay.objects.get("", Journal()).lines
     assert lines == sorted({*lines}), "a command applied twice, or after a later one"
     assert sorted(map(id, ended + cancelled)) == sorted(map(id, calls))
     for line, call in enumerate(calls):

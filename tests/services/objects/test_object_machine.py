@@ -84,7 +84,9 @@ def test_objects_are_independent_and_share_nothing_with_the_caller() -> None:
     [result] = shard.call("offer", [item])
     item.name = result.name = "changed"
     for machine in shard.machines:
-        assert repr(machine.objects) == repr({"": Shop(6, {}, [Item("tea", 2.0)]), "b": Shop(1)})
+        assert repr(machine.replay.objects) == repr(
+            {"": Shop(6, {}, [Item("tea", 2.0)]), "b": Shop(1)}
+        )
 
 
 def test_an_exception_reaches_the_caller_and_earlier_changes_remain() -> None:
@@ -183,7 +185,7 @@ def test_counters_and_notifications() -> None:
     shard.settle()
     counters = {name: (c.calls, c.errors, c.seconds) for name, c in shard.leader.counters.items()}
     assert (counters["add"], counters["sell"], counters["fill"]) == ((2, 0, 1), (1, 1, 1), (0,) * 3)
-    assert (seen, shard.leader.running) == (["a", "b"], None)
+    assert (seen, shard.leader.replay.running) == (["a", "b"], None)
 
 
 # --- divergence --------------------------------------------------------------------------------
@@ -206,7 +208,7 @@ def test_a_wrong_leader_is_outvoted_and_a_snapshot_heals_it() -> None:
     wrong, right, _ = shard.machines
     assert [machine.diverged for machine in shard.machines] == [index, None, None]
     assert (wrong.takes_snapshots, right.takes_snapshots) == (False, True)
-    value = wrong.schema.newest.methods["value"]
+    value = wrong.catalog.schema.newest.methods["value"]
     assert wrong.query(value.fingerprint, "", value.pack((), {})) == entries.AGAIN
     vote(shard)
     assert wrong.diverged == index
@@ -250,11 +252,11 @@ def test_checkpoints_drop_new_objects_and_snapshots_keep_them() -> None:
     shard.call("add", 0, on="empty")
     shard.call("add", 1, on="used")
     shard.machines.append(restored(shard.leader))
-    assert [*shard.machines[1].objects] == ["empty", "used"]
+    assert [*shard.machines[1].replay.objects] == ["empty", "used"]
     assert shard.machines[1].needs_checkpoint
     shard.control(entries.checkpoint_args())
     for machine in shard.machines:
-        assert ([*machine.objects], machine.needs_checkpoint) == (["used"], False)
+        assert ([*machine.replay.objects], machine.needs_checkpoint) == (["used"], False)
         assert machine.checkpoint == shard.leader.checkpoint
 
 
@@ -270,7 +272,7 @@ def restarted_with_shop2(totals: dict[str, int]) -> tuple[Shard, list[bytes]]:
     shard.leader = restored(ObjectMachine(Catalog(Shop2)), data)
     shard.leader.answering = True
     shard.machines = [shard.leader]
-    old, new = shard.leader.schema.versions
+    old, new = shard.leader.catalog.schema.versions
     return shard, entries.upgrade_args(old.fingerprint, new.fingerprint)
 
 
@@ -289,7 +291,7 @@ def test_a_failed_conversion_changes_no_object() -> None:
     shard, upgrade = restarted_with_shop2({"a": 4, "b": 0})
     with pytest.raises(RemoteError, match="'b' raised ZeroDivisionError"):
         shard.control(upgrade)
-    assert shard.leader.objects == {"a": Shop(4), "b": Shop(0)}
+    assert shard.leader.replay.objects == {"a": Shop(4), "b": Shop(0)}
 
 
 def test_an_unknown_version_stops_a_replica_and_shows_the_difference() -> None:

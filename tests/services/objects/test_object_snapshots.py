@@ -87,9 +87,11 @@ def test_large_fields_are_restored_and_summed_in_steps_and_keep_their_order() ->
     shard = Shard(Shop)
     shard.call("fill", 20_000)
     other = ObjectMachine(shard.leader.catalog)
-    steps = [len(other.objects) for _ in other.restoring(BytesSource(shard.leader.snapshot()))]
+    steps = [other.count for _ in other.restoring(BytesSource(shard.leader.snapshot()))]
     assert steps[:5] == [0] * 5
-    assert [*other.objects[""].stock.items()] == [*shard.leader.objects[""].stock.items()]
+    assert [*other.replay.objects[""].stock.items()] == [
+        *shard.leader.replay.objects[""].stock.items()
+    ]
     entry = other.encode(0, [entries.checkpoint_args()])
     assert len([*other.applying(9, entry)]) >= 5
 
@@ -98,7 +100,7 @@ def test_large_fields_are_restored_and_summed_in_steps_and_keep_their_order() ->
 def test_a_class_can_save_its_own_state(cls: type) -> None:
     shard = Shard(cls)
     shard.call("put", [*map(str, range(600))])
-    assert restored(shard.leader).objects[""].jobs == deque(map(str, range(600)))
+    assert restored(shard.leader).replay.objects[""].jobs == deque(map(str, range(600)))
 
 
 def test_a_snapshot_that_the_class_cannot_restore_is_refused() -> None:
@@ -118,12 +120,12 @@ def test_a_field_that_cannot_be_restored_is_named_and_the_log_stays(is_float: bo
     shard.call("draw", on="a")
     with pytest.raises(SnapshotRefused):
         cut.read()
-    assert "'a', Shop.total cannot be saved" in f"{machine.snapshot_problem}"
+    assert "'a', Shop.total cannot be saved" in f"{machine.replay.snapshot_problem}"
     assert not machine.takes_snapshots
     shard.control(entries.checkpoint_args())
     assert machine.takes_snapshots
     shard.call("reset", on="a")
-    assert (len(machine.snapshot()), machine.snapshot_problem) == (machine.size, None)
+    assert (len(machine.snapshot()), machine.replay.snapshot_problem) == (machine.size, None)
 
 
 def test_a_restore_from_a_backup_ends_sessions_and_keeps_claims_rising() -> None:
@@ -170,7 +172,7 @@ def test_no_bytes_from_a_caller_stop_or_split_the_replicas() -> None:
     random, shard = Random(1), Shard(Shop2, Shop2)
     samples = [args for entry in every_verb().log for args in entries.decode_entry(entry)[2]]
     session = entries.decode_session(shard.commit(entries.open_args(1))[0])
-    offer = shard.leader.schema.newest.methods["offer"]
+    offer = shard.leader.catalog.schema.newest.methods["offer"]
     arguments = offer.pack(([Item("tea", 2.5)],), {})
     for number in range(1, 1500):
         verb, body = random.choice(samples)
@@ -214,12 +216,12 @@ def test_a_damaged_snapshot_is_restored_or_refused_without_a_change() -> None:
     refused = 0
     for _ in range(1500):
         source = BytesSource(mutated(random.choice([small, small, large]), random))
-        before = machine.objects
+        before = machine.replay
         try:
             machine.restore(source)
         except FormatError:
             refused += 1
-            assert machine.objects is before
+            assert machine.replay is before
         with suppress(FormatError):
             assert b"".join(snapshots.for_restore(source, 0)).startswith(snapshots.MAGIC)
     assert 500 < refused < 1490

@@ -177,6 +177,17 @@ def test_a_replica_needs_no_class_to_follow_the_log() -> None:
     assert "Stranger.items is stored" in follower.binding.problem
 
 
+@pytest.mark.parametrize("has_level_6", [False, True])
+def test_the_first_entry_decides_how_each_replica_begins(has_level_6: bool) -> None:
+    shard = Shard(Shop, may_switch=lambda: has_level_6)
+    late = restored(ObjectMachine(Catalog(Shop), may_switch=lambda: not has_level_6))
+    shard.machines += [late, ObjectMachine(Catalog(Shop), may_switch=lambda: not has_level_6)]
+    shard.commit(entries.open_args(1))
+    for machine in shard.machines:
+        assert (machine.rows is not None, machine.replay is None) == (has_level_6, has_level_6)
+        assert (machine.snapshot(), machine.converted_index) == (shard.leader.snapshot(), 0)
+
+
 def test_a_batch_takes_effect_only_on_the_state_that_it_was_made_for() -> None:
     shard = switched()
     add = shard.leader.binding.models[""].methods["add"]

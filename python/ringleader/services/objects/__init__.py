@@ -33,6 +33,7 @@ leader        the replica that runs jobs, and proposes their changes
 
 Under replay, every replica runs the commands:
 
+replay        the instances of a shard, and their conversion to rows
 values        the types that replay supports
 schema        the encoding and the fingerprints of a replayed class
 """

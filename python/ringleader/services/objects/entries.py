@@ -111,10 +111,10 @@ class Batch(Struct, array_like=True, frozen=True):
 
 
 class Switch(Struct, array_like=True, frozen=True):
-    """What a shard needs to stop replaying commands.
+    """What a shard needs to begin with rows, or to stop replaying commands.
 
     Attributes:
-        outlines: those of the leader's classes, which a shard without a version begins with.
+        outlines: those of the leader's classes, with which a new shard begins.
         is_forced: whether to switch even if that makes the calls of large objects slow.
     """
 
@@ -268,7 +268,7 @@ def encode_entry(time_ms: int, header: str | Switch | None, commands: list[Args]
 
     Args:
         header: for replay, the description of a version that the entry may activate, or "".
-            Otherwise a `Switch`, or None once the shard has switched.
+            Otherwise a `Switch`, or None once the shard has rows.
     """
     return encode((REPLAYED if isinstance(header, str) else CHANGES, time_ms, header, commands))
 

@@ -9,7 +9,7 @@ commands ran on is the state that it changes, whatever entries a change of leade
 A batch that has no effect ends the `Draft`, and its requests are routed again. No result is given
 to a caller before its batch has taken effect.
 
-While the shard replays its commands, this is an ordinary `Replica`.
+Before its first entry, and under replay, this is an ordinary `Replica`.
 """
 
 from __future__ import annotations

@@ -15,6 +15,7 @@ from support.mutants import Mutant, Outcome, Table, main
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session, SessionTable
 from ringleader.services.objects.machine import ObjectMachine
+from ringleader.services.objects.replay import ReplayMachine
 from ringleader.services.objects.rows import Rows, Schedule
 from ringleader.services.objects.tables import KeyedTable
 from ringleader.sim.runner import Settings
@@ -73,7 +74,7 @@ MUTANTS = {
         15, SessionTable.open, "id = index, nonce", "id = index, 0"
     ),
     "rule 2: a repeated command runs again": _bug(
-        15, ObjectMachine._apply_run, "stored.get(number)", "None", "paxos"
+        15, ReplayMachine.apply_run, "stored.get(number)", "None", "paxos"
     ),
     "rule 2: a number below the watermark applies": _bug(
         15,
@@ -86,9 +87,9 @@ MUTANTS = {
     ),
     "rule 2: the claim is checked before the stored result": _bug(
         15,
-        ObjectMachine._apply_run,
+        ReplayMachine.apply_run,
         "stored.get(number)",
-        "None if claim and claim != self.claim else stored.get(number)",
+        "None if claim and claim != shard.claim else stored.get(number)",
     ),
     "rule 2: results below the watermark stay": _bug(
         16, Session.advance, "results.pop(number, None)", "pass", baseline=()
@@ -131,16 +132,16 @@ MUTANTS = {
         5, ObjectMachine.restoring, "header.claim, header.claim_holder", "0, ''"
     ),
     "a snapshot shows later commands": _bug(
-        5, ObjectMachine._prepare, "cut.preserve(name)", "pass"
+        5, ReplayMachine._prepare, "cut.preserve(name)", "pass"
     ),
     "a superseded claim is accepted": _bug(
-        16, ObjectMachine._apply_run, "claim and claim != self.claim", "False"
+        16, ReplayMachine.apply_run, "claim and claim != shard.claim", "False"
     ),
     "an upgrade converts no object": _bug(
-        5, ObjectMachine._upgrade, "converted[name] = instance", "pass"
+        5, ReplayMachine.upgrade, "converted[name] = instance", "pass"
     ),
     "a checkpoint keeps objects that are like new ones": _bug(
-        16, ObjectMachine._take_checkpoint, "del self.objects[name]", "pass"
+        16, ReplayMachine.checkpoint, "del self.objects[name]", "pass"
     ),
     "a deposed leader answers queries": _bug(
         13, Replica.read, " or not self.driver.reads_now()", ""

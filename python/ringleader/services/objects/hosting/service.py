@@ -232,7 +232,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             self._open_or_report()
         self._update_ready()
         self.members.announce(self._own_info())
-        replays = any(machine.version is not None for machine in calls.machines.values())
+        replays = any(machine.replay is not None for machine in calls.machines.values())
         warning = self.members.platform_warning() if replays else None
         if warning is not None and warning != self._platform_warning:
             self.runtime.logger.warning(warning)
@@ -254,7 +254,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         if not replica.compact_through(index):
             return True
         if machine.rows is None:
-            return machine.version is None or machine.version is not machine.schema.newest
+            replay = machine.replay
+            return replay is None or replay.version is not self.catalog.schema.newest
         active = machine.binding.models
         return any(
             kind not in active or active[kind].cls is not models[-1].cls

@@ -23,7 +23,7 @@ def shard_status(replica: Replica, machine: ObjectMachine) -> ObjectShardStatus:
     return ObjectShardStatus(
         id=replica.number,
         version=_version_name(machine),
-        replays=machine.version is not None or replica.snapshot_index < machine.converted_index,
+        replays=machine.replay is not None or replica.snapshot_index < machine.converted_index,
         objects=machine.count,
         sessions=len(machine.sessions),
         checkpoint=None if machine.checkpoint is None else machine.checkpoint.index,
@@ -33,7 +33,9 @@ def shard_status(replica: Replica, machine: ObjectMachine) -> ObjectShardStatus:
 
 
 def _version_name(machine: ObjectMachine) -> str | None:
-    active = machine.version if machine.rows is None else machine.binding.models.get("")
+    if machine.replay is not None:
+        return machine.replay.version.name
+    active = None if machine.rows is None else machine.binding.models.get("")
     return None if active is None else active.name
 
 
@@ -58,17 +60,16 @@ def problems(machines: Mapping[int, ObjectMachine]) -> list[str]:
                 f"{machine.disputed}: make the commands deterministic, call accept() on the member "
                 "whose state is right, and refetch the others"
             )
-        if machine.snapshot_problem is not None:
-            found.append(
-                f"shard {shard} cannot be saved, so its log grows: {machine.snapshot_problem}"
-            )
+        if machine.replay is not None and (problem := machine.replay.snapshot_problem):
+            found.append(f"shard {shard} cannot be saved, so its log grows: {problem}")
     return found
 
 
 def warnings(catalog: Catalog, machines: Mapping[int, ObjectMachine]) -> list[str]:
     """Return why shards replay although the class has not asked for that, and what replay loses."""
     found = []
-    if any(machine.rows is None for machine in machines.values()) and catalog.can_replay:
+    replays = {shard: it.replay for shard, it in sorted(machines.items()) if it.replay is not None}
+    if replays:
         models = catalog.versions.get("")
         constants = models[-1].constants if models else None
         shared = catalog.schema.newest.shared if constants is None else constants.attributes
@@ -76,9 +77,9 @@ def warnings(catalog: Catalog, machines: Mapping[int, ObjectMachine]) -> list[st
     if catalog.why_replayed and not catalog.choice:
         return [*found, f"every replica runs the commands, because {catalog.why_replayed}"]
     return found + [
-        f"every replica of shard {shard} still runs the commands, because {machine.why_replayed}"
-        for shard, machine in sorted(machines.items())
-        if machine.why_replayed
+        f"every replica of shard {shard} still runs the commands, because {replay.obstacle}"
+        for shard, replay in replays.items()
+        if replay.obstacle
     ]
 
 

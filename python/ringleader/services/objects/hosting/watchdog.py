@@ -37,7 +37,8 @@ class Watchdog:
     def _watch(self) -> None:
         seen, since_s = None, 0.0
         while not self._stopped.wait(OBJECT_HANG_S / 5):
-            found = ((shard, each.running) for shard, each in list(self._machines.items()))
+            replays = [(shard, each.replay) for shard, each in list(self._machines.items())]
+            found = ((shard, replay.running) for shard, replay in replays if replay is not None)
             shard, running = next((each for each in found if each[1] is not None), (0, None))
             if running is None or running is not seen:
                 seen, since_s, self.hang = running, monotonic(), None

@@ -27,6 +27,7 @@ from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.rows import RowView
 from ringleader.sim.scenarios.objects.journal import KEPT
+from ringleader.sim.scenarios.objects.replay import instances
 from ringleader.sim.world import World
 
 #: What `Journal.read` returns.
@@ -174,7 +175,7 @@ class ObjectOracle:
             self._violate(15, f"entry {self.index} runs {left[-1]}, which it does not hold there")
         if [args[0] for args in requests] == [entries.CHECKPOINT.name]:
             self.coverage["checkpoints"] += 1
-            if kept := [name for name, it in machine.objects.items() if it == type(it)()]:
+            if kept := [name for name, it in instances(machine).items() if it == type(it)()]:
                 self._violate(16, f"the checkpoint at {self.index} keeps the new objects {kept}")
 
     def _upgrade(self) -> None:
@@ -248,8 +249,8 @@ class ObjectOracle:
 
     def _check_objects(self, machine: ObjectMachine) -> None:
         """Check the objects, the version, the claim and the verdicts against the model."""
-        version: Any = machine.version
-        objects = machine.objects
+        version: Any = machine.replay and machine.replay.version
+        objects = instances(machine)
         if machine.rows is not None:
             version, stored = machine.binding.models[""], machine.rows.tables.get("", {})
             objects = {
@@ -341,12 +342,12 @@ def _state_of(machine: ObjectMachine) -> dict[str, object]:
     rows = machine.rows
     tables = None if rows is None else {kind: it for kind, it in rows.tables.items() if it}
     return {
-        "the objects": {name: repr(it) for name, it in machine.objects.items()},
+        "the objects": {name: repr(it) for name, it in instances(machine).items()},
         "the rows": None
         if rows is None
         else (deepcopy(tables), rows.outlines, rows.last, rows.size),
         "the table of sessions": machine.sessions.rows(),
-        "the version": (machine.version and machine.version.name, machine.upgraded_index),
+        "the version": (machine.replay and machine.replay.version.name, machine.upgraded_index),
         "the claim": (machine.claim, machine.claim_holder),
         "the time": machine.now,
         "the checksum": (machine.checksum, machine.checkpoint, machine.needs_checkpoint),

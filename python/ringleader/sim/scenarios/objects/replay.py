@@ -75,14 +75,20 @@ def apply_entry(machine: ObjectMachine, index: int, payload: bytes) -> Any:
     return replies
 
 
+def instances(machine: ObjectMachine) -> dict[str, Any]:
+    """Return the objects of a machine under replay, and none for any other."""
+    return {} if machine.replay is None else machine.replay.objects
+
+
 def observe(machine: ObjectMachine) -> dict[str, Observed]:
     """Return the parts of the object's state, by the names that messages use for them.
 
     Raises:
         SnapshotRefused: the object cannot be encoded.
     """
-    version = machine.version or machine.schema.newest
-    target = machine.objects[""] if "" in machine.objects else version.new()
+    version = machine.replay.version if machine.replay else machine.catalog.schema.newest
+    objects = instances(machine)
+    target = objects[""] if "" in objects else version.new()
     version.encoded(target)
     label = "the value of {}" if has_own_snapshot(version) else "the field `{}`"
     parts = zip(version.fields, version.state(target), strict=True)

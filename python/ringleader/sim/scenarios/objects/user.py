@@ -40,6 +40,7 @@ from ringleader.sim.scenarios.objects.replay import (
     Observed,
     apply_entry,
     has_own_snapshot,
+    instances,
     observe,
     observe_results,
 )
@@ -283,7 +284,7 @@ class ReplayRun(ClassRun):
 
     def _examine(self, what: str, advice: str = _FLAW_ADVICE) -> dict[str, Observed]:
         """Return the reference machine's state, or report a flaw that the call `what` has left."""
-        target = self._reference.objects.get("")
+        target = instances(self._reference).get("")
         try:
             flaw = None if target is None else self.catalog.schema.newest.flaw(target)
             if flaw is None:
@@ -311,7 +312,7 @@ class ReplayRun(ClassRun):
         self._results[index] = observe_results(self._reference, payload, replies)
         self._observed[index] = self._examine(self.call)
         if not self.finding:
-            version, target = self.catalog.schema.newest, self._reference.objects.get("")
+            version, target = self.catalog.schema.newest, instances(self._reference).get("")
             self._check_invariant(version.new() if target is None else version.copy(target))
 
     def compare(self, machine: ObjectMachine, index: int, payload: bytes, replies: Any) -> None:
