@@ -75,3 +75,20 @@ def test_a_replayed_class_gets_a_warning(is_nested: bool) -> None:
     with replicate(cls) as member:
         assert member.get().add() == 1
         assert f"{owner.__name__}.table has no annotation" in str(member.status()["warnings"])
+
+
+def test_a_command_may_change_a_private_cache() -> None:
+    @dataclass
+    class Squares:
+        total: int = 0
+        _recent = deque[int](maxlen=2)
+
+        @command
+        def add(self, number: int) -> int:
+            self._recent.append(number)
+            self.total += number**2
+            return self.total
+
+    with replicate(Squares) as member:
+        assert [member.get().add(it) for it in (1, 2)] == [1, 5]
+        assert ([*Squares._recent], member.status()["warnings"]) == ([1, 2], [])

@@ -20,6 +20,7 @@ from random import Random
 from typing import Any
 
 import msgspec
+import pydantic_core
 import pytest
 from support.scale import seeds
 
@@ -121,7 +122,7 @@ class Stored:
         if self.edits is not None:
             self.rows = changed(self.rows, ("", "", False, self.edits))
             if self.has_level_7 and RowView(self.rows or {}).is_large:
-                changed(self.rows, ("", "", False, self.copy().upkeep(True)))
+                changed(self.rows, ("", "", False, self.copy().indexes()))
         return method.unpack(result)
 
     def do(self, step: Callable[[Any], Any], name: str = "run") -> Any:
@@ -299,6 +300,7 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(keys, "OBJECT_BUCKET_KEYS", 3)
     monkeypatch.setattr(fields, "OBJECT_INLINE_ITEMS", 4)
     monkeypatch.setattr(tables, "OBJECT_ORDINARY_ITEMS", 1)
+    monkeypatch.setattr(tables, "OBJECT_PAGE_ITEMS", 4)
 
 
 @pytest.mark.parametrize("seed", seeds(range(2), soak=60))
@@ -554,6 +556,10 @@ def caught(use: Callable[[], Any]) -> Any:
         lambda s: json.dumps(s.counts, default=str),
         lambda s: caught(lambda: json.dumps(s.counts)),
         lambda s: msgspec.json.encode(s.counts),
+        lambda s: caught(lambda: msgspec.json.encode(s.counts)),
+        lambda s: caught(lambda: msgspec.to_builtins([s.nested[1][1].counts])),
+        lambda s: caught(lambda: pydantic_core.to_json(s.tally)),
+        lambda s: dataclasses.is_dataclass(s.jobs),
         lambda s: msgspec.json.encode([s.nested[1][1].counts]),
         lambda s: (dict.get(s.jobs, 5), deque.__len__(s.line), type(s.counts)()),
         lambda s: (dataclasses.asdict(Job(1, s.jobs)), [*vars(s)], s == copy.deepcopy(s)),
@@ -599,6 +605,73 @@ def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(has_level_
     for _ in range(3):
         assert stored.do(scan, "look") == str(scan(plain))
         stored.do(scan)
+
+
+def is_exact_dict(value: Any) -> bool:
+    return type(value) is dict
+
+
+@dataclass
+class Exact:
+    seen: set[int] = field(default_factory=lambda: {*range(99)})
+    tally: Counter[int] = field(default_factory=Counter)
+    nested: dict[int, dict[int, int]] = field(default_factory=dict)
+
+    @command
+    def fill(self) -> None:
+        self.tally.update(range(99))
+        self.nested.update({key: dict.fromkeys(range(99), 0) for key in range(40)})
+
+    @property
+    def _has_set(self) -> bool:
+        return type(self.seen) in (set, frozenset)
+
+    @query
+    def exact(self) -> list[bool]:
+        return [self._has_set, is_exact_dict(self.nested[1]), is_exact_dict(self.nested)]
+
+    @query
+    def names(self) -> list[str]:
+        return [type(it).__name__ for it in set(self.nested[1])]
+
+
+def test_a_method_that_tests_an_exact_type_gets_what_release_0_4_gave() -> None:
+    stored = Stored(Model(Exact, ""))
+    stored.call("fill")
+    assert stored.call("exact") == [True, True, False]
+    assert stored.model.tested_types == {"fill": set(), "exact": {set, dict}, "names": set()}
+
+
+@pytest.mark.parametrize("has_level_7", [False, True])
+def test_the_keys_of_a_scan_can_be_looked_up_and_changed(has_level_7: bool) -> None:
+    def use(state: State) -> Any:
+        counts, pairs = state.counts, iter(state.counts.items())
+        found = [next(pairs) for _ in range(100)], dict(counts), counts.get(-5)
+        counts[120], counts[7] = -1, -2
+        return found, [*pairs], counts.pop(120), counts.get(120), counts[7], sum(counts.values())
+
+    stored, plain = Stored(has_level_7=has_level_7), State()
+    fill(plain, 300)
+    stored.do(lambda it: fill(it, 300))
+    assert stored.do(use, "look") == str(use(copy.deepcopy(plain)))
+    stored.do(use)
+    use(plain)
+    assert text(stored.loaded()) == text(plain)
+
+
+def test_a_listing_follows_any_change_of_the_rows() -> None:
+    random, listing, view = Random(1), pages.Listing(), RowView({})
+    for _ in range(2000):
+        row = random.choice("ab"), random.randrange(-4, 12)
+        if (kind := random.random()) < 0.1:
+            view.edits = {row: random.choice((None, b"edited"))} if kind < 0.05 else {}
+        elif kind < 0.4:
+            view.base.pop(row, None)
+        elif kind < 0.9:
+            view.base[row] = random.randbytes(2)
+        if random.random() < 0.5:
+            expected = pages.Pages(view, "a").all_data()
+            assert [*listing.pages_in(view, "a").items()] == [*expected.items()]
 
 
 def test_a_container_ends_with_its_call() -> None:

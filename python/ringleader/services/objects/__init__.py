@@ -22,7 +22,9 @@ models        a member's classes, and which of them fit a shard
 rows          the stored objects
 pages, keys   the pages of a container's items, their directory, and the index of their keys
 tables        what a call has read and changed of a container, with `cache` for whole tables
+scans         iterates over all items of a table
 containers    the dicts, sets and deques that load their items one by one
+exact_types   the methods that need ordinary containers, because they test their type
 fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object
 readers       runs queries on the committed rows

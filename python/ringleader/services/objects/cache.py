@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Hashable
 from itertools import chain
 from operator import is_
-from typing import Any
+from typing import Any, Protocol
 
 from ringleader.limits import OBJECT_CACHED_PAGES_MAX
 
@@ -38,11 +38,16 @@ class Decoded:
         self._items: list[Any] = []
         self._inside: list[Any] = []
 
+    @property
+    def page_count(self) -> int:
+        """The number of pages that this keeps."""
+        return len(self.pages)
+
     def _stale(self, pages: dict[int, bytes]) -> tuple[list[Any], list[int]]:
         """Drop the pages that differ from these. Return their contents, and the ids to decode."""
         self.is_whole = False
         old, self.pages = self.pages, pages
-        if old == pages:
+        if old is pages or old == pages:
             return [], []
         ids = {id for id, _ in old.items() ^ pages.items()}
         return [self._contents.pop(id) for id in ids if id in old], [*ids & pages.keys()]
@@ -79,30 +84,41 @@ class Decoded:
         return self._items, self._inside
 
 
+class Cached(Protocol):
+    """What is kept of one table. It is dropped unless it is whole."""
+
+    is_whole: bool
+
+    @property
+    def page_count(self) -> int:
+        """The number of pages that it counts for."""
+        ...
+
+
 class PageCache:
     """The decoded pages of one replica, of which the least recently used are dropped."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
-        self._tables: dict[Hashable, list[Decoded]] = {}
+        self._tables: dict[Hashable, list[Cached]] = {}
         self._page_count = 0
 
-    def take(self, key: Hashable) -> Decoded:
-        """Return the pages of a table, which no other call gets until they are given back."""
+    def take(self, key: Hashable) -> Cached | None:
+        """Return what is kept of a table, which no other call gets until it is given back."""
         with self._lock:
             if not (spare := self._tables.get(key)):
-                return Decoded()
-            self._page_count -= len((found := spare.pop()).pages)
+                return None
+            self._page_count -= (found := spare.pop()).page_count
             if not spare:
                 del self._tables[key]
             return found
 
-    def give_back(self, key: Hashable, decoded: Decoded) -> None:
+    def give_back(self, key: Hashable, decoded: Cached) -> None:
         """Keep the pages of a table for the next call."""
         with self._lock:
             spare = self._tables.pop(key, [])
-            self._page_count += len(decoded.pages)
+            self._page_count += decoded.page_count
             while self._tables and self._page_count > OBJECT_CACHED_PAGES_MAX:
                 oldest = self._tables.pop(next(iter(self._tables)))
-                self._page_count -= sum(len(each.pages) for each in oldest)
+                self._page_count -= sum(each.page_count for each in oldest)
             self._tables[key] = [*spare, decoded]

@@ -30,6 +30,11 @@ class Attribute(NamedTuple):
         return vars(self.owner).get(self.name)
 
     @property
+    def is_private(self) -> bool:
+        """Whether the name says that this is no state but a cache, which commands may change."""
+        return self.name.startswith("_")
+
+    @property
     def problem(self) -> str:
         """A sentence on why this must not change, with the remedy."""
         return (

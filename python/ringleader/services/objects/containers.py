@@ -30,7 +30,7 @@ from collections.abc import (
 )
 from itertools import chain, repeat, starmap
 from reprlib import recursive_repr
-from types import MappingProxyType
+from types import DynamicClassAttribute, MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
 _ABSENT: Final[Any] = object()
@@ -80,6 +80,12 @@ class Lazy:
     def __class__(self) -> Any:
         self._table.need_ordinary()
         return self.kind
+
+    @DynamicClassAttribute
+    def __dataclass_fields__(self) -> Any:
+        """Encoders ask for this before they refuse a type, with an error that may be caught."""
+        self._table.need_ordinary()
+        raise AttributeError("__dataclass_fields__")
 
     @recursive_repr("{...}")
     def __repr__(self) -> str:

@@ -19,6 +19,7 @@ cdef class LiveCopy:
     cdef readonly bint is_unreadable
     cdef public bint saves_queries
     cdef object _instance_id
+    cdef object _method_name
     cdef object _ordinary_max
     cdef list _is_loaded
     cdef object _rows

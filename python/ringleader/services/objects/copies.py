@@ -131,6 +131,7 @@ class LiveCopy:
         "_initial",
         "_instance_id",
         "_is_loaded",
+        "_method_name",
         "_ordinary_max",
         "_rows",
         "_slots",
@@ -152,6 +153,7 @@ class LiveCopy:
         #: The rows with which the object begins, if it does not exist.
         self._initial: Any = None
         self._ordinary_max: float = 0
+        self._method_name = ""
         self.has_run = self.is_unreadable = self.saves_queries = False
         self._fields: Any = None
         self.alarms: dict[str, bytes | None] | None = None
@@ -189,6 +191,7 @@ class LiveCopy:
                 self.model.cache,
                 self.name,
                 ordinary_max=self._ordinary_max,
+                tested_types=self.model.tested_types.get(self._method_name, ()),
                 has_level_7=self.has_level_7,
             )
         return self._fields  # type: ignore[no-any-return]
@@ -241,6 +244,7 @@ class LiveCopy:
         return results.refusal(StateError, why), None
 
     def _call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
+        self._method_name = method.name
         try:
             while True:
                 try:
@@ -376,22 +380,30 @@ class LiveCopy:
             _check_size(model, edits)
         return edits
 
-    def upkeep(self, indexes: bool) -> RowEdits:
-        """Return the rows that erase an existing object's removed fields, and index its tables.
+    def indexes(self) -> RowEdits:
+        """Return the rows of the directories and indexes that an existing object still lacks.
 
-        That is done once, can take long, and is no part of any command. It needs feature level 7.
+        That can take long, and is no part of any command. It needs feature level 7.
         """
-        model, rows = self.model, self._rows
-        try:
-            for key in model.removed:
-                if rows.get((key, HEAD)) is not None:
-                    self._stored().erase(key)
-            for slot in model.slots if indexes else ():
-                if slot.is_paged and rows.get((slot.key, HEAD)) is not None:
+        edits: RowEdits = {}
+        for slot in self.model.slots:
+            if slot.is_paged and self._rows.get((slot.key, HEAD)) is not None:
+                try:
                     self._stored().index(slot)
+                    edits.update(self._fields.changes())
+                except Interrupted:  # the call that uses such a field reports the cause
+                    pass
+                finally:
+                    self._end()
+        return edits
+
+    def erasures(self) -> RowEdits:
+        """Return the deletions of the rows that an existing object has for removed fields."""
+        try:
+            for key in self.model.removed:
+                if self._rows.get((key, HEAD)) is not None:
+                    self._stored().erase(key)
             return {} if self._fields is None else self._fields.changes()
-        except Interrupted:  # the call that uses such a field reports the cause
-            return {}
         finally:
             self._end()
 

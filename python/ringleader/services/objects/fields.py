@@ -11,15 +11,15 @@ call, so the next call begins with exactly what is stored.
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from itertools import count, islice
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
 from ringleader.limits import OBJECT_INLINE_ITEMS, OBJECT_PIECE_ITEMS, OBJECT_RERUN_ITEMS
-from ringleader.services.objects.cache import Decoded, PageCache
+from ringleader.services.objects.cache import Cached, Decoded, PageCache
 from ringleader.services.objects.codec import (
     Codec,
     Misfit,
@@ -31,7 +31,7 @@ from ringleader.services.objects.codec import (
 )
 from ringleader.services.objects.containers import LAZY, LAZY_CLASSES, kind_of, ordinary
 from ringleader.services.objects.keys import INDEX, KeyIndex
-from ringleader.services.objects.pages import DIRECTORY, Pages, paginate
+from ringleader.services.objects.pages import DIRECTORY, Listing, Pages, paginate
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.tables import PAIR, Table, checked_key, table_of
 from ringleader.services.objects.values import encode
@@ -40,6 +40,8 @@ from ringleader.services.objects.values import encode
 _TABLE_COUNT: Final = ("@", HEAD)
 #: A reference is the MessagePack extension 1 with 8 bytes, and so begins with these two.
 _REFERENCE, _REFERENCE_START = 1, b"\xd7\x01"
+
+_Kept = TypeVar("_Kept", bound=Cached)
 
 
 class Slot(NamedTuple):
@@ -80,6 +82,8 @@ class Fields(Saving):
     Args:
         cache, owner: where decoded pages are kept, and what stands for the object there.
         ordinary_max: a container with at most this many items is not lazy.
+        tested_types: nor is one of these types, unless it is a field and a dict or defaultdict.
+            Those never had their exact type, and released programs rely on their flat cost.
 
     Attributes:
         lazy_sizes: the stored size of each table for which the call has got a lazy container.
@@ -88,8 +92,16 @@ class Fields(Saving):
     """
 
     def __init__(
-        self, rows: RowView, cache: PageCache, owner: Any, *, ordinary_max: float, has_level_7: bool
+        self,
+        rows: RowView,
+        cache: PageCache,
+        owner: Any,
+        *,
+        ordinary_max: float,
+        has_level_7: bool,
+        tested_types: Collection[type] = (),
     ) -> None:
+        self._tested_types = tested_types
         self.rows, self.has_level_7, self._ordinary_max = rows, has_level_7, ordinary_max
         self.spill = self._spill if has_level_7 else None
         self.decode: Callable[[bytes], Any] = Decoder(ext_hook=self._reference).decode
@@ -98,7 +110,7 @@ class Fields(Saving):
         self.problem: tuple[str, Exception] | None = None
         self.edits: RowEdits = {}
         self._cache, self._owner = cache, owner
-        self._taken: dict[Hashable, Decoded] = {}
+        self._taken: dict[Hashable, Cached] = {}
         #: What each field was loaded as, and its table if it has one, by stored name.
         self._loaded: dict[str, tuple[Any, Table | None]] = {}
         #: The same for the containers within values that have tables, by their `id`.
@@ -107,9 +119,10 @@ class Fields(Saving):
     def close(self) -> None:
         """End the call, and leave no cycle to the garbage collector. Nothing can be loaded now."""
         for key, decoded in self._taken.items():
-            if decoded.is_whole:
+            if decoded.is_whole and decoded.page_count:
                 self._cache.give_back(key, decoded)
         self.clear()
+        self._taken = {}
         self._loaded, self._nested, self.spill, self.decode = {}, {}, None, _ended
 
     # --- what tables need ----------------------------------------------------------------------
@@ -132,9 +145,16 @@ class Fields(Saving):
 
     def decoded(self, table: Table, what: str) -> Decoded:
         """Return the cached keys or items of a table, which no other call uses meanwhile."""
-        if (key := (self._owner, table.name, table.codec.load, what)) not in self._taken:
-            self._taken[key] = self._cache.take(key)
-        return self._taken[key]
+        return self._cached((self._owner, table.name, table.codec.load, what), Decoded)
+
+    def listed(self, rows: RowView, name: str) -> dict[int, bytes]:
+        """Return the pages of a table without a directory, by id and in order."""
+        return self._cached((self._owner, name), Listing).pages_in(rows, name)
+
+    def _cached(self, key: Hashable, kind: type[_Kept]) -> _Kept:
+        if key not in self._taken:
+            self._taken[key] = self._cache.take(key) or kind()
+        return self._taken[key]  # type: ignore[return-value]
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
@@ -158,7 +178,7 @@ class Fields(Saving):
         head, table = self.rows.get((slot.key, HEAD)), None
         try:
             if head is not None and slot.is_paged:
-                value = self._container(table := table_of(self, slot.key, slot.codec))
+                value = self._container(table := table_of(self, slot.key, slot.codec), True)
             else:
                 value = slot.codec.load(self.decode(head or slot.default))
                 if slot.is_paged and type(value) is defaultdict:
@@ -180,9 +200,10 @@ class Fields(Saving):
         except Interrupted:
             return False
 
-    def _container(self, table: Table) -> Any:
-        lazy = LAZY.get(table.codec.classes[0])
-        if lazy is None or table.size <= self._ordinary_max or table.is_small:
+    def _container(self, table: Table, is_field: bool) -> Any:
+        lazy = LAZY.get(kind := table.codec.classes[0])
+        is_tested = kind in self._tested_types and not (is_field and kind in (dict, defaultdict))
+        if lazy is None or is_tested or table.size <= self._ordinary_max or table.is_small:
             return table.ordinary()
         self.lazy_sizes[table.name] = table.size
         return lazy(table)
@@ -193,7 +214,7 @@ class Fields(Saving):
         name = _table_name(data)
 
         def open(codec: Codec) -> Any:
-            value = self._container(table := table_of(self, name, codec))
+            value = self._container(table := table_of(self, name, codec), False)
             self._nested[id(value)] = value, table
             return value
 

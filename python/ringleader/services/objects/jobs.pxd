@@ -12,6 +12,7 @@ cdef class CommandJob:
     cdef readonly list runs
     cdef readonly Py_ssize_t done
     cdef readonly dict changes
+    cdef readonly list indexing
     cdef readonly object claim
     cdef object _machine
     cdef object _draft

@@ -20,6 +20,7 @@ from ringleader.limits import (
     OBJECT_BATCH_S,
     OBJECT_CONVERSION_S,
     OBJECT_DEFAULTS_KEPT,
+    OBJECT_INDEX_BATCH_BYTES,
     OBJECT_QUICK_CALLS,
     SESSION_RESULTS_MAX,
 )
@@ -65,6 +66,7 @@ class Draft:
         sessions: copies of the sessions that batches in flight have used.
         indexed: the large objects whose tables are known to have their indexes.
         has_alarms: whether a batch that runs alarms is being made, or is in flight.
+        is_staging: whether a series of batches is being logged, which no job may come between.
     """
 
     term: int
@@ -77,6 +79,7 @@ class Draft:
     sessions: dict[SessionId, Session[bytes]] = field(default_factory=dict)
     indexed: set[tuple[str, str]] = field(default_factory=set)
     has_alarms: bool = False
+    is_staging: bool = False
 
 
 @dataclass(slots=True)
@@ -102,6 +105,7 @@ class CommandJob:
     Attributes:
         done: the number of requests that are part of the batch. The others are untouched.
         changes: what the commands have changed, by kind and name.
+        indexing: the changes that index large objects. Each needs a batch before this job's own.
         claim: the newest generation if a command depends on it, or else None.
         failures: a sentence on each alarm that has raised, or could not run.
     """
@@ -120,6 +124,7 @@ class CommandJob:
         self.failures: list[str] = []
         self.id, self.runs, self.done = id, runs, 0
         self.changes: dict[tuple[str, str], Change] = {}
+        self.indexing: list[Change] = []
         self.claim: int | None = None
         self._machine, self._draft = machine, draft
         self._forms, self._has_level_7 = draft.binding.forms, machine.has_level_7()
@@ -315,12 +320,16 @@ class CommandJob:
     def _keep_up(self, model: Model, key: tuple[str, str], view: Any) -> None:
         """Index the tables of a large object and erase removed fields, outside any deadline."""
         self._kept_up = view
-        is_due = view.is_large and key not in self._draft.indexed
-        if is_due or model.removed:
-            if edits := LiveCopy(model, key[1], view, True).upkeep(is_due):
+        if view.is_large and key not in self._draft.indexed:
+            self._draft.indexed.add(key)
+            edits = LiveCopy(model, key[1], view, True).indexes()
+            if key not in self.changes and rows.size_of(edits) > OBJECT_INDEX_BATCH_BYTES:
+                view.edits.update(edits)
+                self.indexing += _in_steps(key, edits)
+            elif edits:
                 self._record(key, False, edits)
-            if is_due:
-                self._draft.indexed.add(key)
+        if model.removed and (edits := LiveCopy(model, key[1], view, True).erasures()):
+            self._record(key, False, edits)
 
     def _set_alarms(self, key: tuple[str, str], alarms: dict[str, bytes | None]) -> None:
         view = self._view(id := (ALARMS, rows.owner_of(*key)))
@@ -367,6 +376,25 @@ class CommandJob:
                     view.edits.update(change[3] or {})
         self._views[key] = view
         return view
+
+
+def _in_steps(key: tuple[str, str], indexes: RowEdits) -> Iterator[Change]:
+    """Divide the rows of new directories and indexes among several changes.
+
+    Nothing reads such a row while its head is missing. So the first change deletes the heads of
+    outdated indexes, and only the last writes the new ones.
+    """
+    heads = {row: data for row, data in indexes.items() if row[1] == HEAD}
+    edits: RowEdits = dict.fromkeys(heads)
+    size = 0
+    for row, data in indexes.items():
+        if row not in heads:
+            edits[row] = data
+            size += rows.size_of({row: data})
+            if size >= OBJECT_INDEX_BATCH_BYTES:
+                yield key[0], key[1], False, edits
+                edits, size = {}, 0
+    yield key[0], key[1], False, edits | heads
 
 
 class QueryJob:

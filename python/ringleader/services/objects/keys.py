@@ -198,6 +198,8 @@ class KeyIndex:
         """Add the keys of some items, by number."""
         self.size += len(keys)
         while self.size > self._count * OBJECT_BUCKET_KEYS:
+            self._buckets[self._count] = [[], []]  # an unfinished indexing may have left a row
+            self._changed.add(self._count)
             self._count += 1
             self._spread(self._count - 1 - (1 << (self._count - 1).bit_length()) // 2)
         self._put([stable_hash(key) & _HASH for key in keys.values()], keys)

@@ -138,9 +138,8 @@ class ObjectReplica(Replica):
         self._reroute, self._report_unknown = on_refused, on_unknown
         self._requests: list[_Request] = []
         self.draft: Draft | None = None
-        #: The requests of the job that runs, and whether an upgrade is being logged.
+        #: The requests of the job that runs.
         self._running: list[_Request] | None = None
-        self._is_upgrading = False
         self._batch_count = 0
 
     # --- requests ------------------------------------------------------------------------------
@@ -215,7 +214,7 @@ class ObjectReplica(Replica):
 
     def _may_begin(self) -> bool:
         has_work = bool(self._requests) or self._has_due_alarms
-        return has_work and self._running is None and not self._is_upgrading
+        return has_work and self._running is None and not (self.draft and self.draft.is_staging)
 
     def time_ms(self) -> int:
         """Return the time with which this leader stamps its log entries, in ms since 1970."""
@@ -342,13 +341,44 @@ class ObjectReplica(Replica):
             if job.failures:
                 self._on_alarm_failed(job.failures)
 
-        sessions = [(it.id, it.watermark, it.new) for it in runs if it.session is not None]
-        news, draft.news = draft.news, {}
-        batch = Batch(
-            draft.last, job.id, draft.now_ms, job.claim, sessions, [*job.changes.values()], news
-        )
-        draft.ahead[job.id] = job.changes
-        self._propose_batch(draft, batch, requests, answer)
+        def propose(_: int) -> None:
+            sessions = [(it.id, it.watermark, it.new) for it in runs if it.session is not None]
+            changes, news, draft.news = [*job.changes.values()], draft.news, {}
+            batch = Batch(draft.last, job.id, draft.now_ms, job.claim, sessions, changes, news)
+            draft.ahead[job.id] = job.changes
+            self._propose_batch(draft, batch, requests, answer)
+
+        if job.indexing:
+            self._stage(draft, ({"changes": [it]} for it in job.indexing), requests, propose)
+        else:
+            propose(0)
+
+    def _stage(
+        self,
+        draft: Draft,
+        parts: Iterator[dict[str, Any]],
+        requests: list[_Request],
+        then: Callable[[int], None],
+        index: int = 0,
+    ) -> None:
+        """Log a batch with the fields of each part, once the one before it has taken effect.
+
+        Args:
+            then: is called with the log index of the last one.
+        """
+        part = next(parts, None)
+        draft.is_staging = part is not None
+        if draft is not self.draft:
+            self._refuse(requests)
+        elif part is None:
+            then(index)
+        else:
+            batch = Batch(draft.last, self._next_id(draft), draft.now_ms, **part)
+            draft.ahead[batch.id] = {}
+            self._propose_batch(
+                draft, batch, requests, partial(self._stage, draft, parts, requests, then)
+            )
+        self.on_dirty(self)
 
     def _propose_batch(
         self, draft: Draft, batch: Batch, requests: list[_Request], then: Callable[[int], None]
@@ -379,30 +409,15 @@ class ObjectReplica(Replica):
 
     def _end_conversion(self, draft: Draft, job: UpgradeJob, error: Exception | None) -> None:
         requests = self._end_job(draft, error) or []
+
+        def answer(index: int) -> None:
+            self.draft = None
+            self._answer(requests, encode(index))
+
         if job.failure is not None:
             self._answer(requests, job.failure)
         elif requests:
-            self._is_upgrading = True
-            self._stage(draft, job.batches(), requests, 0)
-
-    def _stage(
-        self, draft: Draft, parts: Iterator[dict[str, Any]], requests: list[_Request], index: int
-    ) -> None:
-        """Propose the next batch of an upgrade, or answer once the last one has taken effect."""
-        part = next(parts, None)
-        if part is not None and draft is self.draft:
-            batch = Batch(draft.last, self._next_id(draft), draft.now_ms, **part)
-            draft.ahead[batch.id] = {}
-            self._propose_batch(
-                draft, batch, requests, partial(self._stage, draft, parts, requests)
-            )
-            return
-        self._is_upgrading, self.draft = False, None
-        self.on_dirty(self)
-        if part is None:
-            self._answer(requests, encode(index))
-        else:
-            self._refuse(requests)
+            self._stage(draft, job.batches(), requests, answer)
 
     # --- failures ------------------------------------------------------------------------------
 
@@ -417,8 +432,6 @@ class ObjectReplica(Replica):
     def _end_draft(self, proposal: _Proposal) -> None:
         if proposal.draft is self.draft:
             self.draft = None
-        if proposal.requests and proposal.requests[0].args[0] == _UPGRADE:
-            self._is_upgrading = False
         self.on_dirty(self)
 
     def _answer(self, requests: list[_Request], reply: bytes | ReplyError) -> None:

@@ -32,6 +32,7 @@ from ringleader.services.objects.declarations import (
     fingerprint_of,
     predecessor,
 )
+from ringleader.services.objects.exact_types import tested_types
 from ringleader.services.objects.fields import Slot
 from ringleader.services.objects.methods import CodedMethod, built_in
 from ringleader.services.objects.rows import HEAD, ObjectRows, RowView
@@ -76,6 +77,7 @@ class Model(Declaration):
     Attributes:
         forms: all forms of all methods, by fingerprint.
         bounded: the fingerprints of the methods that can neither wait nor loop.
+        tested_types: the types of container that each method needs as ordinary ones, by its name.
         delete, names: the built-in methods.
         coded: the coded form of each method.
         constants: the class attributes that no command may change, if there are any.
@@ -99,7 +101,8 @@ class Model(Declaration):
             codec_of(it, f"{self.name}.{name}", met=met) for name, it in self.annotations.items()
         ]
         shared = [*self.shared, *(it for record in met for it in record.shared)]
-        self.constants = Constants(shared) if shared else None
+        public = [it for it in shared if not it.is_private]
+        self.constants = Constants(public) if public else None
         coded = [CodedMethod(cls, *each, self.exceptions, kind) for each in self.marked.items()]
         self.coded = coded
         self.methods = {method.name: method.preferred for method in coded}
@@ -113,6 +116,7 @@ class Model(Declaration):
             if is_bounded(method.function, cls, self.fields, state + method.shapes)
             for form in (method, method.preferred)
         }
+        self.tested_types = {name: tested_types(it, cls) for name, it in self.marked.items()}
         first, second = self.new_pair()
         self.slots = [
             fields.slot_of(name, records.key_of(name, it), codec, default)

@@ -10,7 +10,8 @@ Without one, as below feature level 7, the ids are collected from all rows of th
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain, repeat
 from typing import Any, Final, TypeAlias
 
 import msgspec
@@ -37,17 +38,85 @@ def _row(id: int) -> int:
     return id if id >= 0 else id - 1
 
 
+def _pages_among(rows: RowEdits, name: str) -> dict[int, bytes]:
+    """Return the pages of a table by id and in order, given all rows of its object."""
+    found = [
+        (id + (id < 0), data)
+        for (own, id), data in rows.items()
+        if own == name and id != HEAD and data is not None
+    ]
+    return dict(sorted(found))
+
+
+class Listing:
+    """Remembers the pages of a table without a directory, and finds what has changed since.
+
+    Attributes:
+        is_whole: False while it is being changed, and so also if that was interrupted.
+    """
+
+    __slots__ = ("_pages", "_rows", "is_whole")
+
+    def __init__(self) -> None:
+        self._rows: RowEdits = {}
+        self._pages: dict[int, bytes] = {}
+        self.is_whole = True
+
+    @property
+    def page_count(self) -> int:
+        """The number of rows that this keeps."""
+        return len(self._rows)
+
+    def pages_in(self, view: RowView, name: str) -> dict[int, bytes]:
+        """Return the pages by id and in order. The result never changes."""
+        if view.equals(self._rows):
+            return self._pages
+        self.is_whole = False
+        old, rows, pages = self._rows, view.merged(), self._pages.copy()
+        last = next(reversed(pages), None)
+        changed = {id for (own, id), _ in old.items() ^ rows.items() if own == name} if old else ()
+        for row in sorted({*changed} - {HEAD}):
+            if (data := rows.get((name, row))) is None:
+                pages.pop(row + (row < 0), None)
+            elif (id := row + (row < 0)) in pages or (last is not None and id > last):
+                pages[id] = data
+            else:
+                last = None  # a new page is out of order
+                break
+        self._rows, self._pages = rows, _pages_among(rows, name) if last is None else pages
+        self.is_whole = True
+        return self._pages
+
+
 class Pages:
     """The stored pages of one table. They stay as they are, whatever `write` returns.
+
+    Args:
+        find_all: finds the pages of a large object without a directory, as `Listing` does.
 
     Attributes:
         has_directory: whether the rows have one.
     """
 
-    __slots__ = ("_all", "_blocks", "_last", "_name", "_opened", "_root", "_rows", "has_directory")
+    __slots__ = (
+        "_all",
+        "_blocks",
+        "_find_all",
+        "_last",
+        "_name",
+        "_opened",
+        "_root",
+        "_rows",
+        "has_directory",
+    )
 
-    def __init__(self, rows: RowView, name: str) -> None:
-        self._rows, self._name = rows, name
+    def __init__(
+        self,
+        rows: RowView,
+        name: str,
+        find_all: Callable[[RowView, str], dict[int, bytes]] | None = None,
+    ) -> None:
+        self._rows, self._name, self._find_all = rows, name, find_all
         root = rows.get((name + DIRECTORY, HEAD))
         self.has_directory = root is not None
         self._root: list[int] = [_ONLY_BLOCK] if root is None else decode(root)
@@ -98,14 +167,22 @@ class Pages:
 
     def all_data(self) -> dict[int, bytes]:
         """Return the bytes of all pages by id, in order. The caller must not change the result."""
-        if self._all is None and self.has_directory:
-            self._all = {id: self.data(id) for id in self.ids()}
-        elif self._all is None:
-            rows = self._rows.named(self._name)
-            rows.pop(HEAD, None)
-            is_ready = (ids := sorted(rows)) == [*rows] and min(ids[:1], default=0) >= 0
-            self._all = rows if is_ready else {id + (id < 0): rows[id] for id in ids}
+        if self._all is not None:
+            return self._all
+        if self.has_directory:
+            ids = [*chain.from_iterable(map(self._block, self._root))]
+            rows = ids if not ids or ids[0] >= 0 else map(_row, ids)
+            found = self._rows.get_all([*zip(repeat(self._name), rows)])
+            self._all = dict(zip(ids, found if all(found) else map(self.data, ids), strict=True))
+        elif self._find_all is not None and self._rows.is_large:
+            self._all = self._find_all(self._rows, self._name)
+        else:
+            self._all = _pages_among(self._rows.merged(), self._name)
         return self._all
+
+    def item_count(self) -> int:
+        """Return the number of items. This looks at every page."""
+        return sum(len(_split(data)[0]) for data in self.all_data().values())
 
     def items(self, id: int) -> dict[int, Raw]:
         """Return the encodings of a page's items, by number."""

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice, takewhile
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 from weakref import WeakSet
 
 from msgspec import Struct
@@ -112,10 +112,18 @@ class RowView:
         """Return the bytes of a row, or None."""
         return self.edits.get(row, self.base.get(row))
 
-    def named(self, name: str) -> dict[int, bytes]:
-        """Return all rows with this name, by id. This looks at every row of the object."""
-        rows = self.base | self.edits
-        return {id: data for (own, id), data in rows.items() if own == name and data is not None}
+    def get_all(self, rows: list[tuple[str, int]]) -> list[Any]:
+        """Do the same as `get` for many rows."""
+        found = [*map(self.base.get, rows)]
+        return [*map(self.edits.get, rows, found)] if self.edits else found
+
+    def merged(self) -> RowEdits:
+        """Return a copy of all rows, in which None stands for a row that is deleted."""
+        return self.base | self.edits
+
+    def equals(self, merged: RowEdits) -> bool:
+        """Return True only if `merged` would return these rows."""
+        return self.base == merged and not self.edits
 
     @property
     def is_large(self) -> bool:

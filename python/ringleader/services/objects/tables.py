@@ -23,6 +23,7 @@ from ringleader.services.objects.codec import Codec, Misfit, is_native, subscrip
 from ringleader.services.objects.keys import KeyIndex, NoStableHash, stable_hash
 from ringleader.services.objects.pages import Edits, Pages, decode
 from ringleader.services.objects.rows import HEAD, NO_ROWS, RowEdits, RowView
+from ringleader.services.objects.scans import KEYS, NUMBERS, VALUES, Columns, Scan
 from ringleader.services.objects.values import encode
 
 #: The first byte of an item of a dict, which is an array of the key and the value.
@@ -55,6 +56,9 @@ class Owner(Protocol):
     def decoded(self, table: Table, what: str) -> Decoded:
         """Return the cached keys or items of a table, which no other call uses meanwhile."""
 
+    def listed(self, rows: RowView, name: str) -> dict[int, bytes]:
+        """Return the pages of a table without a directory, by id and in order."""
+
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
 
@@ -82,7 +86,7 @@ class Table:
         self._open(owner.rows)
 
     def _open(self, rows: RowView) -> None:
-        self._pages = Pages(rows, self.name)
+        self._pages = Pages(rows, self.name, self._owner.listed)
         head = rows.get((self.name, HEAD))
         self._head: Any = None if head is None else decode(head)
         #: The number and the plain form of the item that was used last.
@@ -156,6 +160,8 @@ class KeyedTable(Table):
             )
         #: The stored rows that `clear` has made void.
         self._erased: list[tuple[str, int]] = []
+        self._is_sealed = all(part.is_sealed for part in codec.parts)
+        self._scan: Scan | None = None
         super().__init__(owner, name, codec)
 
     def _open(self, rows: RowView) -> None:
@@ -176,10 +182,12 @@ class KeyedTable(Table):
         #: No stored item is left before the first of these numbers, or after the second.
         self._ends: list[int | None] = [None, None]
         self._all_numbers: dict[Any, int] | None = None
+        #: The values of all stored items by number, once a scan has looked up many of its keys.
+        self._scanned: dict[int, Any] = {}
         if self._head is None or self._index.is_stored:
             self.size = self._index.size
-        elif len(pages := self._pages.all_data()) < 2:
-            self.size = sum(len(self._pages.items(id)) for id in pages)
+        elif self._owner.has_level_7 or len(self._pages.all_data()) < 2:  # no key may be needed
+            self.size = self._pages.item_count()
         else:
             self.size = len(self._stored_numbers())
 
@@ -189,7 +197,13 @@ class KeyedTable(Table):
         self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
         self._open(NO_ROWS)
         self._next = number
+        self._end_iterations()
+
+    def _end_iterations(self) -> None:
         self._version += 1
+        if self._scan is not None:
+            self._scan.end()
+            self._scan = None
 
     def _key_of(self, plain: Any) -> Any:
         return self._loaded(self._key, plain if self._item is None else plain[0])
@@ -212,6 +226,13 @@ class KeyedTable(Table):
         """Return the number of a key's item, or None."""
         if (number := self._numbers.get(key)) is not None or self._head is None:
             return number
+        scan = self._scan
+        if scan is not None and not self._scanned and len(self._numbers) > self.size // 128:
+            keys, numbers = scan.column(KEYS), scan.column(NUMBERS)
+            self._numbers.update(zip(keys, numbers, strict=True))
+            self._keys.update(zip(numbers, keys, strict=True))
+            self._scanned = dict(zip(numbers, scan.column(VALUES), strict=True))
+            return self._numbers.get(key)
         for number in self._candidates(key):
             if number not in self._gone and (own := self._key_of(self._plain(number))) == key:
                 self._numbers[own], self._keys[number] = number, own
@@ -231,6 +252,8 @@ class KeyedTable(Table):
         """Return the value of an item that `find` has found."""
         if number in self._values:
             return self._values[number]
+        if self._scanned:
+            return self._scanned[number]
         return self._kept(number, self._plain(number)[1])
 
     def _kept(self, number: int, plain: Any) -> Any:
@@ -247,6 +270,8 @@ class KeyedTable(Table):
             self.append(key, value)
         else:
             self._values[number] = value
+            if self._scan is not None:
+                self._scan.put(number, value)
 
     def append(self, key: Any, value: Any) -> None:
         """Add a new key after all others."""
@@ -257,7 +282,7 @@ class KeyedTable(Table):
     def _add(self, number: int, key: Any, value: Any) -> None:
         self._numbers[key], self._keys[number], self._values[number] = number, key, value
         self.size += 1
-        self._version += 1
+        self._end_iterations()
 
     def remove(self, number: int) -> None:
         """Remove an item that `find` has found."""
@@ -267,7 +292,7 @@ class KeyedTable(Table):
         if self._front.pop(number, True) and self._back.pop(number, True):
             self._gone[number] = key
         self.size -= 1
-        self._version += 1
+        self._end_iterations()
 
     def move(self, number: int, *, to_front: bool) -> None:
         """Make an item that `find` has found the first or the last."""
@@ -311,38 +336,38 @@ class KeyedTable(Table):
     ) -> Iterator[Any]:
         """Return an iterator over the keys, the values, or the pairs of both."""
         version, entries = self._version, self._entries(backwards)
-        is_sealed = all(part.is_sealed for part in self.codec.parts)
-        if backwards or not is_sealed or self._front or self._gone or self._head is None:
+        stored = self.size - len(self._back)
+        is_plain = self._is_sealed and not (backwards or self._front or self._gone)
+        if not is_plain or stored <= OBJECT_PAGE_ITEMS:
             return self._walk(version, entries, keys, values)
-        # The cache needs all pages, so it serves only an iteration that has come a good way.
-        start = max(OBJECT_PAGE_ITEMS, self.size // 32)
-        if start >= self.size - len(self._back):
-            return self._walk(version, entries, keys, values)
-        return chain(
-            self._walk(version, islice(entries, start), keys, values),
-            self._walk_cached(version, start, keys, values),
-            self._walk(version, zip(self._back, repeat(_ABSENT)), keys, values),
-        )
+        # A scan needs all pages, so it serves only an iteration that has cost about as much.
+        is_cached = self._owner.decoded(self, "items").page_count > 0
+        start = max(OBJECT_PAGE_ITEMS, stored // (512 if is_cached else 32))
 
-    def _walk_cached(
-        self, version: int, start: int, has_keys: bool, has_values: bool
-    ) -> Iterator[Any]:
-        decoded, kept = self._owner.decoded(self, "items"), self._values
-        items, _ = decoded.items_in(self._pages.all_data(), self._items_in, None)
-        for number, key, value in islice(items, start, None):
-            if version != self._version:
-                break
-            if kept:
-                value = kept.get(number, value)
-            yield key if not has_values else (key, value) if has_keys else value
+        def parts() -> Iterator[Iterator[Any]]:
+            yield self._walk(version, islice(entries, start), keys, values)
+            if version == self._version:
+                scan = self._scan or self._begin_scan()
+                columns = [scan.iterate(it, start) for it in [KEYS] * keys + [VALUES] * values]
+                yield zip(*columns, strict=True) if keys and values else columns[0]
+            yield self._walk(version, zip(self._back, repeat(_ABSENT)), keys, values)
 
-    def _items_in(self, page: bytes) -> list[tuple[int, Any, Any]]:
-        """Return the number, the key and the value of each item in a page."""
+        return chain.from_iterable(parts())
+
+    def _begin_scan(self) -> Scan:
+        decoded = self._owner.decoded(self, "items")
+        pages, _ = decoded.items_in(self._pages.all_data(), lambda it: [self._columns(it)], None)
+        scan = self._scan = Scan(pages)
+        for number, value in self._values.items():
+            scan.put(number, value)
+        return scan
+
+    def _columns(self, page: bytes) -> Columns:
         numbers, plains = self._owner.decode(page)
         if self._item is None:
-            return [*zip(numbers, self._all_loaded(self._key, plains), repeat(None))]
+            return numbers, self._all_loaded(self._key, plains), (None,) * len(numbers)
         keys, values = map(self._all_loaded, self.codec.parts, zip(*plains, strict=True))
-        return [*zip(numbers, keys, values, strict=True)]
+        return numbers, keys, values
 
     def _walk(
         self, version: int, entries: Iterator[tuple[int, Any]], has_keys: bool, has_values: bool
@@ -357,7 +382,8 @@ class KeyedTable(Table):
             elif has_keys and not (key_class and type(key := plain[0]) is key_class):
                 key = self._key_of(plain)
             if not has_values:
-                pass
+                if not self._is_sealed:  # its value is likely to be looked up next
+                    self._numbers[key], self._keys[number] = number, key
             elif number in kept:
                 value = kept[number]
             elif type(value := plain[1]) is not value_class:
@@ -371,8 +397,8 @@ class KeyedTable(Table):
     def ordinary(self) -> Any:
         """Return an ordinary container with the stored items."""
         kind = self.codec.classes[0]
-        pages = map(self._items_in, self._pages.all_data().values())
-        self._given = {item[1]: item for item in chain.from_iterable(pages)}
+        pages = (zip(*self._columns(it), strict=True) for it in self._pages.all_data().values())
+        self._given = {item[KEYS]: item for item in chain.from_iterable(pages)}
         if self._item is None:
             return set(self._given)
         items = {key: given[2] for key, given in self._given.items()}

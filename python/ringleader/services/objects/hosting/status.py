@@ -73,7 +73,7 @@ def warnings(catalog: Catalog, machines: Mapping[int, ObjectMachine]) -> list[st
         models = catalog.versions.get("")
         constants = models[-1].constants if models else None
         shared = catalog.schema.newest.shared if constants is None else constants.attributes
-        found = [attribute.problem for attribute in shared]  # replay cannot undo their changes
+        found = [it.problem for it in shared if not it.is_private]  # replay cannot undo a change
     if catalog.why_replayed and not catalog.choice:
         return [*found, f"every replica runs the commands, because {catalog.why_replayed}"]
     return found + [
