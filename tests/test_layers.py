@@ -46,7 +46,7 @@ DATA_VIEWS = {f"node.console.{name}" for name in ("access", "data", "interfaces"
 CONSOLE = {"node.console", *DATA_VIEWS}
 SCENARIOS = {
     f"sim.scenarios.{name}"
-    for name in ("store", "locks", "objects", "cluster", "queues", "transactions")
+    for name in ("store", "locks", "objects", "cluster", "queues", "transactions", "members")
 }
 
 #: For each layer, the layers that it may import besides itself, `_internal`, `errors` and `limits`.
@@ -113,6 +113,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     **{
         name: {"sim", "sim.scenarios.cluster", "sim.scenarios.frontend", *ALL_RUNTIME, *STORE}
         for name in ("sim.scenarios.queues", "sim.scenarios.transactions")
+    },
+    "sim.scenarios.members": {
+        *("sim", "sim.scenarios.cluster", "sim.scenarios.objects", *ALL_RUNTIME),
+        *("services.objects", "services.objects.hosting", "replicated"),
     },
     "availability": {"placement"},
     "capi": {"kernels"},

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import math
+import time
 from collections.abc import Callable
 from typing import Any
 
@@ -20,6 +21,8 @@ NAME: contextvars.ContextVar[str] = contextvars.ContextVar("name")
 
 class Held:
     """A channel that answers each call with its object's name, when the test says so."""
+
+    now_s = staticmethod(time.monotonic)
 
     def __init__(self) -> None:
         self.calls: list[Any] = []

@@ -99,13 +99,13 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 @click.option(
     "--machine",
     type=click.Choice(
-        ("map", "store", "cell", "objects", "alarms", "cluster", "queues", "transactions")
+        ("map", "store", "cell", "objects", "cluster", "queues", "transactions", "members")
     ),
     default="map",
     show_default=True,
     help="What is replicated: a small map, a node's store, the lock service's cell, Python "
-    "objects with their sessions or their alarms, a whole cluster that grows, shrinks and splits, "
-    "or task queues or transactions across shards in such a cluster.",
+    "objects with their sessions, a whole cluster that grows, shrinks and splits, or task queues, "
+    "transactions across shards or the members of replicated objects in such a cluster.",
 )
 @click.option(
     "--seeds",
@@ -244,7 +244,7 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    is_cluster = machine in ("cluster", "queues", "transactions")
+    is_cluster = machine in ("cluster", "queues", "transactions", "members")
     states = () if is_cluster else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
@@ -294,10 +294,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
         return ObjectScenario()
-    if machine == "alarms":
-        from ringleader.sim.scenarios.objects.alarms import AlarmScenario
+    if machine == "members":
+        from ringleader.sim.scenarios.members.scenario import MemberScenario
 
-        return AlarmScenario()
+        return MemberScenario
     if machine == "cluster":
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 

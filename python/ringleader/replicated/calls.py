@@ -7,7 +7,6 @@ import concurrent.futures
 from asyncio import _get_running_loop
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass
-from time import monotonic
 from typing import Any
 
 from ringleader.errors import (
@@ -102,7 +101,8 @@ class BoundMethod:
         if not (self._is_plain and channel.is_open and calls.free > 0):
             return method.unpack(await self.reply_aio(arguments))
         # The usual call can be sent at once, and saves the cost of a second coroutine.
-        future = calls.send(channel, method, self.name, arguments, monotonic() + self._timeout_s, 0)
+        deadline_s = channel.now_s() + self._timeout_s
+        future = calls.send(channel, method, self.name, arguments, deadline_s, 0)
         await future
         if (reply := future.reply) is None:
             raise self._error(future.call, future.is_finished)
@@ -151,8 +151,8 @@ class BoundMethod:
 
     def _note_fallback(self, reply: bytes) -> bytes:
         """Use the older form at once for a while, if the leader has known only that."""
-        if reply != NO_METHOD and self.method.fallback_until_s < monotonic():
-            self.method.fallback_until_s = monotonic() + OBJECT_FALLBACK_S
+        if reply != NO_METHOD and self.method.fallback_until_s < self.channel.now_s():
+            self.method.fallback_until_s = self.channel.now_s() + OBJECT_FALLBACK_S
         return reply
 
     def _shorter_calls(self, arguments: bytes) -> Iterator[tuple[BoundMethod, bytes]]:
@@ -172,7 +172,7 @@ class BoundMethod:
     def _exact_reply(self, arguments: bytes) -> bytes:
         if self.method.fallback is None or self.method.is_command:  # a session falls back in order
             return self._reply(arguments)
-        is_known = self.method.fallback_until_s < monotonic()
+        is_known = self.method.fallback_until_s < self.channel.now_s()
         if is_known and (reply := self._reply(arguments)) != NO_METHOD:
             return reply
         return self._note_fallback(BoundMethod._reply(*self.older_form(arguments)))
@@ -184,7 +184,7 @@ class BoundMethod:
             concurrent.futures.wait([opened], wait_s)
             timeout_s = self._timeout_once_open(begun_s)
         claim = 0 if self._claim is None else self._generation(self._claim)
-        call = Call(self.method, self.name, arguments, monotonic() + timeout_s, release, claim)
+        call = Call(self.method, self.name, arguments, channel.now_s() + timeout_s, release, claim)
         is_finished = channel.wait(call, timeout_s + OBJECT_CALL_GRACE_S)
         if is_finished and call.error is None and call.reply is not None:
             return call.reply
@@ -207,7 +207,7 @@ class BoundMethod:
         return self._in_any_form(arguments)
 
     async def _in_any_form(self, arguments: bytes) -> bytes:
-        is_known = self.method.fallback_until_s < monotonic()
+        is_known = self.method.fallback_until_s < self.channel.now_s()
         if is_known and (reply := await self._reply_aio(arguments)) != NO_METHOD:
             return reply
         return self._note_fallback(await BoundMethod._reply_aio(*self.older_form(arguments)))
@@ -224,7 +224,7 @@ class BoundMethod:
             timeout_s = self._timeout_once_open(begun_s)
         calls = loop_calls()
         claim = 0 if self._claim is None else self._generation(self._claim)
-        deadline_s = monotonic() + timeout_s
+        deadline_s = self.channel.now_s() + timeout_s
         if calls.free <= 0 and not await calls.wait_for_room(timeout_s):
             raise self._not_sent(
                 f"it waited {timeout_s:g} s behind {OBJECT_PENDING_CALLS_MAX} pending calls"
@@ -238,13 +238,13 @@ class BoundMethod:
     def _opening(self) -> tuple[concurrent.futures.Future[None], float, float]:
         """Return the future of the channel's opening, how long to wait for it, and the time."""
         opened, open_by_s = self.channel.opening()
-        now_s = monotonic()
+        now_s = self.channel.now_s()
         wait_s = self._timeout_s if self._has_timeout else max(self._timeout_s, open_by_s - now_s)
         return opened, wait_s, now_s
 
     def _timeout_once_open(self, begun_s: float) -> float:
         """Return the seconds that a call has left after its wait, or raise if it cannot be sent."""
-        waited_s = monotonic() - begun_s
+        waited_s = self.channel.now_s() - begun_s
         if not self.channel.is_open:
             self.channel.opening()
             raise self._not_sent(f"{self.channel.not_open_text} in {waited_s:.3g} s")

@@ -19,11 +19,13 @@ class Channel(Protocol):
         is_open: whether calls may be submitted. While it is False, callers use `opening`.
         is_closed: whether it has ended for good.
         not_open_text: what the error of a call says if the channel has not opened in time.
+        now_s: the monotonic clock of all deadlines.
     """
 
     is_open: bool
     is_closed: bool
     not_open_text: str
+    now_s: Callable[[], float]
 
     @property
     def loops(self) -> Set[asyncio.AbstractEventLoop]:
@@ -42,7 +44,7 @@ class Channel(Protocol):
     def opening(self) -> tuple[Future[None], float]:
         """Return a future that is done once the channel is open or closed, and a deadline.
 
-        Calls without a timeout of their own wait for the future until that `time.monotonic()`.
+        Calls without a timeout of their own wait for the future until that `now_s()`.
 
         Raises:
             RingleaderError: the channel is closed, or cannot be used in this process.

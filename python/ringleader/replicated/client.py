@@ -93,7 +93,7 @@ class _SharedChannel:
         self._dispatcher = dispatcher
         self.opening, self.trouble = dispatcher.opening, dispatcher.trouble
         self.submit, self.wait, self.cancel = dispatcher.submit, dispatcher.wait, dispatcher.cancel
-        self.shard_of = dispatcher.shard_of
+        self.shard_of, self.now_s = dispatcher.shard_of, dispatcher.now_s
         self.read_local, self.subscribe = dispatcher.read_local, dispatcher.subscribe
         weakref.finalize(self, dispatcher.shut_down, 0.0).atexit = False
 

@@ -30,7 +30,7 @@ cdef class LoopCalls:
     cdef readonly object loop
     cdef readonly Py_ssize_t free
     cdef object _on_done
-    cdef readonly set _pending
+    cdef readonly dict _pending
     cdef object _finished
     cdef object _queue
     cdef bint _is_awake

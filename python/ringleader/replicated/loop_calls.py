@@ -9,7 +9,6 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextvars import Context
-from time import monotonic
 from typing import Any
 
 from ringleader.limits import OBJECT_CALL_GRACE_S, OBJECT_PENDING_CALLS_MAX
@@ -117,7 +116,7 @@ class LoopCalls:
         self.loop = loop
         self.free = OBJECT_PENDING_CALLS_MAX
         self._on_done = self._done  # all calls share one bound method
-        self._pending: set[Call] = set()
+        self._pending: dict[Call, Channel] = {}
         self._finished: deque[Call] = deque()
         self._queue: deque[asyncio.Future[bool]] = deque()
         self._is_awake = False
@@ -136,7 +135,7 @@ class LoopCalls:
         call = Call(method, name, arguments, deadline_s, self._on_done, claim)
         future = call.waiter = CallFuture(self, channel, call)
         self.free -= 1
-        self._pending.add(call)
+        self._pending[call] = channel
         try:
             if not self._has_timer:
                 self.loop.call_later(OBJECT_CALL_GRACE_S, self._give_up_overdue)
@@ -149,7 +148,7 @@ class LoopCalls:
 
     def end(self, call: Call) -> None:
         """Give a call's place to the task that has waited longest."""
-        self._pending.discard(call)
+        self._pending.pop(call, None)
         if self._queue:
             self._pass_on()
         else:
@@ -210,9 +209,8 @@ class LoopCalls:
     def _give_up_overdue(self) -> None:
         """Wake the tasks whose calls the other thread has not timed out, because it hangs."""
         self.loop.call_soon(self._deliver)  # an outcome comes before the lack of one
-        overdue_s = monotonic() - OBJECT_CALL_GRACE_S
-        for call in self._pending:
-            if call.deadline_s < overdue_s:
+        for call, channel in self._pending.items():
+            if call.deadline_s + OBJECT_CALL_GRACE_S < channel.now_s():
                 self.loop.call_soon(call.waiter.resume, False)
         self._has_timer = bool(self._pending)
         if self._has_timer:

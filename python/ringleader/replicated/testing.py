@@ -192,6 +192,7 @@ class _SimulatedChannel:
 
     def __init__(self, run: ClassRun) -> None:
         self._run = run
+        self.now_s: Callable[[], float] = time.monotonic
 
     def shard_of(self, name: str) -> int:
         """Return the only shard."""

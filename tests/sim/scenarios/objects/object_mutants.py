@@ -16,11 +16,10 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session, SessionTable
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.replay import ReplayMachine
-from ringleader.services.objects.rows import Rows, Schedule
+from ringleader.services.objects.rows import Rows
 from ringleader.services.objects.tables import KeyedTable
 from ringleader.sim.runner import Settings
 from ringleader.sim.runner import run as run_once
-from ringleader.sim.scenarios.objects.alarms import AlarmScenario
 from ringleader.sim.scenarios.objects.oracle import ObjectOracle
 from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
@@ -33,19 +32,16 @@ _PROMISES_ONLY: Changes = ((ObjectOracle.applied, "self._check_sessions(machine)
 def run(changes: Changes, consensus: str, seed: int) -> Outcome:
     """Run one seed with `changes` made.
 
-    After `consensus` may come ", changes", to end replay, or ", alarms", for that scenario.
+    After `consensus` may come ", changes", to end replay.
     """
     consensus, _, variant = consensus.partition(", ")
     settings = Settings(seed, "lan-3", duration_us=3_000_000, consensus=consensus)
-    module = sys.modules[(AlarmScenario if variant == "alarms" else ObjectScenario).__module__]
+    module = sys.modules[ObjectScenario.__module__]
     if any(isinstance(target, str) for target, _, _ in changes):
         in_files = [(it if isinstance(it, str) else file_of(it), *texts) for it, *texts in changes]
         module, changes = load(module, tuple(in_files)), ()
     with patched(changes):
-        if variant == "alarms":
-            scenario = module.AlarmScenario()
-        else:
-            scenario = module.ObjectScenario(switches=bool(variant))
+        scenario = module.ObjectScenario(switches=bool(variant))
         failure = run_once(settings, scenario=scenario).failure
     if failure is None:
         return Outcome(seed)
@@ -170,18 +166,6 @@ MUTANTS = {
     ),
     "a snapshot of rows shows later batches": _bug(
         5, Rows.apply, "if self._cuts and", "if False and", "raft, changes"
-    ),
-    "an alarm stays after it has rung": _bug(
-        5, JOBS, "self._set_alarms(key, {alarm: None})", "pass", "raft, alarms", ()
-    ),
-    "an alarm rings although a batch in flight has moved it": _bug(
-        15, JOBS, ".due_ms > now_ms:", ".due_ms < 0:", "paxos, alarms", ()
-    ),
-    "an alarm whose command was stopped is lost": _bug(
-        5, JOBS, "{(key, HEAD): encode(later)}", "{(key, HEAD): None}", "raft, alarms", ()
-    ),
-    "a cancelled alarm stays in the schedule": _bug(
-        5, Schedule.replace, "if old:", "if old and new:", "raft, alarms", ()
     ),
 }
 TABLE = Table(MUTANTS, run, 40, Path(__file__).with_suffix(".json"), runs_control=True)

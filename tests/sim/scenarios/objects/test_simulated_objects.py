@@ -16,7 +16,6 @@ from ringleader.cli.app import app
 from ringleader.services.objects import caller, entries
 from ringleader.sim.family import FAMILIES
 from ringleader.sim.runner import Settings, Total, run, run_many
-from ringleader.sim.scenarios.objects.alarms import AlarmScenario
 from ringleader.sim.scenarios.objects.scenario import ObjectScenario
 
 MUST_REACH = {
@@ -78,17 +77,6 @@ def test_many_seeds_reach_every_state(consensus: str) -> None:
 def test_a_group_with_tiny_windows_works_off_its_backlog() -> None:
     """These runs have one block in flight at a time, between continents."""
     sound(Settings(5, "wan-3dc", duration_us=12_000_000, consensus="paxos"), [5, 6])
-
-
-@pytest.mark.parametrize("consensus", FAMILIES)
-def test_each_alarm_takes_effect_once(consensus: str) -> None:
-    settings, total = Settings(1, "lan-3", duration_us=2_000_000, consensus=consensus), Total()
-    for report in run_many(settings, seeds([1], soak=30), jobs=1, scenario=AlarmScenario()):
-        assert report.failure is None, (
-            f"{report.settings.command} --machine alarms\n{report.failure.text}"
-        )
-        total.add(report)
-    assert total.coverage["alarms"] > 30
 
 
 def test_short_runs_and_omitted_results(monkeypatch: pytest.MonkeyPatch) -> None:

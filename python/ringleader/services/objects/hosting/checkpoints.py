@@ -9,8 +9,6 @@ The machine does the comparing. A new leader needs no state, because the reports
 
 from __future__ import annotations
 
-from time import monotonic
-
 from ringleader.limits import OBJECT_CHECKPOINT_S, OBJECT_REPORT_PERIOD_S
 from ringleader.runtime.groups.replica import Replica
 from ringleader.services.objects import checksums, entries
@@ -41,7 +39,7 @@ class Checkpoints:
 
     def poll(self, replica: Replica, machine: ObjectMachine) -> None:
         """Do what is due for one local replica. Call this several times a second."""
-        shard, now_s = replica.number, monotonic()
+        shard, now_s = replica.number, self._calls.now_s()
         if machine.report is not None:
             self._report(replica, machine.report, now_s)
         if not machine.needs_checkpoint:

@@ -7,7 +7,6 @@ claim entry is the newest one there. The index of that entry is the *generation*
 from __future__ import annotations
 
 from collections.abc import Callable
-from time import monotonic
 
 from ringleader.limits import POLL_PERIOD_S
 from ringleader.runtime.base.replies import ReplyError
@@ -44,7 +43,12 @@ class LeaderClaim:
         newest = self._newest_if_leading()
         if self.generation and newest != self.generation:
             self._set(0)
-        if newest is None or self.generation or self._is_claiming or monotonic() < self._retry_s:
+        if (
+            newest is None
+            or self.generation
+            or self._is_claiming
+            or self._calls.now_s() < self._retry_s
+        ):
             return
         self._is_claiming = True
         calls = self._calls
@@ -67,7 +71,7 @@ class LeaderClaim:
 
     def _claimed(self, reply: bytes | ReplyError) -> None:
         self._is_claiming = False
-        self._retry_s = monotonic() + POLL_PERIOD_S
+        self._retry_s = self._calls.now_s() + POLL_PERIOD_S
         if isinstance(reply, bytes) and entries.outcome(reply) == (
             own := self._newest_if_leading()
         ):

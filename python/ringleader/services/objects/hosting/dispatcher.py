@@ -48,8 +48,9 @@ class Dispatcher(ABC):
     Attributes:
         loop: the event loop that owns the sessions. The subclass sets it before `open`.
         loops: the event loops on which a blocking call is refused.
+        now_s, new_nonce: the clock of all deadlines, and the random numbers for sessions.
         is_open: whether calls are accepted, which is so between `open` and `close`.
-        open_by_s: until this `time.monotonic()`, calls without a timeout wait for `open`.
+        open_by_s: until this `now_s()`, calls without a timeout wait for `open`.
         error: what calls raise after `close`, or None before it.
         due: the shards whose sessions may have something to send. The set is never replaced.
     """
@@ -58,6 +59,8 @@ class Dispatcher(ABC):
 
     def __init__(self) -> None:
         self.loops: set[asyncio.AbstractEventLoop] = set()
+        self.now_s: Callable[[], float] = monotonic
+        self.new_nonce: Callable[[], int] = partial(secrets.randbits, 64)
         self.is_open = False
         self.is_closed = False
         self.open_by_s = 0.0
@@ -236,7 +239,7 @@ class Dispatcher(ABC):
                 shard = self.shard_of(name)
                 session = self.sessions.get(shard)
                 if session is None:
-                    session = self.sessions[shard] = ClientSession(partial(secrets.randbits, 64))
+                    session = self.sessions[shard] = ClientSession(self.new_nonce)
                 self.due.add(shard)
             session.submit(call)
         self.flush()
@@ -256,7 +259,7 @@ class Dispatcher(ABC):
 
     def flush(self) -> None:
         """Send what the sessions have to send. Call this again soon while `due` is not empty."""
-        now_s = monotonic()
+        now_s = self.now_s()
         due = [*self.due]
         self.due.clear()
         for shard in due:
@@ -272,20 +275,20 @@ class Dispatcher(ABC):
     def answered(self, shard: int, request: Request, reply: bytes) -> None:
         """Report the reply of the shard's machine to a request."""
         if (session := self.sessions.get(shard)) is not None:
-            session.answered(request, reply, monotonic())
+            session.answered(request, reply, self.now_s())
             if session.pending:
                 self._flush_soon(shard)
 
     def refused(self, shard: int, request: Request, reason: str) -> None:
         """Report that a request was certainly not executed."""
         if (session := self.sessions.get(shard)) is not None:
-            session.refused(request, monotonic(), reason)
+            session.refused(request, self.now_s(), reason)
             self._flush_soon(shard)
 
     def lost(self, shard: int, request: Request, reason: str) -> None:
         """Report that a request has no reply, and may have been executed."""
         if (session := self.sessions.get(shard)) is not None:
-            session.lost(request, monotonic(), reason)
+            session.lost(request, self.now_s(), reason)
             self._flush_soon(shard)
 
     def _flush_soon(self, shard: int) -> None:
@@ -294,7 +297,7 @@ class Dispatcher(ABC):
 
     def expire(self) -> None:
         """Fail the calls whose timeout has passed. Call this about ten times a second."""
-        now_s = monotonic()
+        now_s = self.now_s()
         for shard, session in self.sessions.items():
             if session.pending:
                 session.expire(now_s)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from ringleader.errors import Unavailable
@@ -61,6 +62,7 @@ class LocalDispatcher(Dispatcher):
         self.runtime = runtime
         self.loop = runtime.loop
         self.loops.add(runtime.loop)
+        self.now_s, self.new_nonce = runtime.host.monotonic_s, partial(runtime.host.random_bits, 64)
         self._router = runtime.router
         self._origin = Origin(0.0)
         self._is_attached = True

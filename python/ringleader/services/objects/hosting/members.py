@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from time import monotonic
-
 from ringleader.limits import OBJECT_INFO_PERIOD_S
 from ringleader.runtime.service import ServiceContext
 from ringleader.services.objects.hosting import messages
@@ -25,7 +23,7 @@ class MemberTable:
 
     def announce(self, own: MemberInfo, *, at_once: bool = False) -> None:
         """Send this member's information to all peers, if it has changed or a period has passed."""
-        runtime, now_s = self._runtime, monotonic()
+        runtime, now_s = self._runtime, self._runtime.host.monotonic_s()
         is_news = self.infos.get(runtime.name) != own
         self.receive(runtime.name, own)
         if at_once or is_news or now_s >= self._sent_s + OBJECT_INFO_PERIOD_S:
@@ -38,14 +36,14 @@ class MemberTable:
     def receive(self, name: str, info: MemberInfo) -> None:
         """Record a member's information."""
         self.infos[name] = info
-        self._heard_s[name] = monotonic()
+        self._heard_s[name] = self._runtime.host.monotonic_s()
 
     def current(self) -> dict[str, MemberInfo | None]:
         """Return the information of each member of the cluster, or None if it has sent none."""
         return {node.name: self.infos.get(node.name) for node in self._runtime.config.nodes}
 
     def heard_since(self, since_s: float) -> dict[str, MemberInfo | None]:
-        """Return the same as `current`, with None for what came before this `time.monotonic()`."""
+        """Return the same as `current`, with None for what came before this monotonic time."""
         return {
             name: info if self._heard_s.get(name, 0.0) >= since_s else None
             for name, info in self.current().items()

@@ -7,10 +7,8 @@ import math
 import platform
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from time import monotonic
 from typing import Any
 
 from ringleader.errors import Unavailable, VersionError
@@ -53,6 +51,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
 
     Args:
         on_fatal: is called on the loop with an error that must stop the member.
+        make_workers: takes the arguments of `Workers`. The simulator's start no threads.
 
     Attributes:
         ready: is set while the member has caught up, reaches all leaders and has not diverged.
@@ -69,8 +68,12 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
     workers: Workers | None = None
 
     def __init__(
-        self, catalog: Catalog, on_fatal: Callable[[Exception], None] = lambda error: None
+        self,
+        catalog: Catalog,
+        on_fatal: Callable[[Exception], None] = lambda error: None,
+        make_workers: Callable[..., Workers] = Workers,
     ) -> None:
+        self._make_workers = make_workers
         self.catalog = catalog
         self.calls = LocalDispatcher()
         self.checkpoints = Checkpoints(self.calls)
@@ -106,7 +109,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             self.catalog,
             may_switch=lambda: level.active >= entries.CHANGES_LEVEL,
             has_level_7=lambda: level.active >= entries.INDEXES_LEVEL,
-            timer=time.perf_counter,
+            timer=self.runtime.host.budget_s,
         )
 
     def after_loss(self, group: int, now_ms: int) -> list[bytes]:
@@ -165,24 +168,25 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         self.inputs = self.calls.due, self.claim.listeners
         runtime.router.forwarder.read_ms_max = round(1000 * self.catalog.query_s_max)
         self.members = MemberTable(runtime)
-        self.workers = Workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)
+        self.workers = self._make_workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)
         self.make_replica = partial(
             ObjectReplica, runner=self.workers, on_alarm_failed=self._log_failed_alarms
         )
         if self.watchdog is not None:
             self.watchdog.stop()
         self.watchdog = Watchdog(self.calls.machines, runtime.logger)
+        runtime.host.watch("ringleader watchdog", self.watchdog.run)
 
     async def start(self) -> None:
         """Begin the wait for the other members."""
-        self._started_s = monotonic()
+        self._started_s = self.calls.now_s()
 
     async def drain(self) -> None:
         """End the leader's tasks, and give the pending calls a moment to finish."""
         self.ready.clear()
         self.claim.release()
-        deadline_s = monotonic() + OBJECT_FIRST_CALLS_S
-        while self.calls.pending and not self.calls.cause and monotonic() < deadline_s:
+        deadline_s = self.calls.now_s() + OBJECT_FIRST_CALLS_S
+        while self.calls.pending and not self.calls.cause and self.calls.now_s() < deadline_s:
             await asyncio.sleep(self.runtime.config.tick_ms / 1000)
         if self.is_leaving:
             self.calls.close(Unavailable(f"the member {self.runtime.name} has stopped"))
@@ -333,7 +337,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
 
     def _open_or_report(self) -> None:
         """Accept calls once any shard has a leader. Until then, log what the member waits for."""
-        calls, logger, now_s = self.calls, self.runtime.logger, monotonic()
+        calls, logger, now_s = self.calls, self.runtime.logger, self.calls.now_s()
         logged_s, logged_cause = self._logged_wait
         if any(map(calls.can_send, range(self.runtime.router.shard_count))):
             self._opened_s = now_s
@@ -352,7 +356,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
 
     def _own_info(self) -> MemberInfo:
         limit_s = OBJECT_LINGER_S_MAX if self.calls.pending else OBJECT_FIRST_CALLS_S
-        is_starting = not self.is_done and monotonic() < self._opened_s + limit_s
+        is_starting = not self.is_done and self.calls.now_s() < self._opened_s + limit_s
         fingerprint = self.catalog.fingerprint
         return MemberInfo(PYTHON, PROCESSOR, fingerprint, self._needs_old_classes, is_starting)
 

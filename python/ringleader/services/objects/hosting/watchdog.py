@@ -28,13 +28,13 @@ class Watchdog:
         self._logger = logger
         self._applier = threading.get_ident()
         self._stopped = threading.Event()
-        threading.Thread(target=self._watch, name="ringleader watchdog", daemon=True).start()
 
     def stop(self) -> None:
-        """End the thread."""
+        """End `run`."""
         self._stopped.set()
 
-    def _watch(self) -> None:
+    def run(self) -> None:
+        """Watch the commands until `stop`. This needs a thread of its own."""
         seen, since_s = None, 0.0
         while not self._stopped.wait(OBJECT_HANG_S / 5):
             replays = [(shard, each.replay) for shard, each in list(self._machines.items())]

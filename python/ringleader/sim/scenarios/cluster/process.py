@@ -26,7 +26,7 @@ from ringleader.runtime.membership.map.cluster_map import EMPTY, MAP_GROUP, Clus
 from ringleader.runtime.membership.moves import messages
 from ringleader.runtime.monitor import logs
 from ringleader.runtime.runtime import Runtime
-from ringleader.runtime.service import ClusterListener, ServiceContext, Worker
+from ringleader.runtime.service import ClusterListener, Service, ServiceContext, Worker
 from ringleader.services.store.service import StoreService
 from ringleader.sim.host.loop import SimLoop
 from ringleader.sim.host.machine import SimHost
@@ -137,7 +137,7 @@ class Process(Worker, ClusterListener):
         logger: Any = _Log(partial(self.checker.note, self.name))
         logs.use(logger)
         spec = computer.spec()
-        runner = Runner(spec, logger, replicated_services, host=self.host, build=self._build)
+        runner = Runner(spec, logger, self.make_services, host=self.host, build=self._build)
         try:
             await runner.run(asyncio.Event())
         except (RingleaderError, OSError) as error:
@@ -145,10 +145,18 @@ class Process(Worker, ClusterListener):
         else:
             self.site.clock.after(0, computer.on_exit, (computer.boot, None))
 
-    def _build(self, *arguments: Any, **options: Any) -> Node:
+    def _build(self, *arguments: Any, **options: Any) -> Runtime:
         """Build the node. A process does that again to refetch, or to take a group over."""
-        self.store, self.drivers, self.map = self.make_store(), {}, EMPTY
-        self._is_lost = False
+        self.drivers, self.map, self._is_lost = {}, EMPTY, False
+        return self.make_runtime(*arguments, **options)
+
+    def make_services(self) -> Sequence[Service]:
+        """Return the services of a node that waits before it builds its runtime."""
+        return replicated_services()
+
+    def make_runtime(self, *arguments: Any, **options: Any) -> Runtime:
+        """Return a runtime that has this process among its services."""
+        self.store = self.make_store()
         return Node(*arguments, **options, store=self.store, more_services=[self])
 
     def make_store(self) -> StoreService:

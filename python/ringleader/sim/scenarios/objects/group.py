@@ -13,13 +13,12 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.objects import entries as verbs
 from ringleader.services.objects.caller import Call, ClientSession, Request
-from ringleader.services.objects.copies import Abandoned
-from ringleader.services.objects.guard import Guard, Job, Ticket
 from ringleader.services.objects.leader import ObjectReplica
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.sim.commands import USER_COMMAND
 from ringleader.sim.processes import NodeTime, ProcessWorkload
 from ringleader.sim.scenarios.objects.replay import apply_entry
+from ringleader.sim.scenarios.objects.threads import SimThreads
 from ringleader.sim.scenarios.replicas import NamingDriver, ReplicaProcess, schedule_faults
 from ringleader.sim.world import SimNode, World
 from ringleader.sim.wrappers import HostedMachine
@@ -29,8 +28,6 @@ from ringleader.sim.wrappers import HostedMachine
 BROKEN_RATE: Final = 0.04
 HELD_RATE: Final = 0.02
 UNANSWERED_RATE: Final = 0.02
-#: The share of the jobs that outlast the event loop's wait, for up to an election timeout.
-SLOW_RATE: Final = 0.1
 
 #: The outcomes of an attempt.
 ANSWERED, REFUSED, LOST = "answered", "refused", "lost"
@@ -99,22 +96,6 @@ class NodeMachine(HostedMachine[ObjectMachine]):
         return self.machine.checksum
 
 
-class _StoppingGuard(Guard):
-    """Revokes a share of the methods when they end, as if they had exceeded their deadline."""
-
-    def __init__(self, workload: ObjectWorkload) -> None:
-        super().__init__(float)
-        self.stopped: Ticket | None = None
-        self._workload = workload
-
-    def end(self, ticket: Ticket) -> float:
-        """Return the time, or raise `Abandoned`. The conversion of an upgrade always ends."""
-        workload = self._workload
-        if workload.draws_fault(workload.stopped_rate) and not ticket[2].endswith(".upgrade"):
-            self.stopped = self.revoke(at_once=True)
-        return super().end(ticket)
-
-
 class NodeReplica(ObjectReplica):
     """The real replica of one simulated process, which reports outcomes to its `Attempt`s."""
 
@@ -130,37 +111,20 @@ class NodeReplica(ObjectReplica):
             driver,
             held.machine,
             time,
-            runner=self,
+            runner=SimThreads(
+                workload.random, workload.cluster.checker.coverage, self._later, self._stops
+            ),
             on_dirty=process.proposer.add,
             on_refused=lambda _, __, attempts, *___: _end_all(attempts, REFUSED),
             on_unknown=lambda _, __, attempts: _end_all(attempts, LOST),
         )
 
-    def run(self, job: Job, done: Callable[[Exception | None], None]) -> None:
-        """Run a job as a thread would: mostly at once, and sometimes amid later events."""
-        if self.workload.random.random() < SLOW_RATE:
-            self.workload.cluster.checker.coverage["slow jobs"] += 1
-            self._later(partial(self._run_job, job, partial(self._later, partial(done, None))))
-        else:
-            self._run_job(job, partial(done, None))
+    def _later(self, share: float, call: Callable[[], None]) -> None:
+        cluster = self.workload.cluster
+        cluster.clock.after(round(share * cluster.election_us), self.process.do, call)
 
-    def _run_job(self, job: Job, done: Callable[[], None]) -> None:
-        guard = _StoppingGuard(self.workload)
-        try:
-            job.run(guard)
-        except Abandoned:
-            assert guard.stopped is not None
-            job.give_up(guard.stopped)
-            self._later(partial(self._run_job, job, done))
-        else:
-            done()
-
-    def _later(self, call: Callable[[], None]) -> None:
-        workload = self.workload
-        share = workload.random.random() ** 8
-        workload.cluster.clock.after(
-            round(share * workload.cluster.election_us), self.process.do, call
-        )
+    def _stops(self) -> bool:
+        return self.workload.draws_fault(self.workload.stopped_rate)
 
     def on_fault(self, waiter: Any, error: Exception) -> None:
         """Raise the error of a waiter, so that the run fails. A real replica only logs it."""

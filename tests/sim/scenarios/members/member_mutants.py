@@ -1,0 +1,88 @@
+"""Known bugs of members, their alarms and their upgrade: the simulator must catch every one.
+
+tests/support/mutants.py describes the command line, and member_mutants.json has the seeds.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+from support.injection import Changes, Target, load, patched
+from support.mutants import Mutant, Outcome, Table, main
+
+from ringleader.services.objects import jobs, rows
+from ringleader.services.objects.hosting.local import LocalDispatcher
+from ringleader.services.objects.leader import ObjectReplica
+from ringleader.services.objects.replay import ReplayMachine
+from ringleader.sim.runner import Settings
+from ringleader.sim.runner import run as run_once
+from ringleader.sim.scenarios.members import scenario
+
+#: This is compiled, so a run with a bug in it uses a copy of the file.
+JOBS = "services/objects/jobs.py"
+
+
+def settings(seed: int, faults: str = "all") -> Settings:
+    consensus = ("raft", "paxos")[seed % 2]
+    return Settings(seed, "lan-3", faults, 2_000_000, consensus=consensus, nodes=3)
+
+
+@contextmanager
+def small_indexes() -> Iterator[None]:
+    """Let the objects of a run count as large, and their indexes need several batches."""
+    with (
+        patch.object(rows, "OBJECT_SMALL_ROWS_MAX", 6),
+        patch.object(jobs, "OBJECT_INDEX_BATCH_BYTES", 100),
+    ):
+        yield
+
+
+def run(changes: Changes, level: int, seed: int) -> Outcome:
+    """Run one seed with `changes` made, in a cluster that begins at a feature level."""
+    module = scenario
+    if any(isinstance(target, str) for target, _, _ in changes):
+        module, changes = load(module, changes), ()
+    with small_indexes(), patched(changes):
+        report = run_once(settings(seed), scenario=partial(module.MemberScenario, level=level))
+    if report.failure is None:
+        return Outcome(seed)
+    return Outcome(seed, frozenset({report.failure.number}), report.failure.text)
+
+
+def _bug(invariants: set[int], target: Target, old: str, new: str, level: int = 7) -> Mutant:
+    return Mutant(((target, old, new),), frozenset(invariants), level)
+
+
+MUTANTS = {
+    "a local query does not wait for the commands of its process": _bug(
+        {13}, LocalDispatcher.read_local, "machine.index < session.index", "False"
+    ),
+    "the end of replay loses an object": _bug(
+        {13, 15}, ReplayMachine.to_rows, "sorted(self.objects)", "sorted(self.objects)[1:]", 5
+    ),
+    "a part of a new index is lost": _bug(
+        {13, 15}, ObjectReplica._end_commands, "in job.indexing)", "in job.indexing[::-1][:2])", 6
+    ),
+    "an alarm stays after it has rung": _bug(
+        {15}, JOBS, "self._set_alarms(key, {alarm: None})", "pass"
+    ),
+    "an alarm rings although a batch in flight has moved it": _bug(
+        {15}, JOBS, ".due_ms > now_ms:", ".due_ms < 0:"
+    ),
+    "an alarm whose command was stopped is lost": _bug(
+        {15}, JOBS, "{(key, HEAD): encode(later)}", "{(key, HEAD): None}"
+    ),
+    "a cancelled alarm stays in the schedule": _bug(
+        {15}, rows.Schedule.replace, "if old:", "if old and new:"
+    ),
+}
+TABLE = Table(MUTANTS, run, 60, Path(__file__).with_suffix(".json"), runs_control=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
