@@ -2,6 +2,9 @@
 
 Nothing is imported, so the result does not depend on the version of Python, on the build, or on
 optional packages. A kernel's signatures come from its stub, and its docstrings from its `.pyx`.
+
+griffe does not suit this job: it parses the whole package, which takes ten times as long, and it
+finds neither the docstrings of kernels nor the classes that `kernels.py` chooses at run time.
 """
 
 from __future__ import annotations
