@@ -210,14 +210,27 @@ def test_a_pipeline_takes_no_short_cut() -> None:
     assert ann.read() + ann.commit() == [b"OK", NO_KEY, NO_KEY]
 
 
-def test_only_a_user_with_all_rights_takes_the_fast_path() -> None:
+def test_the_fast_path_obeys_the_current_rules() -> None:
     server = Server()
-    ann = server.user("~* &* +@all")
+    ann = server.user("~a* %R~r* ~*z +@all db=0")
     assert ann.session.is_plain
+    ann.session.receive(b"SET a 1\r\nset xz 2\r\n")
+    ann.session.receive(b"SET a 3\r\nSET r 1\r\nINCR a\r\n")
+    assert ann.read() + ann.commit() == [b"OK", b"OK", b"OK", NO_KEY, 4]
+    ann.session.receive(b"GET a\r\nget r\r\nGET b\r\nGET xz\r\n", {})
+    assert ann.read() + ann.commit() == [b"4", None, NO_KEY, b"2"]
     server.set("-get")
-    assert ann.line("GET k").startswith("NOPERM")
-    server.set("+@all")
-    assert ann.session.is_plain
+    ann.session.receive(b"GET a\r\n", {})
+    assert ann.read() == ["NOPERM User ann has no permissions to run the 'get' command"]
+    server.set("+get db=1")
+    ann.session.receive(b"GET a\r\n", {})
+    assert ann.read() == ["NOPERM User ann has no permissions to access the '0' database"]
+
+
+def test_mixed_spellings_of_a_command_are_not_kept() -> None:
+    ann = Server().user("~a* +@all")
+    assert [ann.line(f"{name} b") for name in ("gEt", "GeT", "GET")] == [NO_KEY] * 3
+    assert not {b"gEt", b"GeT"} & ann.session.rights.rules.keys()
 
 
 def test_channels() -> None:

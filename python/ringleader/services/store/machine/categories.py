@@ -82,13 +82,14 @@ def _table() -> dict[str, frozenset[str]]:
 
 
 CATEGORIES: Final = _table()
-_CONTAINERS: Final = frozenset(name.partition("|")[0] for name in CATEGORIES if "|" in name)
+#: The commands that have subcommands.
+CONTAINERS: Final = frozenset(name.partition("|")[0] for name in CATEGORIES if "|" in name)
 
 
 def name_of(args: list[bytes]) -> str:
     """Return the name by which rules know a valid command, such as "get" or "client|kill"."""
     name = args[0].lower().decode()
-    if name in _CONTAINERS and len(args) > 1:
+    if name in CONTAINERS and len(args) > 1:
         whole = f"{name}|{args[1][:32].lower().decode(errors='replace')}"
         return whole if whole in CATEGORIES else name
     return name

@@ -6,9 +6,10 @@ rights along (`Rights.encoded`), and the leader checks each call.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Final, NamedTuple, final
+from operator import methodcaller
+from typing import Final, NamedTuple, TypeAlias, final
 
 import msgspec
 
@@ -16,10 +17,15 @@ from ringleader.limits import USERS_MAX
 from ringleader.runtime.base.replies import CommandError
 from ringleader.runtime.base.users import User, rule_error
 from ringleader.services.store.machine.arguments import shown
-from ringleader.services.store.machine.categories import CATEGORIES, NAMES, name_of
-from ringleader.services.store.machine.commands import DataCommand, keys_of
+from ringleader.services.store.machine.categories import CATEGORIES, CONTAINERS, NAMES, name_of
+from ringleader.services.store.machine.commands import DataCommand, find, keys_of
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.missing import missing_error
+
+#: Returns whether a key or a channel matches.
+Matcher: TypeAlias = Callable[[bytes], object]
+_ALL: Final[Matcher] = methodcaller("startswith", b"")
+_NONE: Final[Matcher] = methodcaller("startswith", ())
 
 #: What a command needs for a key. With `_EITHER`, it tells only a key's type or size.
 _EITHER, _READ, _WRITE, _BOTH = range(4)
@@ -64,22 +70,59 @@ class Refusal(NamedTuple):
         return f"User {user} has no permissions to {verb} the '{shown(self.subject)}' {self.reason}"
 
 
+def _matcher(patterns: Iterable[str]) -> Matcher:
+    """Return a test against glob patterns. Those like `prefix*` cost one call of C together."""
+    encoded = [each.encode() for each in patterns]
+    simple = [it for it in encoded if it.endswith(b"*") and _SPECIAL.isdisjoint(it[:-1])]
+    if b"*" in simple:
+        return _ALL
+    tests: list[Matcher] = [matcher(each) for each in encoded if each not in simple]
+    if simple or not tests:
+        tests.insert(0, methodcaller("startswith", tuple(each[:-1] for each in simple)))
+    return tests[0] if len(tests) == 1 else lambda name: any(test(name) for test in tests)
+
+
 @final
-class _Patterns:
-    """Matches names against glob patterns. Those like `prefix*` cost one call together."""
+class Rule:
+    """What one user may do with one command.
 
-    __slots__ = ("_globs", "_prefixes", "is_all")
+    Attributes:
+        name: the command's name (`categories.name_of`).
+        is_allowed: whether the user may run it.
+        first, others: test its first key and its other keys. None passes unless `is_allowed`.
+    """
 
-    def __init__(self, patterns: Iterable[str]) -> None:
-        encoded = [each.encode() for each in patterns]
-        simple = [it for it in encoded if it.endswith(b"*") and _SPECIAL.isdisjoint(it[:-1])]
-        self.is_all = b"*" in simple
-        self._prefixes = tuple(each[:-1] for each in simple)
-        self._globs = [matcher(each) for each in encoded if each not in simple]
+    __slots__ = ("first", "is_allowed", "name", "others")
 
-    def matches(self, name: bytes) -> bool:
-        """Return whether any pattern matches the whole name."""
-        return name.startswith(self._prefixes) or any(glob(name) for glob in self._globs)
+    def __init__(self, name: str, is_allowed: bool, first: Matcher, others: Matcher) -> None:
+        self.name, self.is_allowed = name, is_allowed
+        self.first, self.others = (first, others) if is_allowed else (_NONE, _NONE)
+
+
+@final
+class _Rules(dict[bytes, Rule]):
+    """The rule for each command of one user, which is prepared when it is first needed."""
+
+    __slots__ = ("_commands", "_keys")
+
+    def __init__(self, commands: tuple[str, ...], keys: list[Matcher]) -> None:
+        self._commands, self._keys = commands, keys
+
+    def __missing__(self, spelling: bytes) -> Rule:
+        if spelling != (lower := spelling.lower()):
+            rule = self[lower]
+            if spelling.isupper():  # the mixed spellings are too many to keep
+                self[spelling] = rule
+            return rule
+        name = spelling.decode()
+        kinds = (f"@{each}" for each in CATEGORIES.get(name, ()))
+        names = {name, name.partition("|")[0], "@all", *kinds}
+        signs = [each[0] for each in self._commands if each[1:] in names]
+        command = find(spelling.partition(b"|")[0])
+        need = _SCRIPTS.get(name, _WRITE if command is not None and command.is_write else _READ)
+        first, others = (self._keys[it] for it in _NEEDS.get(name, (need, need)))
+        rule = self[spelling] = Rule(name, name in _ALWAYS or signs[-1:] == ["+"], first, others)
+        return rule
 
 
 @final
@@ -88,37 +131,31 @@ class Rights:
 
     Attributes:
         encoded: the bytes from which `decoded` makes the same rights on another node.
+        rules: the rule for each known command, by its name in any case.
     """
 
-    __slots__ = ("_channels", "_commands", "_keys", "_user", "encoded", "name")
+    __slots__ = ("_channels", "_keys", "_user", "encoded", "name", "rules")
 
     def __init__(self, name: str, user: User) -> None:
         self.name = name
         self.encoded = msgspec.msgpack.encode((name, user))
         self._user = user
-        #: The verdict on each command that was asked for.
-        self._commands: dict[str, bool] = dict.fromkeys(_ALWAYS, True)
-        self._channels = _Patterns(user.channels)
+        self._channels = _matcher(user.channels)
         read, write = (
             {each.partition("~")[2] for each in user.keys if each.startswith(("~", access))}
             for access in ("%R", "%W")
         )
         #: The keys for each need. As in Redis, one pattern must meet a need by itself.
-        self._keys = [_Patterns(sorted(it)) for it in (read | write, read, write, read & write)]
+        self._keys = [_matcher(sorted(it)) for it in (read | write, read, write, read & write)]
+        self.rules = _Rules(user.commands, self._keys)
 
     def may_run(self, name: str) -> bool:
         """Return whether the user may run the command with this name (`categories.name_of`)."""
-        verdict = self._commands.get(name)
-        if verdict is None:
-            kinds = (f"@{each}" for each in CATEGORIES.get(name, ()))
-            names = {name, name.partition("|")[0], "@all", *kinds}
-            signs = [rule[0] for rule in self._user.commands if rule[1:] in names]
-            verdict = self._commands[name] = signs[-1:] == ["+"]
-        return verdict
+        return self.rules[name.encode()].is_allowed
 
     def may_read(self, key: bytes) -> bool:
         """Return whether the user's patterns let it read a key."""
-        return self._keys[_READ].matches(key)
+        return bool(self._keys[_READ](key))
 
     def may_use(self, database: int) -> bool:
         """Return whether the user may use a database."""
@@ -128,9 +165,9 @@ class Rights:
         """Return whether the user may use a channel. A pattern must be one of the user's own."""
         if name in SENTINEL_EVENTS:
             return True
-        if is_pattern and not self._channels.is_all:
+        if is_pattern and self._channels is not _ALL:
             return any(name == each.encode() for each in self._user.channels)
-        return self._channels.matches(name)
+        return bool(self._channels(name))
 
     def refusal(
         self, command: DataCommand | None, args: list[bytes], database: int | None = None
@@ -144,28 +181,26 @@ class Rights:
         Raises:
             CommandError: the arguments are so wrong that the keys are unknown.
         """
-        name = name_of(args)
-        if not self.may_run(name):
+        rule = self.rules[args[0]]
+        if rule.name in CONTAINERS:
+            rule = self.rules[name_of(args).encode()]
+        name, test = rule.name, rule.first
+        if not rule.is_allowed:
             return Refusal("command", name.encode())
         if database is not None and not self.may_use(database):
             return Refusal("database", b"%d" % database)
         if command is not None:
-            need = _WRITE if command.is_write else _READ
+            keys = keys_of(command, args)
             if name == "set" and len(args) > 3 and b"GET" in map(bytes.upper, args[3:]):
-                need = _BOTH
-            return self._key_refusal(keys_of(command, args), *_NEEDS.get(name, (need, need)))
-        if name in _SCRIPTS:  # its calls are checked too, so a wrong count gains nothing
-            count = int(args[2]) if args[2].isdigit() and len(args[2]) < 10 else 0
-            return self._key_refusal(args[3 : 3 + count], _SCRIPTS[name], _SCRIPTS[name])
-        return self._local_refusal(name, args)
-
-    def _key_refusal(self, keys: list[bytes], first: int, others: int) -> Refusal | None:
-        """Return the refusal of the first key for which the user lacks what the command needs."""
-        patterns = self._keys[first]
-        for key in () if self._keys[_BOTH].is_all else keys:
-            if not patterns.matches(key):
+                test = self._keys[_BOTH]
+        elif name in _SCRIPTS:  # its calls are checked too, so a wrong count gains nothing
+            keys = args[3 : 3 + (int(args[2]) if args[2].isdigit() and len(args[2]) < 10 else 0)]
+        else:
+            return self._local_refusal(name, args)
+        for key in () if self._keys[_BOTH] is _ALL else keys:
+            if not test(key):
                 return Refusal("key", key)
-            patterns = self._keys[others]
+            test = rule.others
         return None
 
     def _local_refusal(self, name: str, args: list[bytes]) -> Refusal | None:
@@ -181,7 +216,7 @@ class Rights:
                 return Refusal("database", b"0")
             case "flushall" | "cluster|backup" if self._user.databases is not None:
                 return Refusal("database", b"*")
-            case "cluster|backup" if not self._keys[_READ].is_all:
+            case "cluster|backup" if self._keys[_READ] is not _ALL:
                 return Refusal("key", b"*")
         return None
 

@@ -101,6 +101,7 @@ cdef class RedisSession:
     @cython.locals(kind=object)
     cdef bint _encode(self, reply, int protocol) except -1
     cdef _only_shard(self)
+    cdef bint _is_allowed(self, args) except -1
     @cython.locals(stats=CommandStats, began_s=double, count=Py_ssize_t, args=list)
     cdef list _answer_gets(self, list commands, dict leases)
     @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple)

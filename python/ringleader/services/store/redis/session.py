@@ -27,10 +27,10 @@ Rules:
 
 The loop of `_run` is the node's hottest code, so this module is compiled. Its fast path takes
 commands with one key, the minimum number of arguments, and a name all in upper or lower case. The
-connection must be *plain*: of a user with all rights, outside a transaction, with replies on.
-Everything else takes `_begin`. A pipeline of such writes begins with one call to the router for
-each shard (`_begin_pipeline`). GETs read a leader's keys directly, and those of many clients share
-one check of its lease (`_answer_gets`).
+connection must be *plain*: authenticated, outside a transaction, with replies on. Everything else
+takes `_begin`, and so does a command that the user's rule refuses. A pipeline of such writes begins
+with one call to the router for each shard (`_begin_pipeline`). GETs read a leader's keys directly,
+and those of many clients share one check of its lease (`_answer_gets`).
 """
 
 from __future__ import annotations
@@ -618,12 +618,12 @@ class RedisSession:
     def update_is_plain(self) -> None:
         """Recompute whether this connection's commands may take the fast path.
 
-        They may if it is authenticated with all rights, outside a transaction, not subscribed, has
-        replies on, and its database is open. Call this after changing any of these.
+        They may if it is authenticated, outside a transaction, not subscribed, has replies on, and
+        its database is open and allowed to its user. Call this after changing any of these.
         """
         self.is_plain = (
             self.is_authenticated
-            and self.rights is None
+            and (self.rights is None or self.rights.may_use(self.database))
             and self.transaction is None
             and self.subscriber is None
             and self.replying
@@ -838,6 +838,10 @@ class RedisSession:
         shards = self.shards
         return shards[0] if shards[0] == shards[-1] else None
 
+    def _is_allowed(self, args: list[bytes]) -> bool:
+        """Return whether the user may run a command of the fast path on its one key."""
+        return self.rights is None or bool(self.rights.rules[args[0]].first(args[1]))
+
     def _answer_gets(self, commands: list[list[bytes]], leases: Leases) -> list[list[bytes]]:
         """Answer the GETs of short values at the start of `commands`, from the keys of the shards
         whose lease this node holds. Return the remaining commands."""
@@ -849,6 +853,8 @@ class RedisSession:
         count = 0
         for args in commands:
             if len(args) != 2 or (args[0] != b"GET" and args[0] != b"get"):
+                break
+            if not self._is_allowed(args):
                 break
             number = self.shards[slot_of(args[1])] if only is None else only
             if number not in leases:
@@ -879,7 +885,7 @@ class RedisSession:
                 command, count, _ = self._table.get(name, _NO_ENTRY)
                 if command not in SHORT_WRITES:
                     return False
-            if len(args) != count:
+            if len(args) != count or not self._is_allowed(args):
                 return False
         was_idle = not self._pending
         by_shard: dict[int, tuple[list[list[bytes]], list[ReplySlot]]] = {}
@@ -942,7 +948,7 @@ class RedisSession:
             entry = self._table.get(args[0]) if is_plain else None
             if entry is not None:
                 command, count, local = entry
-                if len(args) == count:
+                if len(args) == count and self._is_allowed(args):
                     number = self.shards[slot_of(args[1])]
                     if is_alone:
                         reply = self._execute(origin, command, args, number, spare, True)
