@@ -89,7 +89,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
         "Redis and returned.",
         {
             "its text": "{LUA_TEXT_BYTES_MAX}",
-            "its time in one shard": "{SCRIPT_SECONDS_MAX}, of which {LUA_SECONDS_MAX} in Lua",
+            "its CPU time in one shard": "{SCRIPT_SECONDS_MAX}, of which {LUA_SECONDS_MAX} in Lua",
             "its memory": "{LUA_MEMORY_BYTES_MAX}",
             "its writes, messages and reply": "{BATCH_COMMANDS_MAX} commands, or "
             "{TRANSACTION_BYTES_MAX}",

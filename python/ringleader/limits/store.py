@@ -290,7 +290,7 @@ LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4
-#: A script is stopped when the other writes of its shard have waited for this long.
+#: The CPU time of a script and its calls, during which the other writes of its shard wait.
 SCRIPT_SECONDS_MAX: Final = 2.0
 #: The messages that a script publishes, which are all sent in one turn.
 SCRIPT_MESSAGES_MAX: Final = 2**12

@@ -61,6 +61,7 @@ class Host:
         now_s: the elapsed seconds, which go on while the machine sleeps. Leases rely on that.
         monotonic_s: the seconds by which delays and round trips are measured.
         budget_s: the seconds by which long work is divided among iterations of the event loop.
+        cpu_s: the seconds for which the calling thread has had a core.
         wall_s: the seconds since 1970, which may jump.
         random_bytes: returns this number of bytes that nobody can predict.
         has_signals: whether the node may set an alarm, to sample the stack of a slow turn.
@@ -75,6 +76,7 @@ class Host:
         )
         self.monotonic_s: Callable[[], float] = time.monotonic
         self.budget_s: Callable[[], float] = time.perf_counter
+        self.cpu_s: Callable[[], float] = time.thread_time
         self.wall_s: Callable[[], float] = time.time
         self.random_bytes: Callable[[int], bytes] = os.urandom
 

@@ -98,8 +98,10 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         )
         assert isinstance(store, Store)
         store.keys.counts = self.server.state.key_counts
-        on_denied = self.runtime.users.denials.add
-        store.trial = Trial(store, self._sandbox.run, refusal, replica.clock.now_s, on_denied)
+        on_denied, cpu_s = self.runtime.users.denials.add, self.runtime.host.cpu_s
+        store.trial = Trial(
+            store, self._sandbox.run, refusal, replica.clock.now_s, on_denied, cpu_s
+        )
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
 

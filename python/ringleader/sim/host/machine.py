@@ -158,7 +158,7 @@ class SimHost(Host):
         self.is_crashing = False
         self.deaf_until_us = 0
         self.on_requests: Callable[[], None] = lambda: None
-        self.now_s = self.monotonic_s = loop.time
+        self.now_s = self.monotonic_s = self.cpu_s = loop.time
         self.budget_s = self._spend if is_paced else loop.time
         self.wall_s = lambda: (EPOCH_MS + machine.wall_offset_ms) / 1e3 + network.clock.now_us / 1e6
         self.random_bytes = machine.random.randbytes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import subprocess
 import sys
@@ -411,11 +412,13 @@ return #cmsgpack.unpack(cmsgpack.pack(cjson.decode('[' .. string.rep('1000,', 20
 
 
 @pytest.mark.parametrize("text", LONG_WORK)
-def test_work_on_100_kb_needs_no_fast_machine(
-    redis: Redis, text: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(module, "perf_counter", lambda: 0.0)  # other processes may take the CPU
+def test_work_on_100_kb_needs_no_fast_machine(redis: Redis, text: str) -> None:
     assert encoded(evaluate(Sandbox(), text), 2) == redis(b"EVAL", text.encode(), b"0")
+
+
+def test_waiting_for_a_core_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "perf_counter", itertools.count().__next__)
+    assert evaluate(Sandbox(), "for _ = 1, 200 do redis.call('get') end return 1") == 1
 
 
 def test_memory_may_run_out_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -517,5 +520,6 @@ def test_pieces_shrink_when_lua_is_slow_to_take_strings(monkeypatch: pytest.Monk
 
     monkeypatch.setattr(sandbox._lua, "extend", slowly)
     monkeypatch.setattr(module, "perf_counter", lambda: sum(costs))
+    monkeypatch.setattr(module, "thread_time", lambda: sum(costs))
     assert evaluate(sandbox, "return redis.call('many')") == REPLIES[b"many"]
     assert max(costs) < 0.02

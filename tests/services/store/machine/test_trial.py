@@ -35,7 +35,8 @@ class Group(NodeGroup):
         self.runs: list[str] = []
         self.stores: list[Any] = [node.shards[0].machine for node in self.nodes.values()]
         for node, machine in zip(self.nodes.values(), self.stores, strict=True):
-            machine.trial = Trial(machine, self._runner(node.name), clock_s=node.time.now_s)
+            now_s = node.time.now_s
+            machine.trial = Trial(machine, self._runner(node.name), clock_s=now_s, cpu_s=now_s)
         self.lead("a")
         for node in self.nodes.values():  # each opens its session
             node.ask(*exec_args([], []))
@@ -54,7 +55,7 @@ class Group(NodeGroup):
                 raise CommandError("ERR stopped")
             while sha == b"endless":
                 self[name].time.pass_s(0.5)
-                yield [b"PING"]
+                yield None
             return number
 
         return run

@@ -17,8 +17,7 @@ from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.groups import attachments
 from ringleader.services.store.lua import sandbox
 from ringleader.services.store.lua.sandbox import script_sha
-from ringleader.services.store.machine import script_calls, scripts
-from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine import script_calls, scripts, trial
 from ringleader.services.store.redis.commands.known_scripts import COUNTERS
 
 INCR = "return redis.call('incr', KEYS[1])"
@@ -215,14 +214,19 @@ def test_a_script_cannot_publish_to_a_channel_that_other_nodes_would_refuse(talk
     assert listener.read() + listener.commit() == []
 
 
-def test_the_deadline_holds_while_a_script_makes_no_calls() -> None:
-    def pausing(*_: Any) -> script_calls.Run:
-        yield from [None] * 100
+def test_only_the_steps_of_a_script_count_against_its_time() -> None:
+    spent = [0.0]
 
-    calls = script_calls.ScriptCalls(Store(), lambda command, args: None)
-    args = [b"SCRIPT.RUN", b"", b"0", SHA, b"", b""]
+    def working(count: int) -> Any:
+        for _ in range(count):
+            spent.append(0.1)
+            yield
+        return count
+
+    for _ in trial._within_time(working(15), lambda: sum(spent)):
+        spent.append(9.0)  # the node serves others
     with pytest.raises(CommandError, match="it ran for more than"):
-        list(calls.running(pausing, args, b"", iter(range(200)).__next__))
+        list(trial._within_time(working(25), lambda: sum(spent)))
 
 
 def test_a_script_is_told_which_command_is_missing(talk: Talk) -> None:

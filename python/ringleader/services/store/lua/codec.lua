@@ -5,7 +5,9 @@ local byte, char, concat, unpack = string.byte, string.char, table.concat, unpac
 local floor, frexp, ldexp, huge = math.floor, math.frexp, math.ldexp, math.huge
 local BYTES = host.CODEC_BYTES
 
-local codec = {}
+local codec = { null = newproxy(true) }
+getmetatable(codec.null).__tostring = function() return "userdata: (nil)" end
+getmetatable(codec.null).__metatable = false
 
 function codec.refuse(position, name, why)
   error(("bad argument #%d to '%s' (%s)"):format(position, name, why))

@@ -77,6 +77,8 @@ local function check_time()
   end
 end
 
+guard.check_time = check_time
+
 -- One instruction can compare or copy a long string, so the period shrinks as memory grows.
 local function period(run)
   local kib = gcinfo() - run.heap

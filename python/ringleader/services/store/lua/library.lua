@@ -225,6 +225,7 @@ function redis.sha1hex(...)
   local text = type((...)) == "string" and ... or type((...)) == "number" and tostring(...) or ""
   if #text > 4 * STRING_BYTES then error("the string is too long for redis.sha1hex") end
   charge(#text)
+  if guard.due then guard.pause() end
   return format("%08x%08x%08x%08x%08x", host.sha1(text))
 end
 

@@ -7,6 +7,7 @@ The Lua files beside this module hold the other half. `guard.lua` pauses or stop
 from __future__ import annotations
 
 import hashlib
+import os
 import random
 import struct
 from collections import OrderedDict
@@ -17,7 +18,7 @@ from itertools import chain, count
 from time import monotonic, perf_counter, thread_time
 from typing import Any, Final, TypeAlias
 
-from ringleader import limits
+from ringleader import kernels, limits
 from ringleader.limits import (
     LUA_CALL_SECONDS,
     LUA_INSTRUCTIONS_MAX,
@@ -54,6 +55,8 @@ _SLACK_BYTES: Final = 2**20
 #: Lua 5.1 hashes only 32 bytes of a string, so taking in one of many similar strings is slow. The
 #: pieces of an array therefore begin with this many items, and grow only while they are quick.
 _FIRST_PIECE_ITEMS: Final = 32
+#: A longer step may have waited for a core, so it counts by CPU time, which is slower to read.
+_EXACT_SECONDS: Final = 0.0002
 _REASONS: Final = {
     b"busy": f"it ran for {limits.LUA_STRETCH_INSTRUCTIONS_MAX} instructions or "
     f"{limits.LUA_STRETCH_SECONDS_MAX * 1000:g} ms where it cannot pause",
@@ -283,9 +286,16 @@ class _Lua:
             return loadstring((files(__package__) / name).read_bytes())(table, *args)
 
         guard = load("guard.lua")
-        codec, names = load("codec.lua", guard), ("bit", "cjson", "cmsgpack", "struct")
+        codec = load("codec.lua", guard)
+        if kernels.luacodecs.bind(os.fsencode(lua51.__file__)):
+            table[b"CODECS_PATH"] = os.fsencode(kernels.luacodecs.__file__ or "")
+            json = msgpack = load("native.lua", guard, codec)
+        else:
+            json = load("reference_json.lua", guard, codec)
+            msgpack = load("reference_msgpack.lua", guard, codec)
+        coders = {"bit": None, "cjson": json, "cmsgpack": msgpack, "struct": None}
         libraries = runtime.table_from(
-            {it.encode(): load(f"{it}.lua", guard, codec) for it in names}
+            {name.encode(): load(f"{name}.lua", guard, codec, it) for name, it in coders.items()}
         )
         parts = load("patterns.lua", guard), load("sort.lua", guard), libraries
         driver = load("driver.lua", guard, *load("library.lua", guard, *parts))
@@ -296,6 +306,8 @@ class _Lua:
         self.used: Callable[[], int] = runtime.get_memory_used
         self.limit: Callable[[int], None] = runtime.set_max_memory
         self.error: type[Exception] = lua51.LuaError
+        #: The last reading of the thread's CPU time, and when that was taken.
+        self.cpu_s, self.cpu_read_at = thread_time(), perf_counter()
 
 
 class _Usage:
@@ -332,6 +344,8 @@ class _Usage:
         if function is not lua.extend and function is not lua.line:
             lua.limit(before + size + room + _SLACK_BYTES)
         began = perf_counter()
+        if began > lua.cpu_read_at + _EXACT_SECONDS:
+            lua.cpu_read_at, lua.cpu_s = began, thread_time()
         try:
             out = function(*args)
         except lua.error as error:  # a limit was reached in the driver, outside the script
@@ -339,8 +353,9 @@ class _Usage:
         finally:
             lua.limit(0)
         took = perf_counter() - began
-        # No step computes for longer than a turn. The rest is time in which the process waited.
-        self.seconds += (took if took < 0.02 else 0.02) + LUA_CALL_SECONDS
+        if took > _EXACT_SECONDS:
+            took = min(took, thread_time() - lua.cpu_s)
+        self.seconds += took + LUA_CALL_SECONDS
         held = self.held + lua.used() - before
         self.held = held if held > 0 else 0
         if held > self.peak:

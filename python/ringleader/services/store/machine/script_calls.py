@@ -11,7 +11,6 @@ from ringleader.limits import (
     BATCH_COMMANDS_MAX,
     COMMAND_BYTES_MAX,
     SCRIPT_MESSAGES_MAX,
-    SCRIPT_SECONDS_MAX,
     STORE_KEY_BYTES_MAX,
     TRANSACTION_BYTES_MAX,
 )
@@ -132,9 +131,7 @@ class ScriptCalls:
         self.writes: list[list[bytes]] = []
         self.refusal: ReplyError | None = None
 
-    def running(
-        self, runner: Runner, args: list[bytes], text: bytes, clock_s: Callable[[], float]
-    ) -> Steps:
+    def running(self, runner: Runner, args: list[bytes], text: bytes) -> Steps:
         """Run the script in steps, and return its reply with its messages.
 
         Raises:
@@ -147,14 +144,11 @@ class ScriptCalls:
             self._rights = rights.decoded(encoded) if encoded else None
             self._is_read_only = scripts.READ_ONLY in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
-        deadline_s = clock_s() + SCRIPT_SECONDS_MAX
         most_bytes = store.keys.data.value_bytes + COMMAND_BYTES_MAX
         script = runner(args[-3], text, keys, args[3 + len(keys) : -3])
         reply: Reply = None
         try:
             while True:
-                if clock_s() > deadline_s:
-                    raise stopped(f"it ran for more than {SCRIPT_SECONDS_MAX:g} s")
                 call = script.send(reply)
                 if call is None:
                     reply = yield

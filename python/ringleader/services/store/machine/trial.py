@@ -16,6 +16,7 @@ from ringleader.limits import (
     BATCH_BYTES,
     CLOCK_MS_MAX,
     SCRIPT_BATCH_SECONDS,
+    SCRIPT_SECONDS_MAX,
     TRANSACTION_BYTES_MAX,
     TRIAL_COPY_SECONDS,
 )
@@ -25,7 +26,12 @@ from ringleader.runtime.groups.request_ids import ONCE
 from ringleader.services.store.machine import participant, scripts, two_phase
 from ringleader.services.store.machine.batches import decoding_commands
 from ringleader.services.store.machine.commands import BUG_ERRORS, find
-from ringleader.services.store.machine.internal import decode_watches, exec_args, is_unchanged
+from ringleader.services.store.machine.internal import (
+    Steps,
+    decode_watches,
+    exec_args,
+    is_unchanged,
+)
 from ringleader.services.store.machine.keys import HIDE_NONE, Expiries
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.script_calls import (
@@ -86,8 +92,9 @@ class Trial:
         runner: starts a script.
         refusal: is asked before each write whether there is room for it. If not, a script is undone
             unless it leaves the store no larger. So workers can still drain a full queue.
-        clock_s: bounds the time of a script, of a batch, and of the copy's life.
+        clock_s: bounds the time of a batch, and of the copy's life.
         on_denied: is told of each call of a script that its user may not make.
+        cpu_s: returns the CPU time of this thread, which bounds the work of a script.
     """
 
     def __init__(
@@ -97,12 +104,13 @@ class Trial:
         refusal: Refusal = lambda command, args: None,
         clock_s: Callable[[], float] = lambda: 0.0,
         on_denied: OnDenied | None = None,
+        cpu_s: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self._store = store
         self._on_denied = on_denied
         self._runner = runner
         self._refusal_of = refusal
-        self._clock_s = clock_s
+        self._clock_s, self._cpu_s = clock_s, cpu_s
         self._copy: Store | None = None
         self._copied_s = 0.0
         #: The error of a write in the current script or transaction for which there is no room.
@@ -249,7 +257,7 @@ class Trial:
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()
         try:
-            reply = yield from calls.running(self._runner, args, text, self._clock_s)
+            reply = yield from _within_time(calls.running(self._runner, args, text), self._cpu_s)
             done = yield from scripts.packing(calls.writes, reply)
             if sum(map(len, done)) > room:
                 raise stopped(TOO_LARGE)
@@ -281,6 +289,29 @@ class Trial:
                 logged.append(inside)
             yield
         return exec_args(watches, logged)
+
+
+def _within_time(steps: Steps, cpu_s: Callable[[], float]) -> Steps:
+    """Run the steps of a script until they have used their CPU time, and return their result.
+
+    The clock costs a system call. Most scripts have only one step, so the first is not counted.
+
+    Raises:
+        CommandError: this or another limit has stopped the script.
+    """
+    used_s = 0.0
+    try:
+        next(steps)
+        while used_s <= SCRIPT_SECONDS_MAX:
+            yield
+            began_s = cpu_s()
+            next(steps)
+            used_s += cpu_s() - began_s
+    except StopIteration as end:
+        return end.value
+    finally:
+        steps.close()
+    raise stopped(f"it ran for more than {SCRIPT_SECONDS_MAX:g} s")
 
 
 def _failed(error: Reply) -> list[bytes]:

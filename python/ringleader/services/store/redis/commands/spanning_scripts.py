@@ -141,8 +141,7 @@ class _Attempt:
             empty, lambda command, args: None, self._calling, state.users.denials.add
         )
         self.writes = calls.writes
-        # No shard waits for this script, so `_check` limits its time, and not this clock.
-        return (yield from calls.running(state.scripts.sandbox.run, run, run[-2], lambda: 0.0))
+        return (yield from calls.running(state.scripts.sandbox.run, run, run[-2]))
 
     def _check(self, reply: Reply) -> None:
         """End the attempt if its time is up, or a shard was split or has refused a command."""
