@@ -153,6 +153,7 @@ OUTSIDE: dict[str, set[str]] = {
     "runtime.groups": {"msgspec", "structlog"},
     "runtime.monitor": {"h11", "msgspec", "prometheus_client", "structlog"},
     "runtime.net": set(),
+    "runtime.net.native_tls": {"aiofastnet"},
     "runtime.peers": {"cryptography", "msgspec", "structlog"},
     "services": {"msgspec"},
     "services.store.lua": {"lupa"},

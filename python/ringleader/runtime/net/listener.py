@@ -14,7 +14,7 @@ import asyncio
 import socket
 import ssl
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
@@ -46,6 +46,7 @@ class TlsListener:
             counts its refusals. A refused connection is closed silently: TLS has no message for
             that.
         failed: called with the address and the error of each failed handshake.
+        accept: takes the place of the event loop's `connect_accepted_socket` (`native_tls.py`).
 
     Attributes:
         sockets: the listening sockets.
@@ -59,6 +60,7 @@ class TlsListener:
         seconds: float,
         admits: Callable[[int], bool],
         failed: Callable[[object, Exception], None] = lambda address, error: None,
+        accept: Callable[..., Awaitable[object]] | None = None,
     ) -> None:
         self.sockets: list[socket.socket] = []
         self._factory = factory
@@ -67,6 +69,7 @@ class TlsListener:
         self._admits = admits
         self._failed = failed
         self._loop = asyncio.get_running_loop()
+        self._connect = accept or self._loop.connect_accepted_socket
         #: Connections without a complete hello, and their addresses; oldest first.
         self._silent: dict[socket.socket, object] = {}
         #: Connections whose handshake can begin.
@@ -191,7 +194,7 @@ class TlsListener:
         self._fresh.discard(sock)
         try:
             with original_tls_errors():
-                await self._loop.connect_accepted_socket(
+                await self._connect(
                     self._factory, sock, ssl=self._context, ssl_handshake_timeout=self._seconds
                 )
         except (OSError, EOFError) as error:  # the transport has closed the socket

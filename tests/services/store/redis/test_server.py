@@ -9,6 +9,7 @@ import socket
 import ssl
 import struct
 import subprocess
+import sys
 import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
@@ -30,8 +31,11 @@ from support import waiting
 from support.resp import encoded
 
 from ringleader.limits import TLS_HANDSHAKES_TURN
+from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.password import admin_password
+from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.net.listener import TlsListener
+from ringleader.runtime.net.tls import any_port
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
@@ -778,6 +782,48 @@ def contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 
 @pytest.mark.needs("openssl")
 class TestTls:
+    @pytest.fixture(autouse=True, params=["aiofastnet", "the loop's"])
+    def transport(self, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+        if request.param == "aiofastnet":
+            pytest.importorskip("aiofastnet")
+        else:
+            monkeypatch.setitem(sys.modules, "aiofastnet", None)
+
+    def test_new_connections_get_a_renewed_certificate(self, tmp_path: Path) -> None:
+        def made(name: str) -> tuple[TlsContext, ssl.SSLContext]:
+            (tmp_path / name).mkdir()
+            cert, key = make_certificate(tmp_path / name)
+            return any_port(Tls(cert=str(cert), key=str(key))), ssl.create_default_context(
+                cafile=cert
+            )
+
+        (context, trusts_old), (renewed, trusts_new) = made("old"), made("new")
+
+        async def main() -> None:
+            async with serving(tls=context) as server, wire(server, ssl=trusts_old) as before:
+                context.successor = renewed
+                async with wire(server, ssl=trusts_new) as after:
+                    for client in (before, after):
+                        await client.send(encoded("PING"))
+                        assert await client.line() == b"+PONG\r\n"
+
+        run_here(main())
+
+    def test_a_long_pipeline_may_follow_the_login(self, tmp_path: Path) -> None:
+        """Reading pauses amid it, and at its end."""
+        context, trusting = contexts(tmp_path)
+        commands = (encoded("SET", "a", "x" * 999) + encoded("GET", "a")) * 1500
+
+        async def main() -> None:
+            async with serving(tls=context, password="p") as server:
+                async with wire(server, ssl=trusting) as client:
+                    client.writer.write(encoded("AUTH", "p") + commands + encoded("QUIT"))
+                    replies = replies_in(await client.rest())
+                    assert replies == [b"OK", *[b"OK", b"x" * 999] * 1500, b"OK"]
+                await until(lambda: not server.connections, seconds=20)
+
+        run_here(main())
+
     def test_encrypted(self, run: Callable[[Any], Any], tmp_path: Path) -> None:
         context, trusting = contexts(tmp_path)
 

@@ -48,6 +48,7 @@ cdef class RedisConnection:
     cpdef write_replies(self)
     cdef _resume(self)
     cdef _update_transport(self, RedisSession session)
+    cdef _close(self, transport)
     cdef _toggle_reading(self, transport)
     cdef _evict(self, RedisSession session, waiting_bytes)
     cdef _fail(self, error)

@@ -277,12 +277,18 @@ class RedisConnection:
             self._server.wait_for_turn(self, session)
         if session.closing:
             if session.is_finished:
-                transport.close()
+                self._close(transport)
             elif not self._is_paused:
                 self._toggle_reading(transport)
             return
         if session.is_full != self._is_paused:
             self._toggle_reading(transport)
+
+    def _close(self, transport: asyncio.Transport) -> None:
+        """Close the socket after its last reply. TLS must still read the client's answer."""
+        if self._is_paused:
+            self._toggle_reading(transport)
+        transport.close()
 
     def _toggle_reading(self, transport: asyncio.Transport) -> None:
         """Pause reading from the client's socket, or resume reading if it is paused."""
@@ -410,7 +416,7 @@ class RedisConnection:
         session.close()
         if last_reply:
             transport.write(last_reply)
-        transport.close()
+        self._close(transport)
 
 
 def _begins_with_get(data: bytes) -> bool:

@@ -49,6 +49,7 @@ from ringleader.limits import (
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
+from ringleader.runtime.net.native_tls import native_accept
 from ringleader.runtime.users import Users
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.commands.acl import follow_users
@@ -238,6 +239,8 @@ class RedisServer:
         self._ends_left = CLIENTS_CLOSED_PER_TURN
         self._leaving: deque[RedisConnection] = deque()
         self._preauth_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
+        #: Its transports read in small pieces by themselves, and cannot use a `_PreAuthReader`.
+        self._accept_tls = None if settings.tls is None else native_accept()
         self._memory = ClientMemoryLimiter(
             self, settings.clients_bytes_max, settings.command_timeout_s
         )
@@ -281,7 +284,11 @@ class RedisServer:
             )
         else:
             listener = TlsListener(
-                self._accepted, tls, seconds=CLIENT_TLS_SECONDS, admits=self._admits
+                self._accepted,
+                tls,
+                seconds=CLIENT_TLS_SECONDS,
+                admits=self._admits,
+                accept=self._accept_tls,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
         self._listeners.append(listener)
@@ -304,13 +311,14 @@ class RedisServer:
     def _accepted(self) -> asyncio.BaseProtocol:
         """Return the protocol object for a new client's socket."""
         connection = RedisConnection(self)
-        if self.state.users.needs_login:
+        if self.state.users.needs_login and self._accept_tls is None:
             return _PreAuthReader(connection, self._preauth_buffer)
         return cast(asyncio.Protocol, connection)
 
     def read_in_pieces(self, connection: RedisConnection, transport: asyncio.Transport) -> None:
         """Read an open socket in small pieces until its client has authenticated."""
-        transport.set_protocol(_PreAuthReader(connection, self._preauth_buffer, transport))
+        if self._accept_tls is None:
+            transport.set_protocol(_PreAuthReader(connection, self._preauth_buffer, transport))
 
     def denies(self, peer: Any, local: Any) -> bool:
         """Return whether a client at the address `peer` is refused by protected mode, which admits

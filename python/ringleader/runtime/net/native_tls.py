@@ -1,0 +1,49 @@
+"""Runs accepted TLS connections on aiofastnet, which calls OpenSSL without Python in between.
+
+Its transport differs from those of the event loops in three ways:
+
+- It sends no alert if a handshake fails. So it is not for ports that ask for certificates.
+- It must not get a `BufferedProtocol`, whose unread bytes it forgets when reading pauses.
+- Reading must not be paused when it is closed, or it would miss the client's answer to that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from typing import Final
+
+from ringleader.runtime.net.handshake import TlsContext
+
+#: One record. A protocol gets no more at once, which limits a client that has not logged in.
+_RECORD_BYTES: Final = 2**14 + 64
+
+
+def native_accept() -> Callable[..., Awaitable[object]] | None:
+    """Return a function like `loop.connect_accepted_socket`, or None if aiofastnet is missing."""
+    try:
+        from aiofastnet import connect_accepted_socket
+    except ImportError:
+        return None
+
+    def accept(
+        factory: Callable[[], asyncio.BaseProtocol],
+        sock: socket.socket,
+        *,
+        ssl: ssl.SSLContext,
+        ssl_handshake_timeout: float,
+    ) -> Awaitable[object]:
+        return connect_accepted_socket(
+            asyncio.get_running_loop(),
+            factory,
+            sock,
+            # It does not call `wrap_bio`, which would choose the renewed certificates.
+            ssl=ssl.successor or ssl if isinstance(ssl, TlsContext) else ssl,
+            ssl_handshake_timeout=ssl_handshake_timeout,
+            ssl_incoming_bio_size=_RECORD_BYTES,
+            ssl_outgoing_bio_size=4 * _RECORD_BYTES,
+        )
+
+    return accept
