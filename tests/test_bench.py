@@ -37,6 +37,7 @@ def no_load() -> str | None:
 LACKING = {
     "clients": lambda: None if shutil.which("memcached") else "memcached is not installed",
     "cluster": no_load,
+    "production": no_load,
     "locks": no_load,
     "databases": no_load,
     "transactions": no_load,

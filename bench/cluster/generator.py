@@ -47,12 +47,14 @@ class Work:
 
 @dataclass(frozen=True)
 class Sample:
-    """What one turn measured."""
+    """What one turn measured. The last two are 0 where they were not measured."""
 
     rate: float  # operations a second
     p50_ms: float
     p99_ms: float
     count: int
+    p999_ms: float = 0.0
+    cpu_s: float = 0.0  # of the servers, without their handshakes
 
     @classmethod
     def of(cls, waits_s: Sequence[float], seconds: float | None = None) -> Sample:
@@ -63,7 +65,7 @@ class Sample:
 
 
 @cache
-def load_program() -> Path:
+def load_program(has_tls: bool = False) -> Path:
     """bench/cluster/load.c, compiled.
 
     Raises:
@@ -73,10 +75,11 @@ def load_program() -> Path:
     if compiler is None:
         raise RuntimeError("no C compiler (cc, gcc, clang) was found")
     source = Path(__file__).resolve().with_name("load.c")
+    tls = ["-DWITH_TLS", "-lssl", "-lcrypto"] * has_tls
     built = compiled(
-        "load",
+        "load-tls" if has_tls else "load",
         [source],
-        lambda target: [*compiler, "-O2", "-std=gnu11", str(source), "-o", str(target)],
+        lambda target: [*compiler, "-O2", "-std=gnu11", str(source), *tls, "-o", str(target)],
     )
     if isinstance(built, str):
         raise RuntimeError(built)
@@ -126,7 +129,8 @@ def _run(
     protocol: str, endpoints: Sequence[str], work: Work, amount: str, keys: int, place: Place
 ) -> Sample:
     words = (work.connections, amount, work.operation, VALUE_BYTES, keys, work.depth)
-    command = [str(load_program()), protocol, ",".join(endpoints), *map(str, words)]
+    program = load_program("tls" in protocol.split(","))
+    command = [str(program), protocol, ",".join(endpoints), *map(str, words)]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "encoding": "utf-8"}
     with place.popen(command, **pipes) as process:
         output, complaint = process.communicate()
@@ -136,7 +140,8 @@ def _run(
     if said["failed"]:
         raise RuntimeError(f"{said['failed']} of {said['count']} replies were wrong. {complaint}")
     count = said["count"]
-    return Sample(count / said["seconds"], said["p50_us"] / 1e3, said["p99_us"] / 1e3, count)
+    p50_ms, p99_ms, p999_ms = (said[f"{it}_us"] / 1e3 for it in ("p50", "p99", "p999"))
+    return Sample(count / said["seconds"], p50_ms, p99_ms, count, p999_ms, said["cpu_s"])
 
 
 def pause_after(

@@ -7,6 +7,10 @@
  * PROTOCOL   grpc, zookeeper, resp, readonly (resp after a READONLY), wait (resp with a WAIT 1
  *            after each pipeline of puts, which count only when a replica has them), or multi (resp
  *            with endpoints in pairs: a put is a transaction that sets a key of each of the two)
+ *            These options may follow it after commas:
+ *              tls               needs -DWITH_TLS and OpenSSL; no certificate is checked
+ *              login=USER:SECRET for AUTH; grpc sends SECRET as its token
+ *              cpu=PID:PID...    adds up the CPU time of these processes while the clock runs
  * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn.  An endpoint with
  *            ranges of slots, as in a.b.c.d:port/0-99/200-299, gets only the keys of those slots
  * COUNT      requests in all, or the seconds for which requests are sent, as in 0.5s
@@ -17,7 +21,8 @@
  * A RESP connection sends DEPTH requests at once and waits for all answers, as redis-benchmark does.
  * The others send a request whenever an answer has come, as their asynchronous clients do.  The
  * clock starts when all connections are ready.  At the end a line goes to the standard output:
- *   {"count": N, "failed": N, "seconds": S, "p50_us": N, "p99_us": N, "max_us": N}
+ *   {"count": N, "failed": N, "seconds": S, "p50_us": N, "p99_us": N, "p999_us": N, "max_us": N,
+ *    "cpu_s": S}
  *
  * Every answer is checked.  A value begins with its key, and a get fails unless it returns that value.
  *
@@ -45,6 +50,9 @@
 #include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
+#ifdef WITH_TLS
+#include <openssl/ssl.h>
+#endif
 
 enum { PROBE_MS = 5, PROBE_OPEN_MAX = 1000, DEPTH_MAX = 1024, ENDPOINTS_MAX = 16 };
 enum { IN_BYTES = 1 << 16, OUT_BYTES = 1 << 20, VALUE_BYTES_MAX = 4096 };
@@ -70,6 +78,7 @@ typedef struct {
 
 typedef struct {
     int fd, ready;             /* ready: the protocol's greeting is over */
+    void *tls;                 /* its SSL, or NULL */
     struct sockaddr_in to;
     uint8_t *in, *out;
     size_t in_size, out_size, out_sent;
@@ -94,6 +103,8 @@ typedef struct {
 
 static protocol_t protocol;
 static operation_t operation;
+static int has_tls;
+static char *user, *secret, *pids;
 static int epoll_fd, endpoint_count;
 static struct sockaddr_in endpoints[ENDPOINTS_MAX];
 static uint32_t value_size, key_count, depth = 1, ranges = SLOTS;
@@ -124,6 +135,48 @@ static void die(const char *what) {
     else fprintf(stderr, "load: %s (%s)\n", what, strerror(errno));
     exit(1);
 }
+
+static double cpu_seconds(void) {
+    double total = 0;
+    for (char *at = pids; at && *at; at += *at == ':') {
+        clockid_t clock;
+        struct timespec t;
+        if (clock_getcpuclockid((pid_t)strtol(at, &at, 10), &clock) || clock_gettime(clock, &t))
+            die("a server has ended");
+        total += (double)t.tv_sec + (double)t.tv_nsec / 1e9;
+    }
+    return total;
+}
+
+/* --- TLS, whose handshake happens within the first reads and writes -------------------------- */
+
+#ifdef WITH_TLS
+static void begin_tls(connection_t *c) {
+    static SSL_CTX *context;
+    if (!context) context = SSL_CTX_new(TLS_client_method());
+    if (!context || !(c->tls = SSL_new(context)) || !SSL_set_fd(c->tls, c->fd)) die("TLS");
+    SSL_set_mode(c->tls, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+    SSL_set_read_ahead(c->tls, 1);
+    if (protocol == GRPC) SSL_set_alpn_protos(c->tls, (const uint8_t *)"\2h2", 3);
+    SSL_set_connect_state(c->tls);
+}
+
+/* Like send and recv.  A read takes all records that have arrived, because epoll would not tell. */
+static ssize_t transfer_tls(connection_t *c, uint8_t *data, size_t size, int is_write) {
+    int total = 0, done;
+    do {
+        done = is_write ? SSL_write(c->tls, data, (int)size) : SSL_read(c->tls, data + total, (int)size - total);
+        if (done > 0) total += done;
+    } while (!is_write && done > 0 && SSL_has_pending(c->tls));
+    if (total) return total;
+    int error = SSL_get_error(c->tls, done);
+    errno = error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE ? EAGAIN : EPROTO;
+    return -1;
+}
+#else
+static void begin_tls(connection_t *c) { die("this build has no TLS"); }
+static ssize_t transfer_tls(connection_t *c, uint8_t *data, size_t size, int is_write) { return -1; }
+#endif
 
 /* --- bytes out ------------------------------------------------------------------------------- */
 
@@ -183,7 +236,8 @@ static void request_grpc(connection_t *c, int is_put, int is_local, const char *
         literal(c, ":authority", "localhost", is_kept);
         literal(c, "content-type", "application/grpc", is_kept);
         literal(c, "te", "trailers", is_kept);
-    } else put_text(c, "\xc1\xc0\xbf\xbe");
+        if (secret) literal(c, "token", secret, is_kept);
+    } else put_text(c, secret ? "\xc2\xc1\xc0\xbf\xbe" : "\xc1\xc0\xbf\xbe");
     size_t size = c->out_size - at;
     c->out[begin] = (uint8_t)(size >> 16);
     c->out[begin + 1] = (uint8_t)(size >> 8);
@@ -320,7 +374,9 @@ static void watch(connection_t *c, int is_new, int writes) {
 /* 0 when the connection is lost. */
 static int flush(connection_t *c) {
     while (c->out_sent < c->out_size) {
-        ssize_t sent = send(c->fd, c->out + c->out_sent, c->out_size - c->out_sent, MSG_NOSIGNAL);
+        uint8_t *data = c->out + c->out_sent;
+        size_t size = c->out_size - c->out_sent;
+        ssize_t sent = c->tls ? transfer_tls(c, data, size, 1) : send(c->fd, data, size, MSG_NOSIGNAL);
         if (sent < 0 && (errno == EAGAIN || errno == ENOTCONN || errno == EINPROGRESS)) {
             if (!c->is_armed) watch(c, 0, 1);
             return 1;
@@ -355,6 +411,11 @@ static void greet(connection_t *c) {
     } else if (protocol == READONLY) {
         put_text(c, "READONLY\r\n");
         c->ready = 0;
+    } else if (user) {
+        char line[256];
+        snprintf(line, sizeof line, "AUTH %s %s\r\n", user, secret);
+        put_text(c, line);
+        c->ready = 0;
     } else if (operation == STEADY) c->ready = 1;
     else {
         put_text(c, "PING\r\n");
@@ -374,6 +435,7 @@ static void dial(connection_t *c) {
     setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     watch(c, 1, 1);
     if (connect(c->fd, (struct sockaddr *)&c->to, sizeof c->to) && errno != EINPROGRESS) return;
+    if (has_tls) begin_tls(c);
     greet(c);
 }
 
@@ -571,7 +633,9 @@ static long take_transaction(connection_t *c, const uint8_t *p, size_t size) {
 
 /* 0 when the connection is lost. */
 static int take(connection_t *c) {
-    ssize_t got = recv(c->fd, c->in + c->in_size, IN_BYTES - c->in_size, 0);
+    uint8_t *data = c->in + c->in_size;
+    size_t room = IN_BYTES - c->in_size;
+    ssize_t got = c->tls ? transfer_tls(c, data, room, 0) : recv(c->fd, data, room, 0);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) return 1;
     if (got <= 0) return 0;
     c->in_size += (size_t)got;
@@ -618,6 +682,7 @@ static void measure(connection_t *all, int connections, const char *amount) {
     for (int i = 0; i < connections; i++)
         while (!all[i].ready)
             if (!turn(SILENCE_S * 1000)) die("no greeting");
+    double cpu_before = cpu_seconds();
     uint64_t began = now_ns();
     if (strchr(amount, 's')) stop_ns = began + (uint64_t)(atof(amount) * 1e9);
     to_send = stop_ns == UINT64_MAX ? strtoull(amount, NULL, 10) : UINT64_MAX;
@@ -627,7 +692,7 @@ static void measure(connection_t *all, int connections, const char *amount) {
     }
     while (in_flight)
         if (!turn(SILENCE_S * 1000)) die("no answers");
-    double seconds = (double)(now_ns() - began) / 1e9;
+    double seconds = (double)(now_ns() - began) / 1e9, cpu = cpu_seconds() - cpu_before;
     uint64_t count = answered;
     /* Close the sessions, or they would expire during another store's turn. */
     for (int i = 0; i < connections && protocol == ZOOKEEPER; i++) {
@@ -639,9 +704,9 @@ static void measure(connection_t *all, int connections, const char *amount) {
     if (!count) die("nothing was sent");
     qsort(latencies_us, count, sizeof *latencies_us, by_size);
     printf("{\"count\": %llu, \"failed\": %llu, \"seconds\": %.6f, \"p50_us\": %u, \"p99_us\": %u, "
-           "\"max_us\": %u}\n",
+           "\"p999_us\": %u, \"max_us\": %u, \"cpu_s\": %.6f}\n",
            (unsigned long long)count, (unsigned long long)failed, seconds, latencies_us[count / 2],
-           latencies_us[count * 99 / 100], latencies_us[count - 1]);
+           latencies_us[count * 99 / 100], latencies_us[count * 999 / 1000], latencies_us[count - 1], cpu);
 }
 
 static void probe(connection_t *all, int connections) {
@@ -742,8 +807,22 @@ static void steady(int connections, uint64_t rate) {
     }
 }
 
+/* Take the options off the end of the protocol. */
+static void take_options(char *text) {
+    strtok(text, ",");
+    for (char *option; (option = strtok(NULL, ","));) {
+        if (!strcmp(option, "tls")) has_tls = 1;
+        else if (!strncmp(option, "cpu=", 4)) pids = option + 4;
+        else if (!strncmp(option, "login=", 6) && (secret = strchr(option, ':'))) {
+            user = option + 6;
+            *secret++ = 0;
+        } else die("options");
+    }
+}
+
 int main(int argc, char **argv) {
     if (argc < 8) die("arguments: see the top of load.c");
+    take_options(argv[1]);
     protocol = !strcmp(argv[1], "grpc")        ? GRPC
                : !strcmp(argv[1], "zookeeper") ? ZOOKEEPER
                : !strcmp(argv[1], "readonly")  ? READONLY

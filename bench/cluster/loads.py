@@ -63,6 +63,7 @@ class Score:
     ratio: Spread
     p50_ms: float
     p99_ms: float
+    p999_ms: float
     cpu_us: float
     idle_percent: float
 
@@ -102,6 +103,7 @@ def measure(
     entered: Field,
     goals: Sequence[AtLeast] = (),
     setting: str = UNIFORM_KEYS,
+    seconds: float = TURN_SECONDS,
 ) -> Result:
     """Load each service in turns, after one turn that does not count. The first one is ours.
 
@@ -111,10 +113,10 @@ def measure(
     services = entered.present
     pids = sorted({pid for service in services for pid in service.pids()})
     for service in services:
-        _turn(service, work, pids)
+        _turn(service, work, pids, seconds)
     turns: list[list[Turn]] = [[] for _ in services]
     for at in in_turns(len(services), ROUNDS):
-        turns[at].append(_turn(services[at], work, pids))
+        turns[at].append(_turn(services[at], work, pids, seconds))
     ours = [turn.sample.rate for turn in turns[0]]
     scores = [_score(service, own, ours) for service, own in zip(services, turns, strict=True)]
     ratios = {score.name: score.ratio.median for score in scores}
@@ -129,13 +131,13 @@ def measure(
     return Result(title, setting, scores, entered.absent, verdicts)
 
 
-def _turn(service: Service, work: Work, pids: Sequence[int]) -> Turn:
+def _turn(service: Service, work: Work, pids: Sequence[int], seconds: float) -> Turn:
     def take() -> Turn:
         wait_until_idle(pids)
         own = service.pids()
         others, before_s = CpuMeter(set(pids) - set(own)), cpu_seconds(own)
-        sample = service.load(work, TURN_SECONDS)
-        return Turn(sample, cpu_seconds(own) - before_s, others.share())
+        sample = service.load(work, seconds)
+        return Turn(sample, sample.cpu_s or cpu_seconds(own) - before_s, others.share())
 
     return retried(service, take)
 
@@ -154,6 +156,7 @@ def _score(service: Service, turns: list[Turn], ours: list[float]) -> Score:
         ratio=Spread.of([first / own for first, own in zip(ours, rates, strict=True)]),
         p50_ms=median(turn.sample.p50_ms for turn in turns),
         p99_ms=median(turn.sample.p99_ms for turn in turns),
+        p999_ms=median(turn.sample.p999_ms for turn in turns),
         cpu_us=1e6 * median(turn.cpu_s / turn.sample.count for turn in turns),
         idle_percent=100 * median(turn.share_of_others for turn in turns),
     )

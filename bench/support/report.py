@@ -53,6 +53,7 @@ SERVICES = {
     "wan": "Datacenters apart",
     "databases": "Databases with a home datacenter",
     "queues": "The commands of task queues",
+    "production": "TLS, users and scripts",
     "transactions": "Transactions across shards",
     "transfer": "Importing from Redis",
 }

@@ -23,6 +23,7 @@ ELECTION_MS, HEARTBEAT_MS = 1000, 100
 class Etcd(Members):
     """On this machine's loopback, or with a member in each datacenter of a network."""
 
+    scheme = "http"
     note = "gRPC at the leader; serializable reads at all members"
     guarantee = (
         "A write is synced on a majority, and survives a failover. Reads are linearizable by "
@@ -57,7 +58,10 @@ class Etcd(Members):
         self.ports, self._peer_ports = ports[: self.member_count], ports[self.member_count :]
         for member in range(self.member_count):
             self.launch(member)
-        leader = self.leads()
+        self.prepare(self.leads())
+
+    def prepare(self, leader: int) -> None:
+        """Write the keys that the loads read."""
         fill("grpc", self.endpoint(leader), place=self.place(leader))
 
     def host(self, member: int) -> str:
@@ -68,10 +72,11 @@ class Etcd(Members):
 
     def command(self, member: int) -> list[str]:
         peers = [
-            f"http://{self.host(number)}:{port}" for number, port in enumerate(self._peer_ports)
+            f"{self.scheme}://{self.host(number)}:{port}"
+            for number, port in enumerate(self._peer_ports)
         ]
         cluster = ",".join(f"m{number}={peer}" for number, peer in enumerate(peers))
-        client = f"http://{self.endpoint(member)}"
+        client = f"{self.scheme}://{self.endpoint(member)}"
         return [
             *("etcd", "--name", f"m{member}", "--data-dir", "data", "--log-level", "error"),
             *("--listen-client-urls", client, "--advertise-client-urls", client),

@@ -134,7 +134,7 @@ class Ringleader(Service):
         return time.monotonic() - began_s, max(map(resident_bytes, self.pids()))
 
 
-def _tls(directory: Path) -> dict[str, object]:
+def tls_settings(directory: Path) -> dict[str, object]:
     """Make certificates for three nodes, and return the settings for mutual TLS between them."""
     authority = Authority(directory / "certificates")
     names = ",".join(f"DNS:eu-{number}" for number in (1, 2, 3))
@@ -147,7 +147,7 @@ class Encrypted(Ringleader):
     """Three nodes with mutual TLS between them."""
 
     def start(self, directory: Path) -> None:
-        self._settings["tls"] = _tls(directory)
+        self._settings["tls"] = tls_settings(directory)
         super().start(directory)
 
 
@@ -173,7 +173,7 @@ class UnderRedisBenchmark(Ringleader):
 
     def start(self, directory: Path) -> None:
         if self._has_tls:
-            self._settings["tls"] = _tls(directory) | {"clients": True}
+            self._settings["tls"] = tls_settings(directory) | {"clients": True}
         self.cluster = cluster = Cluster(directory, self._dcs, self._settings)
         cluster.launch()
         self._started_s = time.monotonic()
