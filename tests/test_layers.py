@@ -73,7 +73,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "runtime": ALL_RUNTIME,
     "services": set(),
     "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
-    "services.store.lua": {"runtime.base"},
+    "services.store.lua": {"kernels", "runtime.base"},
     "services.store.transactions": {
         *("runtime.base", "runtime.groups", "runtime.routing"),
         "services.store.machine",
