@@ -151,7 +151,7 @@ OUTSIDE: dict[str, set[str]] = {
     "runtime": {"msgspec"},
     "runtime.base.loop": {"uvloop"},
     "runtime.groups": {"msgspec", "structlog"},
-    "runtime.monitor": {"h11", "msgspec", "prometheus_client", "structlog"},
+    "runtime.monitor": {"msgspec", "prometheus_client", "structlog"},
     "runtime.net": set(),
     "runtime.net.native_tls": {"aiofastnet"},
     "runtime.peers": {"cryptography", "msgspec", "structlog"},

@@ -8,9 +8,7 @@ from typing import Final
 from ringleader.errors import MissingExtra
 
 #: The top-level modules that each extra installs.
-PACKAGES: Final = {
-    "replicated": ("msgspec", "cryptography", "h11", "prometheus_client", "structlog")
-}
+PACKAGES: Final = {"replicated": ("msgspec", "cryptography", "prometheus_client", "structlog")}
 
 
 def require(extra: str, purpose: str) -> None:

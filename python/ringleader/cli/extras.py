@@ -26,7 +26,6 @@ NODE_PACKAGES = (
     "lupa",
     "msgspec",
     "cryptography",
-    "h11",
     "prometheus_client",
     "structlog",
 )

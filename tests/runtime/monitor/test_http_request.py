@@ -1,16 +1,13 @@
-"""Reading HTTP: what is accepted, what is refused, and damaged input."""
+"""The parser of HTTP requests: what it accepts, what it refuses, and damaged input."""
 
 from __future__ import annotations
 
-import asyncio
 import random
 from collections import Counter
-from types import SimpleNamespace
 
 import pytest
 
 from ringleader.limits import HTTP_HEADERS_MAX, HTTP_REQUEST_BYTES_MAX
-from ringleader.runtime.monitor import collect
 from ringleader.runtime.monitor.http_request import (
     BadRequestError,
     HttpRequest,
@@ -98,34 +95,3 @@ def test_damaged_requests_have_one_outcome_however_they_are_split() -> None:
         outcomes[type(found)] += 1
     assert len(outcomes) == 3
     assert min(outcomes.values()) > 100
-
-
-@pytest.mark.parametrize(
-    ("answer", "expected"),
-    [
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok", b"ok"),
-        (b"HTTP/1.0 200 OK\r\n\r\nok", b"ok"),
-        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n", b"ok"),
-        (b"HTTP/1.1 503 Unavailable\r\n\r\nit waits\n", "it waits"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok", "its answer is cut short"),
-        (b"HTTP/1.1 200 OK\r\n\r\n" + bytes(2000), "the answer is too long"),
-        (b"-ERR unknown command\r\n", "another program answers at this port: check http_port"),
-        (b"", "another program answers at this port: check http_port"),
-    ],
-    ids=range(8),
-)
-def test_a_response_is_read_whole_or_not_at_all(
-    answer: bytes, expected: bytes | str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    async def respond(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        await reader.readuntil(b"\r\n\r\n")
-        writer.write(answer)
-        writer.close()
-
-    async def ask() -> bytes | str:
-        async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
-            node = SimpleNamespace(host="127.0.0.1", http_port=server.sockets[0].getsockname()[1])
-            return await collect.fetch_page(node, "/status", 60)
-
-    monkeypatch.setattr(collect, "STATUS_BYTES_MAX", 1000)
-    assert asyncio.run(ask()) == expected

@@ -40,7 +40,6 @@ import os
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
 from typing import Any, TypeAlias
 
-import h11
 import msgspec
 from msgspec.structs import replace
 
@@ -72,31 +71,29 @@ async def fetch(
 
     Raises:
         OSError: there was no answer in time.
-        ValueError: the answer is not HTTP, incomplete or too long.
+        ValueError: the answer is not HTTP, or too long.
     """
-    client, code, body, size = h11.Connection(h11.CLIENT), 0, bytearray(), 0
     try:
         async with asyncio.timeout(seconds):
             reader, writer = await SYSTEM.open_connection((host, port))
-            with contextlib.closing(writer):
-                request = h11.Request(method="GET", target=path, headers=[(b"Host", host.encode())])
-                writer.write(client.send(request))
-                while not isinstance(event := client.next_event(), h11.EndOfMessage):
-                    if isinstance(event, h11.Response):
-                        code = event.status_code
-                    elif isinstance(event, h11.Data):
-                        body += event.data
-                    elif size > STATUS_BYTES_MAX:
+            try:
+                writer.write(f"GET {path} HTTP/1.0\r\nHost: {host}\r\n\r\n".encode())
+                answer = bytearray()
+                while piece := await reader.read(2**16):
+                    answer += piece
+                    if len(answer) > STATUS_BYTES_MAX:
                         raise ValueError("the answer is too long")
-                    elif event is h11.NEED_DATA:
-                        client.receive_data(piece := await reader.read(2**16))
-                        size += len(piece)
+            finally:
+                writer.close()
+                with contextlib.suppress(OSError):
+                    await writer.wait_closed()
     except TimeoutError:
         raise TimeoutError(f"no answer within {seconds:g} s") from None
-    except h11.ProtocolError:
-        other = "another program answers at this port: check http_port"
-        raise ValueError("its answer is cut short" if code else other) from None
-    return code, bytes(body)
+    head, _, body = bytes(answer).partition(b"\r\n\r\n")
+    parts = head.split(b" ", 2)
+    if len(parts) < 3 or not parts[0].startswith(b"HTTP/1.") or not parts[1].isdigit():
+        raise ValueError("another program answers at this port: check http_port")
+    return int(parts[1]), body
 
 
 async def fetch_page(node: NodeConfig, path: str, seconds: float = ANSWER_SECONDS) -> bytes | str:

@@ -1,17 +1,20 @@
-"""Reads the head of an HTTP/1 request with h11. A node's HTTP port reads nothing else."""
+"""Parses the head of an HTTP/1 request (RFC 9112), which is all that a node's HTTP port reads.
+
+h11 does not suit this job: a header of many spaces takes it quadratic time, and seconds at 32 KiB.
+"""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Final, NamedTuple, cast
-
-import h11
+from typing import Final, NamedTuple
 
 from ringleader.limits import HTTP_HEADERS_MAX, HTTP_REQUEST_BYTES_MAX
 
-_VERSION: Final = re.compile(rb"[^\n]* (HTTP/1\.[0-9])\r?\n")
+_TOKEN: Final = r"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
+_LINE: Final = re.compile(rf"({_TOKEN}) ([!-~]+) (HTTP/1\.[0-9])")
+_FIELD: Final = re.compile(rf"({_TOKEN}):([^\0\r]*)")
 _ABSOLUTE: Final = re.compile(r"https?://([^/?#]*)/?(.*)", re.IGNORECASE)
 _RESP: Final = re.compile(rb"\*[0-9]{1,9}\r\n")
 _END: Final = re.compile(rb"\n\r?\n")
@@ -66,32 +69,32 @@ class RequestReader:
         if _RESP.match(self._head):
             raise RedisClientError
         if end := _END.search(self._head, searched):
-            return _parse(bytes(self._head[: end.end()]))
+            return _parse(self._head[: end.start()].decode("latin-1"))
         if not self._room:
             why = f"too long: the headers may have {HTTP_REQUEST_BYTES_MAX:,} bytes; delete cookies"
             raise BadRequestError(why, HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
         return None
 
 
-def _parse(head: bytes) -> HttpRequest:
+def _parse(head: str) -> HttpRequest:
     """Parse a request line and its headers. `Host` may be missing: simple probes omit it."""
-    if head.count(b"\n") > HTTP_HEADERS_MAX + 2:
+    if head.count("\n") > HTTP_HEADERS_MAX:
         why = f"too long: a request may have {HTTP_HEADERS_MAX} headers"
         raise BadRequestError(why, HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
-    if not (version := _VERSION.match(head)) or b"\n " in head or b"\n\t" in head:
-        raise BadRequestError("not an HTTP/1 request with one line for each header")
-    parser = h11.Connection(h11.SERVER)  # it lets only HTTP/1.0 omit `Host`
-    parser.receive_data(head[: version.start(1)] + b"HTTP/1.0" + head[version.end(1) :])
-    try:
-        request = cast(h11.Request, parser.next_event())
-    except h11.RemoteProtocolError as error:
-        raise BadRequestError(f"a malformed request: {error}"[:200]) from None
+    first, *lines = (line.removesuffix("\r") for line in head.split("\n"))
+    if not (start := _LINE.fullmatch(first)):
+        raise BadRequestError("not an HTTP/1 request")
     headers: dict[str, str] = {}
-    for name, value in ((key.decode(), it.decode("latin-1")) for key, it in request.headers):
+    for line in lines:
+        if not (field := _FIELD.fullmatch(line)):
+            raise BadRequestError("a header is not of the form `Name: value`")
+        name, value = field[1].lower(), field[2].strip(" \t")
+        if name == "host" and name in headers:
+            raise BadRequestError("the request has more than one Host header")
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
-    target = request.target.decode()
+    method, target, version = start.groups()
     if url := _ABSOLUTE.fullmatch(target):
         if not url[1] or "@" in url[1]:
             raise BadRequestError("the URL must have a host, and no user name")
         headers["host"], target = url[1], f"/{url[2]}"
-    return HttpRequest(target, headers, method=request.method.decode(), version=version[1].decode())
+    return HttpRequest(target, headers, method=method, version=version)
