@@ -11,6 +11,8 @@ from cluster.history import Load
 from cluster.processes import wait_until
 from cluster.releases import FIRST, release
 
+from ringleader.runtime.membership.map import map_file
+
 
 def assert_no_session(cluster: CellCluster, name: str) -> None:
     with pytest.raises(ConnectionError), cluster.dial(name) as sock:
@@ -60,7 +62,7 @@ def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) ->
 
 
 @pytest.mark.soak
-def test_files_that_name_different_cells_make_none(tmp_path: Path) -> None:
+def test_files_that_name_different_cells_make_one(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", settings={"locks": {"replicas": 1}}) as cluster:
         (alone,) = cluster.replicas()
         others = [name for name in cluster.nodes if name != alone]
@@ -68,28 +70,12 @@ def test_files_that_name_different_cells_make_none(tmp_path: Path) -> None:
         wait_until(lambda: cluster.status(alone), "it has read its file")
         cluster.write_config(locks={"replicas": 3})  # each side is a quorum of its own cell
         cluster.start(*others)
-        wait_for_words(cluster, f"the cluster file of {alone} puts the lock service on other nodes")
-        for name in cluster.nodes:
-            assert_no_session(cluster, name)
-
-        cluster.kill(*others)
-        cluster.write_config()
-        cluster.start(*others)
-        cluster.client(alone).take("/job")
-        wait_until_well(cluster)
-        for name in others:  # they have no replica
-            assert not cluster.locks(name)
-            with pytest.raises(ConnectionRefusedError):
-                cluster.dial(name)
-
-        log = cluster.nodes[others[0]].log
-        wait_until(
-            lambda: "the lock service begins" in log.read_text("utf-8"), "it has recorded the cell"
-        )
-        cluster.write_config(locks={"replicas": 3})
-        code, said = cluster.run("serve", "--node", others[0], "--check")
-        assert code == 2
-        assert "restore the cluster file" in said
+        sequencer = cluster.client(alone).take("/job")
+        maps = [map_file.read(node.directory).map for node in cluster.nodes.values()]
+        (names,) = {each.head.cell_initial_members for each in maps}
+        assert all(cluster.client(name).holds(sequencer) for name in names)
+        logs = "".join(node.log.read_text("utf-8") for node in cluster.nodes.values())
+        assert "cluster set lock-replicas" in logs
 
 
 @pytest.mark.soak
@@ -126,28 +112,6 @@ def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_a_refetch_without_the_table_makes_no_voter(tmp_path: Path) -> None:
-    """With a map, the node would learn of the cell, and fetch it at once."""
-    with CellCluster(tmp_path / "c", has_map=False) as cluster:
-        cluster.write_config(locks={})
-        a, b, c = cluster.whole()
-        sequencer = cluster.client(a, c).take("/job")
-        lose_disk(cluster, b)
-        cluster.write_config()
-        refetch(cluster, b)
-        cluster.write_config(locks={})
-        wait_for_words(cluster, f"{b}: it runs with a cluster file that gives it no replica")
-        cluster.kill(a, b)
-        cluster.launch(b)
-        wait_until(lambda: "fetching" in str(cluster.status(b)["waiting"]), "it wants the cell")
-        assert_no_session(cluster, c)
-        cluster.launch(a)
-        wait_until_well(cluster)
-        cluster.kill(a)
-        assert cluster.client(b).holds(sequencer)
-
-
-@pytest.mark.soak
 def test_nodes_that_refetched_before_there_was_a_cell_found_it(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c") as cluster:
         cluster.start()
@@ -156,7 +120,7 @@ def test_nodes_that_refetched_before_there_was_a_cell_found_it(tmp_path: Path) -
         for name in ("eu-1", "eu-2"):
             lose_disk(cluster, name)
             refetch(cluster, name)
-        wait_for_words(cluster, "the cluster file of eu-3 has no [locks]")
+        wait_for_words(cluster, "add [locks] to the cluster file of eu-3")
         cluster.kill("eu-3")
         cluster.whole()
         cluster.client("eu-1").take("/job")

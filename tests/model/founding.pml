@@ -2,6 +2,8 @@
  *
  * A node that is admitted votes under the first replica ids of its name. raft.pml and paxos.pml
  * assume that an id never returns without its data, so no second disk may be admitted under it.
+ * The admitted nodes then commit the first map in the map group, which those two models cover.
+ * Until a node is admitted, any directory may be replaced, and no node may count as lost.
  *
  * A node knows a peer only from its last HELLO, which may be arbitrarily old.
  */
@@ -20,18 +22,19 @@
 
 /* What a directory holds. */
 state byte disk[IDS], phase[IDS];
-state byte seen[IDS];    /* the list of the first disk that it has seen of each node */
-state byte initial[IDS]; /* the list of the founders, or of the disks that it has met while new */
+state byte seen[IDS];    /* the list of the first disk that it has recorded of each node */
+state byte initial[IDS]; /* the list of the founders. A new node lists in memory who else is new. */
 
 /* What the process of a new node has heard. Each of the last three is a set of nodes. */
 #define from(node, peer) ((node) * IDS + (peer))
 state byte heard_list[IDS * IDS];
+state byte met[IDS]; /* the list of the disks in the last HELLO of each peer that is not lost */
 state byte connected[IDS], members[IDS], confirming[IDS];
 
 state byte admitted; /* the nodes whose present disk is admitted */
 state byte used;     /* the names whose first ids may have counted, while a member is left */
 state byte ever;     /* the names under which a disk was ever admitted */
-hidden byte first_ids_stay_on_one_disk, founders, is_together;
+hidden byte first_ids_stay_on_one_disk, no_node_is_lost_before_the_founding, founders;
 
 /* A new node lists disks in its HELLO only once it has met all nodes. */
 #define is_full(list) (disk_in(list, 0) && disk_in(list, 1) && disk_in(list, 2))
@@ -40,6 +43,8 @@ hidden byte first_ids_stay_on_one_disk, founders, is_together;
 
 inline restart(node) {
     for (i : 0 .. IDS - 1) { heard_list[from(node, i)] = 0 }
+    initial[node] = (phase[node] == NEW -> entry(node, disk[node]) : initial[node]);
+    met[node] = 0;
     connected[node] = 0;
     members[node] = 0;
     confirming[node] = 0
@@ -50,7 +55,6 @@ inline start_empty(node) {
     disk[node]++;
     phase[node] = NEW;
     seen[node] = entry(node, disk[node]);
-    initial[node] = seen[node];
     restart(node);
     admitted = admitted & ~only(node);
     used = (admitted -> used : 0)
@@ -69,25 +73,33 @@ inline note_quorums(node) {
 }
 
 #define put(set, id, is_in) set = (set & ~only(id)) | ((is_in) -> only(id) : 0)
+#define set_disk(list, node, to) list = (list & ~entry(node, 3)) | entry(node, to)
 
-/* `your_disk` is the first disk that the peer has seen of this node, or 0. */
+#ifdef NEW_NODES_RECORD_DISKS
+#define records(node) true
+#else
+#define records(node) (phase[node] != NEW)
+#endif
+
+/* `your_disk` is the first disk that the peer has recorded of this node, or 0. */
 inline hear(node, peer, its_disk, its_phase, its_list, your_disk) {
     printf("node %d hears node %d\n", node, peer);
     if
-    :: !disk_in(seen[node], peer) && its_phase != LOST ->
+    :: records(node) && !disk_in(seen[node], peer) && its_phase != LOST ->
         seen[node] = seen[node] | entry(peer, its_disk)
     :: else
     fi;
     if
     :: phase[node] == NEW && your_disk && your_disk != disk[node] ->
+        check(no_node_is_lost_before_the_founding, ever);
         phase[node] = LOST;
         initial[node] = 0;
         restart(node)
     :: else ->
         if
         :: phase[node] == NEW ->
-            is_together = its_phase == NEW && disk_in(seen[node], peer) == its_disk;
-            initial[node] = initial[node] | (is_together -> entry(peer, its_disk) : 0);
+            set_disk(initial[node], peer, (its_phase == NEW -> its_disk : 0));
+            set_disk(met[node], peer, (its_phase != LOST -> its_disk : 0));
             heard_list[from(node, peer)] = its_list;
             put(connected[node], peer, its_phase != LOST);
             put(members[node], peer, its_phase == MEMBER);
@@ -123,7 +135,8 @@ inline hear(node, peer, its_disk, its_phase, its_list, your_disk) {
     (phase[node] == NEW && (all_agree(node) || is_listed(node) || is_confirmed(node)))
 
 /* With --new, the operator vouches that the name has never held data. If the node reaches no
- * member, the operator also vouches that the cluster has never been founded. */
+ * member, the operator also vouches that the cluster has never been founded. A restore vouches for
+ * the same, as each restore begins a cluster of its own. */
 #ifdef NEW_VOUCHES_ONLY_FOR_ONE_NODE
 #define is_vouched_for(node) (!has(ever, node))
 #else
@@ -140,6 +153,7 @@ inline admit(node) {
     :: else -> founders = (all_agree(node) || !members[node] -> initial[node] : 0)
     fi;
     initial[node] = founders;
+    seen[node] = entry(node, disk[node]) | met[node];
     phase[node] = MEMBER;
     restart(node);
     admitted = admitted | only(node);

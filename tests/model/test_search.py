@@ -45,6 +45,7 @@ FAULTS = [
     ("THE_SURVIVOR_DOES_NOT_WAIT", *PAXOS_RECOVERY, "only_one_group_works"),
     ("A_MAJORITY_FOUNDS", *FOUNDING, "first_ids_stay_on_one_disk"),
     ("THE_LISTS_ARE_NOT_COMPARED", *FOUNDING, "first_ids_stay_on_one_disk"),
+    ("NEW_NODES_RECORD_DISKS", *FOUNDING, "no_node_is_lost_before_the_founding"),
     ("NEW_VOUCHES_ONLY_FOR_ONE_NODE", *FOUNDING, "first_ids_stay_on_one_disk"),
 ]
 

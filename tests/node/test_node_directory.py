@@ -95,7 +95,7 @@ class Boot:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                self.asks = [(each.number, each.action) for each in node.admission.premap.rejoins]
+                self.asks = [(each.number, each.action) for each in node.agent_host._rejoins]
                 self.waiting = node.waiting
                 then(node)
             finally:
@@ -174,7 +174,7 @@ def test_a_node_that_has_the_only_copy_refuses_to_start_without_its_log(tmp_path
 def test_only_the_last_log_is_kept_unless_its_refetch_is_unfinished(used: Path) -> None:
     def finish(node: Node) -> None:
         for number in range(2):
-            node.admission._on_rebuilt(number)
+            node.admission.on_rebuilt(number)
 
     Boot(used, refetch=True).run()
     Boot(used, refetch=True).run(finish)
@@ -424,7 +424,7 @@ def test_a_damaged_node_restarts_only_if_it_can_then_refetch(
         admission, peers, troubles = node.admission, node.peers, {trouble}
         map = bootstrap.initial_map(config(nodes), {"n1": admission.disks.id}, b"key")
         admission.use(map, node.config)
-        admission.has_adopted_map, admission.disks.damage = True, "its log is damaged"
+        admission.saved_epoch, admission.disks.damage = 1, "its log is damaged"
         (tmp_path / "n1/log/0.log").touch()
         peers.has_data = peers.connected = lambda name: True
         peers.draining = lambda name: name == "n2" and "stopping" in troubles
@@ -464,7 +464,7 @@ def test_no_way_back_is_promised_once_the_log_is_gone(used: Path) -> None:
 
 def test_shards_that_are_back_stay_back(used: Path) -> None:
     def joined(node: Node) -> None:
-        node.admission._on_rebuilt(0)
+        node.admission.on_rebuilt(0)
 
     Boot(used, refetch=True).run(joined)
     later = Boot(used).run()

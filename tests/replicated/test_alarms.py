@@ -182,7 +182,7 @@ def test_alarms_ring_once_through_a_failover() -> None:
 
 
 def test_an_alarm_waits_for_the_feature_level(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level, "bootstrap_level", lambda own, peers: 6)
+    monkeypatch.setattr(level, "founding_level", lambda own, peers: 6)
     with replicate(Bell) as member, pytest.raises(VersionError, match="needs feature level 7"):
         member.get().plan("a", 0)
 

@@ -450,7 +450,7 @@ def finish_upgrade(member: Member[Any]) -> None:
 
 @pytest.fixture
 def level_5(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(level, "bootstrap_level", lambda own, peers: 5)
+    monkeypatch.setattr(level, "founding_level", lambda own, peers: 5)
 
 
 def test_a_new_cluster_never_replays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -517,7 +517,7 @@ def test_a_class_without_replay_waits_for_the_feature_level(level_5: None) -> No
 def test_commands_in_both_forms_keep_their_order(
     reached: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(level, "bootstrap_level", lambda own, peers: reached)
+    monkeypatch.setattr(level, "founding_level", lambda own, peers: reached)
 
     async def together(diary: Any) -> list[int]:
         calls = [diary.write.aio(BERLIN) if at % 2 == 0 else diary.skip.aio() for at in range(6)]

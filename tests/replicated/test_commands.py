@@ -49,7 +49,7 @@ def test_status_and_upgrade_need_only_the_peer_port(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     at = ("--dir", tmp_path / "a")
-    monkeypatch.setattr(level, "bootstrap_level", lambda own, peers: level.MAPPED)
+    monkeypatch.setattr(level, "founding_level", lambda own, peers: level.MAPPED)
     with running(tmp_path, "ab") as cluster:
         cluster.wait_for_map()
         seen = json.loads(run("status", *at, "--check", "--wait", 30, "--json").stdout)

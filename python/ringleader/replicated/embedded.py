@@ -188,7 +188,7 @@ class EmbeddedNode:
             raise RefusedError(f"{name} cannot be removed: {reply.reason}")
         while reply.outcome == "done" and time.monotonic() < end_s:
             has_ended, map = self.ended.done(), self.runtime.agent_host.agent.map
-            if map is not None and map.epoch >= reply.epoch and name not in map.nodes:
+            if map.epoch >= reply.epoch and name not in map.nodes:
                 return
             if has_ended:
                 break

@@ -22,8 +22,8 @@ These modules assemble them:
     lifecycle   the description of a node, and the one sequence that starts and stops it
     admission   whether the node may vote, given the history of its data directory
     registry    the replicas that run on the node
-    premap      starts and refetches replicas until the node has adopted the cluster map
-    agent_host  runs the membership agent, which starts and drops replicas from then on
+    founding    the first map of a cluster, and the replicas with which a node begins
+    agent_host  runs the membership agent, which starts and drops all replicas
     memory      which writes the leaders refuse because memory is short
     users       who may log in
     user_sync   makes the node catch up with a change of users before it serves them

@@ -14,24 +14,24 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 
 from ringleader.errors import IdentityError, RingleaderError, SettingError, StorageError
 from ringleader.runtime import refetch_check
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
+from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import disks, identity, level, prior_cluster
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.host import Host
-from ringleader.runtime.membership.map import bootstrap, map_file, restored
-from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, title
+from ringleader.runtime.membership.map import bootstrap, map_file
+from ringleader.runtime.membership.map.cluster_map import EMPTY, MAP_GROUP, ClusterMap, title
 from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.membership.map.interfaces import AgentState
 from ringleader.runtime.monitor.logs import Logger
-from ringleader.runtime.premap import PremapReplicas
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.service_set import ServiceSet
 from ringleader.storage import durable
@@ -66,9 +66,8 @@ class Admission:
     Attributes:
         written: the settings from the cluster file or `node.toml`, without the cluster map.
         config: the settings with the newest cluster map applied.
-        specs: this node's groups at its start, by number.
-        restored: the groups that a restore has placed, which start only once there is a map.
-        has_adopted_map: whether the membership agent, not the cluster file, decides on replicas.
+        draft: the map that follows from the cluster file. It is empty for a node without one.
+        saved_epoch: the epoch of the map in the data directory. The agent's host updates it.
         is_stopped: whether the node is stopping or its disk has failed; it then does not begin to
             vote.
         restart: is set when this node must stop and start again.
@@ -94,25 +93,18 @@ class Admission:
         self.name = name
         self.directory = directory
         self.logger = logger
-        self.services = services
         self.started_s = self.host.wall_s()
-        self.has_adopted_map = self.is_stopped = self._is_paused = False
+        self.is_stopped = self._is_paused = False
+        self.saved_epoch = config.epoch
         services.check_groups(config)
         config.check_identity(directory, name, host.random_bytes)
-        self.specs = {spec.number: spec for spec in config.groups_of(name)}
-        self.restored = restored.read(directory)
-        if not config.epoch:
-            for group in self.restored.groups:
-                self.specs.pop(group.number, None)
-        services.open(written, name, directory)
+        self.draft = EMPTY if written.is_local else bootstrap.draft(written, directory)
         for advice in durable.tighten(durable.everything(directory, directory / "log")):
             logger.warning("permissions of the data directory", advice=advice)
         self.level = identity.level(directory)
         self.refetch = Refetch(directory, starts_over=refetch, lock=host.lock_log)
         if refetch:
             self._begin_refetch()
-        if reserved := services.reserved_group:
-            reserved.use_refetch(self.refetch)
         if self.refetch.moves_log and MAP_GROUP in self.refetch.shards:
             # The record of the replicas goes before their logs, so that no replica id is reused.
             map_file.write(directory, AgentState(stored_map(directory, refetch=True)))
@@ -120,13 +112,14 @@ class Admission:
             logger.warning("moved the old log aside", kept=str(aside))
         if self.refetch.incarnation:
             # The data comes from other nodes: a new directory does not mean a new cluster.
-            self.level.made_at = level.FIRST
+            self.level.made_at, self.level.is_known = level.FIRST, True
+        cell = config.cell or (None if written.is_local else written.cell)
         self.disks = Disks(
             directory,
             name,
-            [spec.replicas for spec in config.layout.of(name)],
+            [it.replicas for it in config.layout.of(name) if config.epoch or not it.database],
             self.refetch,
-            cell=reserved.nodes if reserved else (),
+            cell=cell.replicas if cell else (),
             has_all_records=self.level.made_at > level.FIRST,
             is_new=is_new,
             nodes=[node.name for node in written.nodes],
@@ -156,21 +149,16 @@ class Admission:
         on_admit: Callable[[], None],
         discard_shared: Callable[[], None],
     ) -> None:
-        """Start the replicas that the cluster file gives this node, if it may vote.
+        """Connect to the node's replicas and peers. Call `check_disks` once its agent has started.
 
-        This does nothing once the cluster map decides on the replicas.
-
-        `on_failure` is called if the permission to vote cannot be recorded on disk. `on_admit`
-        is called just before a new node begins to vote. `discard_shared` deletes this node's
-        replicas of all groups that have other replicas.
+        `on_failure` is called if the permission to vote cannot be recorded on disk. `on_admit` is
+        called once a node that has waited has got that permission. `discard_shared` deletes this
+        node's replicas of all groups that have other replicas.
         """
         self._registry, self._peers, self._on_failure = registry, registry.peers, on_failure
         self._on_admit, self._discard_shared = on_admit, discard_shared
-        self.premap = PremapReplicas(registry, self.logger, self._on_rebuilt)
         if registry.wal.groups and self.disks.state == disks.NEW and not self.disks.restored:
             self.disks.admit({})  # meanwhile, a release without disk ids has used this directory
-        self._start_replicas(self.specs.values())
-        self._check_disks()
 
     def use(self, map: ClusterMap, config: ClusterConfig) -> None:
         """Take from a newer cluster map how strictly each peer's data directory is checked.
@@ -196,7 +184,7 @@ class Admission:
         if self.disks.damage:
             return
         self.logger.error("this node lost entries that it had acknowledged", why=why)
-        if self.has_adopted_map and not self.can_refetch:
+        if self.config.epoch and not self.can_refetch:
             self._discard_shared()
             return
         self.disks.damage = why
@@ -209,18 +197,14 @@ class Admission:
             self.restart.set()
 
     def step(self) -> None:
-        """Let this node vote if that has become safe, and continue to start its replicas.
-
-        This includes bootstrapping the lock service, and rebuilding lost replicas from peers.
+        """Let this node vote if that has become safe, or refetch if it has lost its data.
 
         Call this every `rejoin.PERIOD_S`, once the peer port is open.
         """
         until_s = self.host.monotonic_s() + prior_cluster.LISTEN_S - rejoin.PERIOD_S
         self._listens_until_s = min(self._listens_until_s, until_s)
-        self._check_disks()
+        self.check_disks()
         self._refetch_if_lost()
-        self._bootstrap_reserved_group()
-        self.premap.step()
 
     def log_once(self, event: str, who: str, why: str) -> None:
         """Log an error about the node `who`, unless this event was logged for that node before."""
@@ -247,6 +231,11 @@ class Admission:
         return self.written.is_local or written != now
 
     @property
+    def awaits_first_map(self) -> bool:
+        """True if the node's replicas wait until it has saved the first map of a new cluster."""
+        return not (self.saved_epoch or self.level.is_old) and self.level.active >= level.MAPPED
+
+    @property
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
         if self._evidence and not (self.disks.state == disks.LOST and self.config.epoch):
@@ -254,7 +243,10 @@ class Admission:
                 self.name, self._evidence, is_embedded=self.written.is_embedded
             )
         if self.disks.state == disks.MEMBER:
-            return None
+            if self.config.epoch or not self.awaits_first_map:
+                return None
+            voters = listed(bootstrap.initial_members(self.config.identity()))
+            return f"the cluster is being founded, which needs a majority of {voters}"
         if self.disks.state == disks.NEW and not self._vote_blockers():
             return "its directory is new, so it waits briefly for nodes of an earlier cluster"
         remedy = self.remedy()
@@ -308,9 +300,16 @@ class Admission:
     # --- admission ------------------------------------------------------------------------------
 
     def admit(self) -> bool:
-        """Record durably that this node may vote. Return False if the disk has failed."""
+        """Record durably that this node may vote. Return False if the disk has failed.
+
+        A node that founds a cluster first gives it the highest possible feature level.
+        """
+        abouts = self._peers.abouts()
+        to = level.founding_level(self.level, abouts)
         try:
-            self.disks.admit(self._peers.abouts())
+            if self.disks.state == disks.NEW and not self._peers.auth.level_blockers(to):
+                self._peers.raise_level(to)
+            self.disks.admit(abouts)
         except (OSError, RingleaderError) as error:
             self.is_stopped = True
             self._on_failure(StorageError(f"{self.directory}: {error}"))
@@ -318,7 +317,7 @@ class Admission:
 
     def _on_disk_report(self) -> None:
         """Check soon whether this node may vote, as a peer has told which disks it knows."""
-        asyncio.get_running_loop().call_soon(self._check_disks)
+        asyncio.get_running_loop().call_soon(self.check_disks)
 
     def on_prior_cluster(self, evidence: str, is_peer: bool) -> bool:
         """Record evidence that this node belonged to a prior cluster. Return whether it must stop.
@@ -341,22 +340,22 @@ class Admission:
                 identity.update(self.directory, {identity.PRIOR_CLUSTER: evidence})
         return self.fenced.is_set()
 
-    def _check_disks(self) -> None:
+    def check_disks(self) -> None:
         """Let this node vote once that is known to be safe, and log each node that lost data."""
         if self.is_stopped:
             return
         if self.disks.state in (disks.NEW, disks.LOST) and self._may_be_admitted():
             self._was_lost = self.disks.state == disks.LOST
             self._evidence = ""
-            self._on_admit()
             if self._was_lost and self.config.epoch:
                 self.disks.is_resuming = True  # the map says what it holds: `AgentHost._resume`
             elif self.admit():
-                self._start_replicas(self.specs.values())
+                self._on_admit()
             else:
                 return
             self._registry.router.error_suffix = ""
             self._peers.announce()
+        self.level.is_known |= self.disks.state != disks.NEW
         is_certain = (
             self.disks.state == disks.LOST or self.host.wall_s() > self.started_s + QUIET_WAIT_S
         )
@@ -409,26 +408,6 @@ class Admission:
         """Return the reasons why the peers have not confirmed that this node is new."""
         return self.disks.vote_blockers(self._peers.abouts(), self._peers.tried)
 
-    def _start_replicas(self, specs: Iterable[ShardLayout]) -> None:
-        """Start these replicas, if this node may vote and has not adopted a cluster map."""
-        is_admitted = not self.disks.is_resuming and self.disks.state not in (disks.NEW, disks.LOST)
-        if is_admitted and not self.has_adopted_map:
-            existing = [spec for spec in specs if self.services.is_bootstrapped(spec.number)]
-            self.premap.start(existing, self.refetch.shards)
-
-    def _bootstrap_reserved_group(self) -> None:
-        """Bootstrap the lock service's group from the cluster file, and start its replica."""
-        reserved = self.services.reserved_group
-        if reserved is None or self.has_outgrown_file:
-            return
-        try:
-            is_new = reserved.bootstrap()
-        except (OSError, RingleaderError) as error:
-            self.log_once(f"cannot record {title(reserved.number)}", self.name, str(error))
-            return
-        if is_new and reserved.number in self.specs:
-            self._start_replicas([self.specs[reserved.number]])
-
     # --- refetch --------------------------------------------------------------------------------
 
     def _refetch_if_lost(self) -> None:
@@ -438,7 +417,7 @@ class Admission:
         """
         if self.disks.state != disks.LOST or not self.can_refetch or self.restart.is_set():
             return
-        awaits_map = self.level.active >= level.MAPPED and not self.has_adopted_map
+        awaits_map = self.level.active >= level.MAPPED and not self.saved_epoch
         if awaits_map and not self._blocks_first_map:
             return  # the cluster file may name other replicas
         has_data = self._peers.has_data
@@ -449,9 +428,7 @@ class Admission:
 
     def _refetch_obstacle(self) -> str | None:
         """Return what a refetch would wait for after the restart, or None."""
-        is_bootstrapped = self.services.is_bootstrapped
-        groups = [it for it in self._shared_groups() if self._map or is_bootstrapped(it.number)]
-        led = self._registry.router.leaders.led_by_peers()
+        groups, led = self._shared_groups(), self._registry.router.leaders.led_by_peers()
         has_log = refetch_check.has_log(self.directory)
         return refetch_check.obstacle(self._peers, groups, self._map, led, has_log=has_log)
 
@@ -465,11 +442,7 @@ class Admission:
         return has_none and len(voters) == 2 and self.name in voters
 
     def _begin_refetch(self) -> None:
-        """Record that this node must fetch all its groups from their other replicas.
-
-        The lock service's group is left out if it is not bootstrapped yet. Its bootstrap decides
-        later whether it must be fetched.
-        """
+        """Record that this node must fetch all its groups from their other replicas."""
         group = unfetchable_group(self.config, self.name, self.directory)
         if group and group.database:
             raise SettingError(
@@ -487,7 +460,7 @@ class Admission:
                 "restore the cluster from a backup. If replicas were added after the cluster "
                 f"began, {remedy} instead"
             )
-        numbers = [number for number in self.specs if self.services.is_bootstrapped(number)]
+        numbers = [group.number for group in self.config.groups_of(self.name)]
         self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))
         identity.update(self.directory, {identity.RETIRED: None})
         self.logger.warning("fetching all shards from the other replicas")
@@ -501,9 +474,9 @@ class Admission:
         self._is_paused = is_paused
         self.refetch.shards |= remaining
         for number in sorted(self.refetch.shards - remaining):
-            self._on_rebuilt(number)
+            self.on_rebuilt(number)
 
-    def _on_rebuilt(self, number: int) -> None:
+    def on_rebuilt(self, number: int) -> None:
         """Record that a replica lost with this node's disk has been rebuilt, and tell peers."""
         try:
             self.refetch.end(number)

@@ -1,9 +1,8 @@
-"""Runs a node's membership `Agent` on real sockets, files and time, from feature level 4 on.
+"""Runs a node's membership `Agent`, which starts and drops all replicas, on real files and time.
 
-A node first runs the replicas that its cluster file gives it (`premap`). Then it *adopts* the
-cluster map: it records those replicas in `map.json`, and from then on the agent starts and drops
-replicas. A node that lost its data only stores the map, and routes by it. It sends no reports, so
-it counts as down and gets no replica.
+`map.json` holds the map and the list of replicas. An initial member without that file has the
+replicas of its draft (`founding`). A node that lost its data only stores the map, and routes by it.
+It sends no reports, so it counts as down and gets no replica.
 """
 
 from __future__ import annotations
@@ -11,26 +10,29 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
 from ringleader import __version__
-from ringleader.errors import FormatError
+from ringleader.errors import FormatError, RingleaderError
+from ringleader.runtime import founding
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.datadir import addresses, disks, identity, level, prior_cluster
+from ringleader.runtime.groups import rejoin
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.agent import Agent
-from ringleader.runtime.membership.map import bootstrap, map_file, relocation
+from ringleader.runtime.membership.map import bootstrap, map_file, relocation, restored
 from ringleader.runtime.membership.map.cluster_map import (
+    ADDRESS,
     MAP_GROUP,
     ClusterMap,
     GroupDescriptor,
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.effective import (
-    ADDRESS,
     differs_from_file,
     effective,
     ignored_settings,
@@ -81,7 +83,7 @@ class AgentHost:
     ) -> None:
         self.name = admission.name
         self.now_s, self.wall_ms = registry.clock.now_s, registry.clock.wall_ms
-        self.start_replica, self.drop_replica = registry.start_driver, registry.drop
+        self.start_replica, self.drop_replica = registry.start, registry.drop
         self.is_up, self.restart = registry.peers.is_up, admission.restart.set
         self.removed = asyncio.Event()
         self._admission = admission
@@ -94,21 +96,24 @@ class AgentHost:
         self._initial_members = bootstrap.initial_members(self._identity)
         self._boot = admission.host.random_bits(63)
         self._saving: asyncio.Task[None] | None = None
-        self._is_closed = self._is_work_due = self._has_drafted = self._has_advised = False
+        self._is_closed = self._is_work_due = self._has_advised = False
         self._is_outgrown = self._plans_change = False
         #: The cluster map for which `_plans_change` was computed.
         self._checked_map: ClusterMap | None = None
         self._describe_due_s = 0.0
-        #: The admin key that this process has proposed for a new cluster, until it has checked
-        #: that cluster's hosts.
+        #: The admin key that this process proposes with the first map. It is forgotten once the
+        #: hosts of a cluster that began with it have been checked.
         self._founded: bytes | None = None
+        #: The lost replicas that return to their groups without a map, below feature level 4.
+        self._rejoins: list[rejoin.QuorumRejoin | rejoin.TwoReplicaRejoin] = []
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
         #: An epoch that a quorum has confirmed since --refetch; 0 if none, None while one is asked.
         self._confirmed_epoch: int | None = 0
         self._overrides = addresses.read(admission.directory).overrides
         found = map_file.read(admission.directory)
-        admission.has_adopted_map = found is not None
+        #: Whether `map.json` is in use. Until then, the agent's state is kept only in memory.
+        self._has_file = found is not None
         #: The replicas of a damaged log. They stay on record, because the right disk may return.
         self._unusable: dict[int, LocalReplica] = {}
         if found and admission.disks.damage:
@@ -129,40 +134,29 @@ class AgentHost:
         )
         self._tls = registry.config.tls
         self._key_lock = threading.Lock()
+        self._map = (found and found.map) or admission.draft
         self.agent = Agent(
             self,
             found or AgentState(),
+            self._map,
             boot=self._boot,
             election_s=election_s,
             version=__version__,
             setup=setup,
             node_state=node_state,
-            make_splitter=admission.services.shard_owner.splitter,
+            make_splitter=registry.services.shard_owner.splitter,
         )
         self.agent.round_trips = registry.config.round_trips or registry.config.wan
 
     def start(self) -> None:
-        """Start the replicas that `map.json` lists, and bring the file `admin.key` up to date."""
-        self._offer_restored_replicas()
+        """Start this node's replicas, and bring the files that follow from the map up to date."""
+        admission, map = self._admission, self.agent.map
         self.agent.start()
-        if self._admission.has_adopted_map:
-            identity.update(self._admission.directory, {identity.MAPPED: True})
-            self._write_key(self.agent.map)
-            self._write_marker(self.agent.map)
-
-    def _offer_restored_replicas(self) -> None:
-        """Have the agent start the replicas that a restore has placed here, once it has a map.
-
-        A directory that replaces a lost one never starts them, as it has forgotten their votes.
-        """
-        admission = self._admission
-        if not admission.has_adopted_map or not admission.restored.groups:
-            return
-        if admission.has_lost_disk:
-            identity.update(admission.directory, {identity.RESTORED_GROUPS: None})
-        else:
-            logged = self._registry.wal.groups
-            self.agent.replicas.restored = admission.restored.replicas_on(self.name, logged)
+        self.begin()
+        if self._has_file:
+            identity.update(admission.directory, {identity.MAPPED: True})
+            self._write_key(map)
+            self._write_marker(map)
 
     async def close(self) -> None:
         """Wait for the last write of `map.json`, as another process may use the directory next."""
@@ -192,7 +186,7 @@ class AgentHost:
             self.agent.work()
 
     def tick(self) -> None:
-        """Adopt or bootstrap the cluster map if due, and do the periodic membership work.
+        """Do the periodic membership work.
 
         Call this every `agent.PERIOD_S`. A node whose disk has failed sends its peers no more
         status reports.
@@ -200,10 +194,11 @@ class AgentHost:
         if self._peers.level.active < level.MAPPED or self._registry.wal.failed is not None:
             return
         self.enter()
-        if not (self._admission.has_adopted_map or self._adopt_map()) or not self._is_admitted:
+        self._begin_file()
+        if not (self._has_file and self._is_admitted):
             return
-        if (map := self.agent.map) is None:
-            self._bootstrap_map()
+        if not (map := self.agent.map).epoch:
+            self._report_lost_founder()
         elif map.has(self.name, self._disk):
             self._describe(map)
             self._follow_refetch(map)
@@ -215,7 +210,7 @@ class AgentHost:
     def is_settled(self) -> bool:
         """Whether this node is a member, all nodes are up, and the cluster map plans no change."""
         map = self.agent.map
-        if map is None or self._admission.disks.state != disks.MEMBER:
+        if not map.epoch or self._admission.disks.state != disks.MEMBER:
             return False
         if self._checked_map is not map:
             self._checked_map = map
@@ -225,7 +220,12 @@ class AgentHost:
         return is_whole and not (self._plans_change or self._admission.refetch.shards)
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Handle a peer's message about cluster membership, or count it as malformed."""
+        """Handle a peer's message about cluster membership, or count it as malformed.
+
+        A new node ignores it, so that each node is admitted with its draft.
+        """
+        if self._admission.disks.state == disks.NEW:
+            return
         self.enter()
         data = data[len(PREFIX) :]
         try:
@@ -233,11 +233,11 @@ class AgentHost:
         except FormatError:
             self._peers.refused["format"] += 1
 
-    # --- from the cluster file to the map -------------------------------------------------------
+    # --- from the draft to the first map --------------------------------------------------------
 
     def warn_of_ignored_settings(self, written: ClusterConfig) -> None:
         """Log a warning for each setting of a cluster file that the cluster map overrides."""
-        for advice in ignored_settings(written, self.agent.map) if self.agent.map else ():
+        for advice in ignored_settings(written, self.agent.map) if self.agent.map.epoch else ():
             source = "the configuration" if written.is_embedded else "the cluster file"
             self._admission.logger.warning(f"the cluster map overrides {source}", advice=advice)
 
@@ -246,45 +246,87 @@ class AgentHost:
         """True if this node may vote, at least in the groups whose lost data it has got back."""
         return self._admission.disks.state in (disks.MEMBER, disks.REFETCHING)
 
-    def _adopt_map(self) -> bool:
-        """Let the cluster map, instead of the cluster file, decide on this node's replicas.
+    def begin(self) -> None:
+        """Hold the replicas with which this node begins, if it may vote and has no list of them.
 
-        The running replicas are recorded in `map.json`, and the membership agent takes them over.
-
-        Return False if that is not safe yet, or if the file cannot be written.
+        A release up to 0.4.0 may have written that list without the groups of a restore.
         """
-        admission, map = self._admission, self.agent.map
+        admission, logged = self._admission, set(self._registry.wal.groups)
+        first = founding.first_replicas(admission.draft, self.name)
+        if not self._is_admitted:
+            return
+        self.enter()
+        if self._has_file:
+            numbers = {group.number for group in restored.read(admission.directory).groups}
+            missing = (numbers & logged & first.keys()) - self.agent.replicas.held.keys()
+            self.agent.replicas.hold_first({number: first[number] for number in missing})
+            return
+        lost = sorted(admission.refetch.shards & first.keys())
+        self.agent.replicas.hold_first({n: first[n] for n in first.keys() - {MAP_GROUP, *lost}})
+        for number in lost:
+            group, start = self._registry.spec(number), self._start_again
+            self._rejoins.append(
+                rejoin.begin(
+                    group, self._peers, start, admission.on_rebuilt, has_log=number in logged
+                )
+            )
+        self._begin_file()
+
+    def _start_again(self, number: int, members: Sequence[str]) -> Replica:
+        """Start the empty replica that replaces a lost one, in a cluster without a map."""
+        self.agent.replicas.hold(number, 0, members)
+        return self._registry.running[number]
+
+    def step_rejoins(self) -> None:
+        """Send the next request for each lost replica that returns to its group without a map."""
+        for each in self._rejoins:
+            each.step()
+
+    def _begin_file(self) -> None:
+        """Begin to use `map.json`, and add this node's replica of the map group, if that is due."""
+        admission, map, voters = self._admission, self.agent.map, self._initial_members
+        if self._has_file or admission.level.active < level.MAPPED or admission.fenced.is_set():
+            return
         # Before this disk votes in the map group, contact the peers that could know an earlier one.
-        reached = sum(
-            name == self.name or self._peers.connected(name) for name in self._initial_members
-        )
-        has_quorum = map or (admission.has_tried_all and 2 * reached > len(self._initial_members))
+        reached = sum(name == self.name or self._peers.connected(name) for name in voters)
+        has_quorum = map.epoch or (admission.has_tried_all and 2 * reached > len(voters))
         # A lost node keeps the map for --refetch: its cluster file may know no other replicas.
-        is_lost = admission.disks.state == disks.LOST and map and map.has(self.name, self._disk)
-        if (
-            not (is_lost or admission.disks.state == disks.MEMBER)
-            or not has_quorum
-            or admission.fenced.is_set()
-        ):
-            return False
-        admission.step()  # a service's own group need not wait for the map
-        held = {
-            number: LocalReplica(0, admission.specs[number].replicas)
-            for number in self._registry.running
-        }
-        if not admission.has_lost_disk and self.name in self._initial_members:
-            held[MAP_GROUP] = LocalReplica(0, self._initial_members)
+        state = admission.disks.state
+        is_lost = state == disks.LOST and map.epoch and map.has(self.name, self._disk)
+        if not (has_quorum and (is_lost or state == disks.MEMBER)):
+            return
         try:
             if admission.disks.damage:  # the list lacks the replicas of that log
                 identity.update(admission.directory, {identity.RETIRED: admission.disks.damage})
-            map_file.write(admission.directory, AgentState(map, held))
-        except OSError as error:
+        except (OSError, RingleaderError) as error:
             admission.log_once("cannot save the cluster map", self.name, str(error))
-            return False
-        admission.has_adopted_map = True
-        self.agent.replicas.held.update(held)
-        self.start()
-        return True
+            return
+        self._has_file, self.agent.replicas.saved = True, AgentState()
+        is_voter = self.name in voters and not admission.has_lost_disk
+        self.agent.replicas.hold_first({MAP_GROUP: LocalReplica(0, voters)} if is_voter else {})
+
+    def _join_reserved_group(self, old: ClusterMap, new: ClusterMap) -> None:
+        """Start this node's replica of a lock service that the new map is the first to have.
+
+        An earlier disk of this node cannot have voted in it, if the old map knew this disk. A node
+        that has a draft must be the first disk of its name. Any other replica counts as lost.
+        """
+        admission = self._admission
+        if old.reserved_groups or admission.disks.state != disks.MEMBER:
+            return
+        is_first = old.nodes[self.name].disk == self._disk or not admission.has_lost_disk
+        for group in new.reserved_groups:
+            if is_first and ReplicaDescriptor(self.name) in group.replicas:
+                self.agent.replicas.hold(group.number, 0, new.head.cell_initial_members)
+
+    def first_map(self) -> ClusterMap:
+        """Return the map that this node proposes as the cluster's first."""
+        self._founded = self._founded or self.make_admin_key()
+        return founding.first_map(self._admission, self._peers.abouts(), self._founded)
+
+    def awaits_first_map(self) -> bool:
+        """Return whether only the map group may run until the first map is stored."""
+        return self._admission.awaits_first_map
 
     def _resume(self, map: ClusterMap) -> None:
         """After a lost disk, start empty replicas of the groups that have no other replica.
@@ -315,19 +357,9 @@ class AgentHost:
             (only,) = group.replicas
             self.agent.replicas.hold(group.number, only.replica_id, (only.member,))
 
-    def _bootstrap_map(self) -> None:
-        """Build a first cluster map from the cluster file, to propose if this node gets to lead."""
-        own = self._admission.disks
-        if not self._has_drafted:
-            self._has_drafted = True
-            seen = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN}
-            key = self.make_admin_key()
-            self._founded = None if self._peers.level.is_old else key
-            ids = seen | {self.name: own.id}
-            map = bootstrap.initial_map(self._admission.written, ids, key, self.active_level())
-            self.agent.bootstrap(self._admission.restored.added_to(map))
+    def _report_lost_founder(self) -> None:
+        """Let the other of two initial members found the cluster, if this one has lost its disk."""
         if len(self._initial_members) == 2 and MAP_GROUP not in self.agent.replicas.held:
-            # If one of two initial members lost its disk this early, the other bootstraps alone.
             for name in set(self._initial_members) - {self.name}:
                 self.send(name, messages.encode(messages.ReplicaLost(MAP_GROUP, 0)))
 
@@ -342,8 +374,7 @@ class AgentHost:
             if reply.outcome == "later":
                 self._founded = map.head.admin_key
 
-        is_complete = map.reserved_groups or not self._admission.written.locks
-        if self._founded != map.head.admin_key or not is_complete:
+        if self._founded != map.head.admin_key or self._admission.level.is_old:
             return
         self._founded = None
         groups = {number: group.nodes for number, group in map.groups.items()}
@@ -362,9 +393,7 @@ class AgentHost:
         }
         moved = relocation.new_values(self._overrides, map, self.name)
         edits = {key: value for key, value in edits.items() if key not in moved}
-        reserved, cell = admission.services.reserved_group, None
-        if reserved and reserved.number not in map.groups:
-            cell = reserved.proposed_nodes(has_outgrown_file=admission.has_outgrown_file)
+        cell = founding.proposed_cell(admission, self._peers.abouts())
         disk = self._disk
         differs = (
             edits or moved or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
@@ -471,15 +500,16 @@ class AgentHost:
             self._has_advised = True
             self._is_outgrown |= has_grown
             self.warn_of_ignored_settings(admission.written)
-        reserved, replicas = admission.services.reserved_group, self.agent.replicas
-        known = replicas.held.keys() | replicas.restored.keys()
-        if reserved and reserved.number in map.groups and reserved.number not in known:
-            may_vote = admission.has_adopted_map and not admission.has_lost_disk
-            reserved.join(map, replicas, may_vote=may_vote)
-        is_in_file = reserved and reserved.is_bootstrapped and not admission.written.is_local
-        cell = admission.written.cell if is_in_file else None
+        old, self._map = self._map, map
+        self._begin_file()
+        self._join_reserved_group(old, map)
         readdressed = relocation.overridden(map, self._overrides)
-        self._on_map(map, effective(admission.written, readdressed, self._identity, cell))
+        self._on_map(map, effective(admission.written, readdressed, self._identity))
+        if map.reserved_groups and not old.reserved_groups:
+            admission.logger.info(
+                "the lock service begins", nodes=",".join(map.head.cell_initial_members)
+            )
+            self._peers.announce()
 
     def send(self, node: str, data: bytes) -> None:
         """Send a membership message to another node, or drop it if that node is not connected."""
@@ -516,10 +546,10 @@ class AgentHost:
     def save(self, state: AgentState, done: Callable[[], None]) -> None:
         """Write the cluster map and the list of local replicas to `map.json`, in a thread.
 
-        `done` is called afterwards. While the cluster file still decides on this node's replicas,
-        nothing is written, and `done` is called at once.
+        `done` is called afterwards. Until that file is in use, nothing is written, and `done` is
+        called at once.
         """
-        if self._admission.has_adopted_map:
+        if self._has_file:
             self._saving = self._peers.loop.create_task(self._save(state, done))
         else:
             self._saved(state, done)
@@ -533,8 +563,17 @@ class AgentHost:
                 self._admission.log_once("cannot save the cluster map", self.name, str(error))
                 await asyncio.sleep(RETRY_S)
             else:
+                self._note_saved(state.map)
                 self._peers.loop.call_soon(self._saved, state, done)
                 return
+
+    def _note_saved(self, map: ClusterMap | None) -> None:
+        """Note the epoch on disk. With the first one, record that the directory has a map."""
+        admission = self._admission
+        if map and not admission.saved_epoch:
+            with contextlib.suppress(OSError, RingleaderError):  # each start records it too
+                identity.update(admission.directory, {identity.MAPPED: True})
+        admission.saved_epoch = map.epoch if map else 0
 
     def _saved(self, state: AgentState, done: Callable[[], None]) -> None:
         """Call `done` now that the cluster map is durable, and notice if this node was removed."""
@@ -563,7 +602,7 @@ class AgentHost:
 
         If the directory is lost, that file keeps the node from bootstrapping a second cluster.
         """
-        if map is not None and differs_from_file(self._admission.written, map):
+        if map is not None and map.epoch and differs_from_file(self._admission.written, map):
             with contextlib.suppress(OSError):  # the directory may be all that it can write to
                 prior_cluster.write_marker(self._admission.directory, self._identity.cluster_id)
 
@@ -574,12 +613,12 @@ class AgentHost:
             OSError: the file cannot be written.
         """
         self._tls = tls
-        if self._admission.has_adopted_map:
+        if self._has_file:
             self._write_key(self.agent.map)
 
     def _write_key(self, map: ClusterMap | None) -> None:
         """Write `admin.key` with the map's admin key and the nodes' addresses, this node first."""
-        if map is not None and admin_key.has_secrets(map):
+        if map is not None and map.epoch and admin_key.has_secrets(map):
             config = self._registry.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]

@@ -134,12 +134,20 @@ class Host:
         return await sockets.listen_addresses(host)
 
     async def listen(
-        self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, backlog: int = 100
+        self,
+        factory: Callable[[], asyncio.BaseProtocol],
+        host: str,
+        port: int,
+        backlog: int = 100,
+        **tls: Any,
     ) -> asyncio.Server:
-        """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
+        """Accept connections on a port at all addresses of a host. Raise OSError if that fails.
+
+        `tls` has the arguments of `loop.create_server` that turn TLS on.
+        """
         addresses = await self.listen_addresses(host)
         loop = asyncio.get_running_loop()
-        return await loop.create_server(factory, addresses, port, backlog=backlog)
+        return await loop.create_server(factory, addresses, port, backlog=backlog, **tls)
 
     async def connect(
         self,

@@ -15,7 +15,7 @@ from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.repair import LossNotice
 from ringleader.errors import RingleaderError
-from ringleader.limits import DRAIN_SECONDS_MAX
+from ringleader.limits import CELL_GROUP, DRAIN_SECONDS_MAX
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -41,7 +41,7 @@ from ringleader.storage.wal import Wal
 class ReplicaRegistry:
     """Starts, finds and drops a node's replicas, which share one write-ahead log.
 
-    The cluster file (`premap`) or the membership agent decides which replicas run.
+    The membership agent decides which replicas run.
 
     Args:
         on_dirty: is called with a replica that has commands to propose in the next turn.
@@ -79,7 +79,7 @@ class ReplicaRegistry:
         self.shards: list[Replica] = []
         self.sizes: dict[int, int] = {}
         self.on_loss, self.diverged = on_loss, diverged
-        self._services = services
+        self.services = services
         self._pacer = pacer
         self._meter = meter
         self._on_dirty = on_dirty
@@ -111,12 +111,12 @@ class ReplicaRegistry:
     def start(
         self,
         number: int,
+        replica_id: int,
         initial_members: Sequence[str],
-        replica_id: int = 0,
-        map_machine: StateMachine | None = None,
+        map_machine: StateMachine | None,
         takeover_commands: Sequence[bytes] | None = None,
-    ) -> Replica:
-        """Start this node's replica of a group from its log, or return it if it runs already.
+    ) -> Driver:
+        """Start this node's replica of a group from its log, unless it runs. Return its driver.
 
         Args:
             initial_members: the group's members until its log says otherwise.
@@ -126,8 +126,8 @@ class ReplicaRegistry:
                 those of the service, unless it has done so before (`groups.takeover`).
         """
         if number in self.running:
-            return self.running[number]
-        owner, is_routed = self._services.owner(number), is_shard(number)
+            return self.running[number].driver
+        owner, is_routed = self.services.owner(number), is_shard(number)
         machine: Any = owner.machine(number) if owner else map_machine
         assert machine is not None, f"no service owns group {number}"
         storage = self.wal.group(number)
@@ -135,7 +135,7 @@ class ReplicaRegistry:
         if owner and owner.may_diverge:
             transport = DivergenceFilter(transport, machine)
             storage.may_snapshot = lambda: machine.divergence is None
-        found = self._services.shard_owner.prepared_log(number) if is_routed else None
+        found = self.services.shard_owner.prepared_log(number) if is_routed else None
         found = found or storage.load()
         core_of = partial(
             make_core,
@@ -184,7 +184,7 @@ class ReplicaRegistry:
         if core.repairing:
             why = f"an earlier release had begun to repair {title(number)}"
             self.peers.loop.call_soon(self.on_loss, why)
-        return replica
+        return driver
 
     def limit_leases(self, peer: str, lease_ms: int) -> None:
         """Keep all leases within the one that a peer's HELLO names, which is 0 if it names none.
@@ -203,17 +203,6 @@ class ReplicaRegistry:
         """Return the longest lease that this node and all its peers protect, in ticks."""
         return min([self.config.lease_ms, *self._leases_ms.values()]) // self.config.tick_ms
 
-    def start_driver(
-        self,
-        group: int,
-        replica_id: int,
-        initial_members: Sequence[str],
-        machine: StateMachine | None,
-        takeover_commands: Sequence[bytes] | None = None,
-    ) -> Driver:
-        """Start a replica that the cluster map calls for, unless it runs. Return its driver."""
-        return self.start(group, initial_members, replica_id, machine, takeover_commands).driver
-
     def halt(self) -> None:
         """Make all replicas stop voting and answering at once, and keep their logs."""
         for replica in self.running.values():
@@ -227,7 +216,7 @@ class ReplicaRegistry:
         self.serving.pop(group, None)
         self.sizes.pop(group, None)
         self._unquiesced.pop(group, None)
-        if owner := self._services.owner(group):
+        if owner := self.services.owner(group):
             owner.replica_dropped(group)
         if (replica := self.running.pop(group, None)) is not None:
             self.clock.drivers = [each for each in self.clock.drivers if each is not replica.driver]
@@ -238,10 +227,6 @@ class ReplicaRegistry:
             replica.driver.close()
             replica.time_out_commands(-1.0)
         self.wal.drop(group, done)
-
-    def drivers(self) -> dict[int, Driver]:
-        """Return the driver of each running replica, by group number."""
-        return {number: replica.driver for number, replica in self.running.items()}
 
     def snapshot_files(self) -> dict[int, SnapshotFile]:
         """Return the newest snapshot file of each running replica that has one."""
@@ -289,8 +274,7 @@ class ReplicaRegistry:
 
     def shard_bytes(self) -> int:
         """Return the size of this node's shards, which counts towards `memory_bytes_max`."""
-        reserved = self._services.reserved_group
-        return sum(self.sizes.values()) - (self.sizes.get(reserved.number, 0) if reserved else 0)
+        return sum(self.sizes.values()) - self.sizes.get(CELL_GROUP, 0)
 
     def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
         """Deliver a peer's consensus messages to their replicas, in one batch for each group.

@@ -23,7 +23,7 @@ from ringleader.limits import (
     POLL_PERIOD_S,
     ROUND_TRIP_PERIOD_S,
 )
-from ringleader.runtime import agent_host, premap
+from ringleader.runtime import agent_host, founding
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
@@ -127,7 +127,7 @@ class Runtime:
             is_new=is_new,
             host=host,
         )
-        self.loaded = config
+        self.loaded = written = config
         self.settings_problem = self.settings_warning = ""
         self.users = Users(warn=logger.warning, clock_s=host.wall_s)
         self.users.use_files(config)
@@ -188,7 +188,7 @@ class Runtime:
             disks=admission.disks,
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
             clock=self.clock,
-            more_about=lambda: self.services.hello() | self.user_sync.about(),
+            more_about=lambda: founding.about(written, self.config) | self.user_sync.about(),
             dials_back=True,
             has_own_timer=False,
             check_seconds=min(config.heartbeat_ms / 1000, PEER_PING_SECONDS),
@@ -293,10 +293,9 @@ class Runtime:
             }
             on_step("loading the data into memory")
             discard = self.agent_host.agent.replicas.discard_shared
-            admission.start(
-                self.registry, self._on_storage_failure, self._raise_level_to_vote, discard
-            )
+            admission.start(self.registry, self._on_storage_failure, self.agent_host.begin, discard)
             self.agent_host.start()
+            admission.check_disks()
         except BaseException:
             self.disk.close()
             raise
@@ -359,8 +358,7 @@ class Runtime:
         self.observer.use(config)
         self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.snapshot_sender.use(map)
-        if self.admission.has_adopted_map:
-            self.admin_server.use(map, config)
+        self.admin_server.use(map, config)
 
     @property
     def waiting(self) -> str | None:
@@ -381,6 +379,11 @@ class Runtime:
             replicas=self._inspected,
         )
         return verdict.probe(state, (), verdict.Severity.UNREADY)
+
+    @property
+    def reserved_group_delay(self) -> str:
+        """Why the reserved group that the settings ask for has not begun, or ""."""
+        return founding.cell_delay(self.admission, self.peers.abouts())
 
     @property
     def has_new_directory(self) -> bool:
@@ -412,6 +415,7 @@ class Runtime:
             every(service.poll_period_s, service.poll, is_lazy=service.polls_lazily)
         every(CLAIM_PERIOD_S, self._send_claims, is_lazy=True)
         every(rejoin.PERIOD_S, self.admission.step, is_lazy=True)
+        every(rejoin.PERIOD_S, self.agent_host.step_rejoins, is_lazy=True)
         every(agent.PERIOD_S, self._tick_agent)
         every(agent.REPORT_PERIOD_S, self._inspect)
         every(ROUND_TRIP_PERIOD_S, self._adapt_to_round_trips)
@@ -420,7 +424,6 @@ class Runtime:
         every(self.peers.check_seconds, self.peers.check)
         every(PEER_PING_SECONDS, self._watch_leaders)
         self.turn.timer.set(1)
-        self._raise_level_of_new_cluster()
         self.ready = True
 
     async def stop(self) -> None:
@@ -455,7 +458,9 @@ class Runtime:
         if len(commands) < len(requests):
             for request in requests:
                 if request.args and request.args[0] in rejoin.REQUESTS:
-                    premap.serve_rejoin(self.registry, peer, request, respond)
+                    number, registry = request.shard, self.registry
+                    replica, names = registry.serving.get(number), registry.spec(number).replicas
+                    rejoin.serve(replica, names, peer, request, respond)
         self.router.serve(commands, respond)
         self.wake()
 
@@ -508,7 +513,7 @@ class Runtime:
 
     def _replica_states(self) -> ReplicaStates:
         """Return the faults of this node's replicas, and what its leaders know of followers."""
-        return self.agent_host.agent.replica_states(self.registry.drivers())
+        return self.agent_host.agent.replica_states()
 
     def _lagging(self) -> list[int]:
         """Return the groups whose leaders report that this node's replica lags."""
@@ -564,13 +569,9 @@ class Runtime:
         self.wake()
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:
-        """Tell a newly connected peer which shards this node leads, and act on its state.
-
-        That state may let a new cluster raise its feature level. The services are told too.
-        """
+        """Tell a newly connected peer which shards this node leads, and tell the services."""
         if is_connected:
             self._send_claims()
-            self._raise_level_of_new_cluster()
             self._record_cluster_age()
         for service in self.services.listeners:
             service.peer_changed(is_connected)
@@ -586,25 +587,6 @@ class Runtime:
                 identity.record_old_cluster(self.directory)
                 self.level.is_old = True
                 self.peers.announce()
-
-    def _raise_level_of_new_cluster(self) -> None:
-        """Raise the feature level without an operator, if the cluster was just bootstrapped."""
-        to = level.bootstrap_level(self.level, self.peers.abouts())
-        if to > self.level.active:
-            for why in self.raise_level(to):
-                self.logger.warning("the feature level cannot be raised", to=to, why=why)
-
-    def _raise_level_to_vote(self) -> None:
-        """Give a new cluster all its features before this node begins to vote in it.
-
-        With `--new`, the initial members that are absent do not count.
-        """
-        met = {name: about for name, about in self.peers.abouts().items() if about}
-        if self.has_new_directory and all(it.state == disks.NEW for it in met.values()):
-            to = level.bootstrap_level(self.level, met)
-            if not self.peers.auth.level_blockers(to):
-                with contextlib.suppress(OSError, RingleaderError):  # the admission fails too
-                    self.peers.raise_level(to)
 
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success.
@@ -731,7 +713,7 @@ class Runtime:
             version=__version__,
             level=self.level.active,
             epoch=self.config.epoch,
-            moves=len(list(map.moves())) if map else 0,
+            moves=len(list(map.moves())),
             knows=level.NEWEST,
             host=self.own.host,
             client_host=self.own.host_for_clients,
@@ -760,7 +742,7 @@ class Runtime:
                 filter(None, [self.settings_problem, *self.users.problems()])
             ),
             settings_warnings=[*filter(None, [self.settings_warning]), *self.users.warnings()],
-            password_marks=self.users.password_marks(map.head.admin_key) if map else {},
+            password_marks=self.users.password_marks(map.head.admin_key) if map.epoch else {},
             access_denied=self.users.denials.count,
             disk_warning=self.disk_warning,
             disk_silent_s=self.disk_silent_s,

@@ -24,7 +24,7 @@ node, and then calls `runtime.wake()`. `runner.Runner` runs a node with it.
 
 A service object serves one `Runtime`, which calls it in this order:
 
-    open, attach        while the runtime is built; replicas may start right after `attach`
+    attach              while the runtime is built; replicas may start right after `attach`
     start               once the peer port and the HTTP port are open
     (all other hooks)   while the node serves; `use_map` and `replica_started` also before `start`
     drain, stop, close  when the node stops, also if `start` has failed or was never called
@@ -40,7 +40,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence, Sized
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 from ringleader.consensus.driver import Recovered, Transport
 from ringleader.limits import POLL_PERIOD_S
@@ -48,7 +48,6 @@ from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.pacer import LoopPacer
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig, Tls
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.groups.machine import CommandTable, ReplicaMachine
 from ringleader.runtime.groups.replica import Replica
@@ -84,6 +83,7 @@ class ServiceContext(Protocol):
         host: the only source of time, randomness, threads and sockets.
         own: this node's addresses and ports, as they were when it started. A port
             of 0 must not be opened.
+        loaded: the settings as the operator wrote them.
         config: the settings in effect. Each new cluster map replaces this object.
         level: the cluster's feature level, which decides the formats that may be stored and sent.
         contexts: the TLS contexts of this node's ports.
@@ -100,6 +100,7 @@ class ServiceContext(Protocol):
     host: Host
     own: NodeConfig
     directory: Path
+    loaded: ClusterConfig
     config: ClusterConfig
     logger: Logger
     loop: asyncio.AbstractEventLoop
@@ -119,6 +120,10 @@ class ServiceContext(Protocol):
     @property
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
+
+    @property
+    def reserved_group_delay(self) -> str:
+        """Why the reserved group that the settings ask for has not begun, or ""."""
 
     @property
     def has_new_directory(self) -> bool:
@@ -149,59 +154,6 @@ class ServiceContext(Protocol):
         self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
     ) -> None:
         """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
-
-
-class ReservedGroup(Protocol):
-    """A service's consensus group that is not a shard, and may be bootstrapped after the shards.
-
-    The cluster file, the handshake between peers and the cluster map have fields for only one such
-    group, which the lock service uses. The router sends it no commands. It is never split, and
-    keeps ticking while it is idle. A service that only owns the shards needs none of this.
-    """
-
-    @property
-    def number(self) -> int:
-        """The number of this consensus group, which is reserved so that no shard has it."""
-
-    @property
-    def nodes(self) -> Sequence[str]:
-        """The nodes that hold the group, or will hold it. Empty if it is not configured."""
-
-    @property
-    def is_bootstrapped(self) -> bool:
-        """True once this node knows that the group exists. Until then, no replica of it starts."""
-
-    def use_refetch(self, refetch: Refetch) -> None:
-        """Receive the node's record of the groups that it must fetch again after losing data.
-
-        The runtime calls this before it asks the group to bootstrap, or to start a replica.
-        """
-
-    def bootstrap(self) -> bool:
-        """Bootstrap the group if the peers' cluster files agree. Return whether that happened now.
-
-        The runtime calls this periodically, as long as the cluster file names all nodes.
-        """
-
-    def proposed_nodes(self, *, has_outgrown_file: bool) -> tuple[str, ...] | None:
-        """Return the nodes that should hold this group, to add it to the cluster map.
-
-        The result is () if any nodes will do, and None if this node has nothing to propose.
-        """
-
-    def join(self, map: ClusterMap, replicas: LocalReplicas, *, may_vote: bool) -> None:
-        """Start this node's replica of a service's group, if it is an initial member.
-
-        The runtime calls this with each cluster map that has the group, while the node has no
-        replica of it. The replica is added to `replicas`. `may_vote` is False if the node has lost
-        a disk, or has not adopted the cluster map yet.
-        """
-
-    def hello(self) -> dict[str, Any]:
-        """Return this group's fields of the handshake (HELLO) with peers, as `About` has them."""
-
-    def waiting_status(self, own: NodeConfig) -> LocalNodeStatus:
-        """Return this group's fields for the status of a node that has not opened its log."""
 
 
 class Service:
@@ -334,16 +286,14 @@ class ShardOwner(GroupOwner):
 
 
 class ReservedGroupOwner(GroupOwner):
-    """The service that owns a `ReservedGroup`. Each node has at most one."""
+    """The service that owns the group beside the shards (`base.reserved`). A node has at most one.
 
-    @abstractmethod
-    def open(self, written: ClusterConfig, name: str, directory: Path) -> ReservedGroup:
-        """Read the group's records in the data directory, and raise to refuse the start.
+    The router sends that group no commands. It is never split, and keeps ticking while it is idle.
+    """
 
-        The log is not open yet, and this method must change nothing. `written` holds the settings
-        as they were given, without the cluster map. A node that waits for a refetch or at a new
-        address calls only this and `metrics`, and later starts with new service objects.
-        """
+    def waiting_status(self, config: ClusterConfig, name: str) -> LocalNodeStatus:
+        """Return this service's fields for the status of a node that has not opened its log."""
+        return LocalNodeStatus()
 
 
 class Worker(Service):

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from pathlib import Path
-from typing import Any
 
 from ringleader.errors import MisuseError, SettingError
+from ringleader.limits import CELL_GROUP
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
@@ -17,7 +16,6 @@ from ringleader.runtime.routing.claims import FIRST_BYTES
 from ringleader.runtime.service import (
     ClusterListener,
     GroupOwner,
-    ReservedGroup,
     ReservedGroupOwner,
     Service,
     ShardOwner,
@@ -35,7 +33,7 @@ class ServiceSet:
     Attributes:
         all, workers, listeners: the services of each kind, in the order of their registration.
         shard_owner, commands: the service that owns the shards, and its table of commands.
-        reserved_group: the group that a service has beside the shards, if any; set by `open`.
+        reserved_owner: the service that has a group beside the shards, if any.
 
     Raises:
         MisuseError: not exactly one service owns the shards, it has no table of commands, or a
@@ -53,8 +51,8 @@ class ServiceSet:
         if self.shard_owner.commands is None:
             raise MisuseError(f"{type(owners[0]).__name__} owns the shards, but has no `commands`")
         self.commands = self.shard_owner.commands
-        self._reserved = next((it for it in services if isinstance(it, ReservedGroupOwner)), None)
-        self.reserved_group: ReservedGroup | None = None
+        reserved = (it for it in services if isinstance(it, ReservedGroupOwner))
+        self.reserved_owner = next(reserved, None)
         taken = {*taken_prefixes, *FIRST_BYTES}
         for service in self.listeners:
             if len(service.prefix) > 1 or service.prefix in taken:
@@ -73,31 +71,17 @@ class ServiceSet:
                 f"this program runs {describe_service(self.shard_owner.name)}: start the program "
                 "that made the cluster"
             )
-        if config.cell and self._reserved is None:
+        if config.locks and self.reserved_owner is None:
             raise SettingError(
-                f"the cluster {config.name!r} has {title(config.cell.number)}, which this program "
+                f"the cluster {config.name!r} has {title(CELL_GROUP)}, which this program "
                 "does not run: remove [locks] from the cluster file"
             )
-
-    def open(self, written: ClusterConfig, name: str, directory: Path) -> None:
-        """Let the owner of the reserved group read its records in the data directory, or raise."""
-        if self._reserved:
-            self.reserved_group = self._reserved.open(written, name, directory)
 
     def owner(self, group: int) -> GroupOwner | None:
         """Return the service that owns a group, or None for the group of the cluster map."""
         if is_shard(group):
             return self.shard_owner
-        return None if group == MAP_GROUP else self._reserved
-
-    def is_bootstrapped(self, group: int) -> bool:
-        """Return whether a configured group exists yet. Shards exist from the start."""
-        reserved = self.reserved_group
-        return reserved is None or group != reserved.number or reserved.is_bootstrapped
-
-    def hello(self) -> dict[str, Any]:
-        """Return the fields that the services add to this node's handshake (HELLO) with peers."""
-        return self.reserved_group.hello() if self.reserved_group else {}
+        return None if group == MAP_GROUP else self.reserved_owner
 
     def metrics(self, status: LocalNodeStatus) -> list[Metric]:
         """Return the metrics that the services read from the node's status."""

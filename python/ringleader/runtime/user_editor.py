@@ -42,7 +42,7 @@ class UserEditor:
         until_s = self._loop.time() + USER_CHANGE_S_MAX
 
         def ask() -> None:
-            if self._level.active < level.USERS and not self._level.is_starting_at(level.USERS):
+            if self._level.lacks(level.USERS):
                 done(AdminReply("refused", NEEDS_LEVEL, code="needs_level"))
             else:
                 self._host.enter()

@@ -274,16 +274,27 @@ def test_initial_members_that_stop_before_they_hear_of_the_bootstrap(
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_disk_that_is_lost_during_the_bootstrap_is_not_listed_again(
-    tmp_path: Path, seed: int
-) -> None:
-    """The other two still count as new, and must not bootstrap with the second disk."""
+def test_the_only_disk_that_was_admitted_may_be_replaced(tmp_path: Path, seed: int) -> None:
+    """It has had no quorum, because the other two are still new."""
     world = World(tmp_path, "abc")
     first = first_to_vote(world, random.Random(seed))
     world.kill(first)
     world.lose(first)
     world.start(first)
-    assert parts(world)[first] == LOST
+    assert set(parts(world).values()) <= {MEMBER, LOST}
+    assert len(world.members()) >= 2
+
+
+def test_a_directory_may_be_lost_before_the_founding(tmp_path: Path) -> None:
+    world = World(tmp_path, "abc")
+    world.start("a")
+    world.start("b")
+    assert parts(world) == {"a": NEW, "b": NEW}
+    world.kill("b")
+    world.lose("b")
+    world.start("b")
+    world.start("c")
+    assert set(parts(world).values()) == {MEMBER}
 
 
 def test_a_lost_disk_stays_lost(tmp_path: Path) -> None:
@@ -417,6 +428,7 @@ def test_a_peer_of_the_first_release(tmp_path: Path) -> None:
     world = World(tmp_path, "abc")
     node = world.start("a")
     assert node.record_hello("b", About()) == ""
+    node.admit({})
     assert node.seen["b"] == UNKNOWN
     one, other = bytes([1]) * 16, bytes([2]) * 16
     assert node.record_hello("b", About(disk=one, state=NEW)) == ""

@@ -16,7 +16,7 @@ from ringleader.runtime.datadir.level import (
     NEWEST,
     Level,
     blockers,
-    bootstrap_level,
+    founding_level,
     is_new_cluster,
 )
 
@@ -107,9 +107,20 @@ def test_what_began_before_there_were_levels_is_no_new_cluster() -> None:
 
 def test_only_a_new_cluster_begins_above_the_first_level() -> None:
     own = Level(made_at=NEWEST)
-    assert bootstrap_level(own, {}) == NEWEST
-    assert bootstrap_level(own, {"b": NEW, "c": NEW}) == NEWEST
-    assert bootstrap_level(own, {"b": NEW, "c": None}) == FIRST
-    assert bootstrap_level(own, {"b": NEW, "c": OLD}) == FIRST
-    assert bootstrap_level(own, {"b": NEW, "c": About(FIRST, NEWEST)}) == FIRST, "upgraded"
-    assert bootstrap_level(Level(made_at=FIRST), {"b": NEW, "c": NEW}) == FIRST
+    new, older = About(FIRST, NEWEST, NEWEST, state="new"), About(FIRST, 4, 4, state="new")
+    assert founding_level(own, {}) == NEWEST
+    assert founding_level(own, {"b": new, "c": None}) == NEWEST
+    assert founding_level(own, {"b": new, "c": older}) == 4
+    assert founding_level(own, {"b": new, "c": OLD}) == FIRST
+    assert founding_level(own, {"b": new, "c": NEW}) == FIRST, "a member has the cluster's level"
+    assert founding_level(Level(made_at=FIRST), {"b": new, "c": new}) == FIRST
+
+
+def test_a_new_directory_has_no_level_to_upgrade_from(tmp_path: Path) -> None:
+    CLUSTER.claim(tmp_path, "a")
+    own = identity.level(tmp_path)
+    assert not own.is_known
+    assert not own.lacks(NEWEST)
+    own.raise_to(4)
+    assert own.lacks(5)
+    assert identity.level(tmp_path).lacks(5)

@@ -77,6 +77,7 @@ class AgentEnvironment:
         self.agent = Agent(
             self,
             self.kept,
+            self.kept.map or self.world.draft,
             boot=self.boot,
             election_s=5 * PERIOD_S,
             node_state=lambda: self.state,
@@ -104,6 +105,12 @@ class AgentEnvironment:
 
     def make_admin_key(self):
         return f"{self.name} {self.world.ticks}".encode()
+
+    def first_map(self):
+        return self.world.draft
+
+    def awaits_first_map(self):
+        return False
 
     def active_level(self):
         return self.world.level
@@ -182,10 +189,10 @@ class World:
         draft = ClusterMap(MapHeader("test"), policy=Policy(len(names))).with_nodes(
             *map(NodeDescriptor, names)
         )
-        draft = draft.with_groups(*groups, GroupDescriptor(MAP_GROUP, replicas))
+        self.draft = draft = draft.with_groups(*groups, GroupDescriptor(MAP_GROUP, replicas))
         for name in names:
             kept = AgentState(None, dict.fromkeys(draft.groups, LocalReplica(0, tuple(names))))
-            AgentEnvironment(self, name, kept).start().agent.bootstrap(draft)
+            AgentEnvironment(self, name, kept).start()
         self.run(4)
         for number in range(shards):
             self.leader(number).drivers[number].propose([DATA], lambda outcome: None)

@@ -15,12 +15,14 @@ from runtime.membership.agents import disk_of
 
 from ringleader.errors import IdentityError
 from ringleader.limits import CELL_GROUP
+from ringleader.runtime import founding
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -36,6 +38,7 @@ from ringleader.runtime.membership.planner.requests import (
     SetPolicy,
 )
 from ringleader.runtime.service_set import ServiceSet
+from ringleader.services.locks.hosting.service import LockService
 from ringleader.services.store.service import StoreService
 
 STORED = Path(__file__).parents[2] / "vectors" / "map-1.json"
@@ -123,13 +126,39 @@ def test_there_is_one_cell() -> None:
     assert map.groups[CELL_GROUP].nodes == map.head.cell_initial_members == ("n2",)
 
 
-def test_a_cell_that_has_begun_counts_before_the_map_has_it(tmp_path: Path) -> None:
+def admission_of(config: ClusterConfig, directory: Path) -> Admission:
+    services = ServiceSet([StoreService(), LockService()])
+    options = {"refetch": False, "is_new": False, "host": SYSTEM}
+    return Admission(config, "n1", directory, Mock(), services, **options)
+
+
+def test_a_cell_that_began_without_the_map_is_added_where_it_runs(tmp_path: Path) -> None:
     config = file(locks={})
     config.check_identity(tmp_path, "n1")
-    map_file.write(tmp_path, AgentState(founded(config)))
     assert config_at_start(config, "n1", tmp_path).cell is None
-    identity.update(tmp_path, {identity.CELL: ["n1", "n2", "n3"]})
-    assert config_at_start(config, "n1", tmp_path).cell == config.cell
+    identity.update(tmp_path, {identity.CELL: ["n2"]})
+    assert config_at_start(config, "n1", tmp_path).cell.replicas == ("n2",)
+    map_file.write(tmp_path, AgentState(founded(config)))
+    assert founding.proposed_cell(admission_of(config, tmp_path), {"n2": None}) == ("n2",)
+
+
+@pytest.mark.parametrize(
+    ("peer", "words"),
+    [
+        (None, "down or have no data: n2"),
+        (About(cell=b"x", state="refetching"), "down or have no data: n2"),
+        (About(), "add [locks] to the cluster file of n2"),
+        (About(cell=b"x", has_cell=True), "being added"),
+    ],
+)
+def test_a_cell_is_added_once_all_nodes_can_start_it(
+    tmp_path: Path, peer: About | None, words: str
+) -> None:
+    admission, ready = admission_of(config := file(locks={}), tmp_path), About(cell=b"x")
+    admission.level.raise_to(NEWEST)
+    assert words in founding.cell_delay(admission, {"n2": peer, "n3": ready})
+    assert founding.proposed_cell(admission, {"n2": peer, "n3": ready}) is None
+    assert founding.proposed_cell(admission, {"n2": ready, "n3": ready}) == config.cell.replicas
 
 
 def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) -> None:
@@ -142,16 +171,8 @@ def test_a_removed_node_stays_out_when_its_name_is_used_again(tmp_path: Path) ->
     map_file.write(tmp_path / "n4", AgentState(map))
     with pytest.raises(IdentityError, match="n4 was removed"):
         config_at_start(config, "n4", tmp_path / "n4")
-    peer = Admission(
-        config,
-        "n1",
-        tmp_path / "n1",
-        Mock(),
-        ServiceSet([StoreService()]),
-        refetch=False,
-        is_new=False,
-        host=SYSTEM,
-    )
+    peer = admission_of(config, tmp_path / "n1")
+    peer.disks.admit({})
     peer.use(map, effective(config, map))
     peer.disks.on_report = Mock()
     peer.disks.use_map({"n4": new})
@@ -183,11 +204,11 @@ def test_all_damage_is_noticed(tmp_path: Path) -> None:
 def test_a_node_does_not_start_without_its_replica_ids_or_its_place(tmp_path: Path) -> None:
     config = file(4)
     config.check_identity(tmp_path, "n4")
-    assert config_at_start(config, "n4", tmp_path) is config
+    assert config_at_start(config, "n4", tmp_path).epoch == 0
     identity.update(tmp_path, {identity.MAPPED: True})
     with pytest.raises(IdentityError, match=r"map\.json: missing"):
         config_at_start(config, "n4", tmp_path)
-    assert config_at_start(config, "n4", tmp_path, refetch=True) is config
+    assert config_at_start(config, "n4", tmp_path, refetch=True).epoch == 0
     map_file.write(tmp_path, AgentState(founded(file())))
     with pytest.raises(IdentityError, match="n4 was removed"):
         config_at_start(config, "n4", tmp_path, refetch=True)

@@ -1,4 +1,4 @@
-"""The `[locks]` table, and when a node votes in the cell that it names."""
+"""The `[locks]` table, and the nodes that it puts the lock service on."""
 
 from __future__ import annotations
 
@@ -7,12 +7,9 @@ from typing import Any
 
 import pytest
 
-from ringleader.errors import ClusterFileError, IdentityError
+from ringleader.errors import ClusterFileError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.datadir import identity
-from ringleader.runtime.datadir.about import About
-from ringleader.services.locks.hosting.membership import LockMembership
 
 
 def table(count: int = 3, **more: Any) -> dict[str, Any]:
@@ -25,9 +22,6 @@ def table(count: int = 3, **more: Any) -> dict[str, Any]:
 def replicas(config: ClusterConfig) -> tuple[str, ...]:
     assert config.cell is not None
     return config.cell.replicas
-
-
-# --- the table ----------------------------------------------------------------------------------
 
 
 def test_the_table_adds_a_cell_and_keeps_the_identity() -> None:
@@ -93,95 +87,3 @@ def test_ports_collide_only_with_the_table() -> None:
     parse_config(table(nodes=nodes))
     with pytest.raises(ClusterFileError, match="n0's locks_port"):
         parse_config(table(nodes=nodes, locks={}))
-
-
-# --- the record of node a -----------------------------------------------------------------------
-
-
-@pytest.fixture
-def directory(tmp_path: Path) -> Path:
-    parse_config(table()).check_identity(tmp_path / "a", "a")
-    return tmp_path / "a"
-
-
-def started(directory: Path, names: str = "abc", *, refetches: int = 0) -> LockMembership:
-    lock_membership = LockMembership(directory, names)
-    lock_membership.incarnation = refetches
-    return lock_membership
-
-
-def test_all_nodes_have_to_agree(directory: Path) -> None:
-    lock_membership = started(directory)
-    same = About(cell=started(directory, "cba").id)
-    other = About(cell=started(directory, "abd").id, has_cell=True)
-    assert lock_membership.obstacles(2, {"b": same, "c": None, "d": About(), "e": other}) == [
-        "c is not connected",
-        "the cluster file of d has no [locks]",
-        "the cluster file of e puts the lock service on other nodes",
-    ]
-    assert "upgrade --finish" in lock_membership.obstacles(1, {"b": same, "c": same})[0]
-    assert lock_membership.obstacles(2, {"b": same, "c": same}) == []
-
-
-def test_one_founder_proves_that_all_agreed(directory: Path) -> None:
-    lock_membership = started(directory)
-    peers = {"b": About(cell=lock_membership.id, has_cell=True), "c": None}
-    lock_membership.observe_peers(peers)
-    assert lock_membership.obstacles(2, peers) == []
-    assert not lock_membership.may_have_voted
-
-
-@pytest.mark.parametrize(("names", "words"), [("abd", "puts it on"), ("", r"has no \[locks\]")])
-def test_a_founded_cell_stays(directory: Path, names: str, words: str) -> None:
-    started(directory, names)
-    started(directory).bootstrap()
-    assert started(directory).is_bootstrapped
-    with pytest.raises(IdentityError, match=words):
-        started(directory, names)
-
-
-def test_no_cell_without_its_record(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def full(*_: object) -> None:
-        raise OSError("no space")
-
-    lock_membership = started(directory)
-    monkeypatch.setattr(identity, "update", full)
-    with pytest.raises(OSError, match="no space"):
-        lock_membership.bootstrap()
-    assert not lock_membership.is_bootstrapped
-
-
-def test_a_cell_that_the_file_does_not_name_is_remembered(directory: Path) -> None:
-    started(directory, "").observe_peers(
-        {"b": About(cell=started(directory).id, has_cell=True), "c": None}
-    )
-    assert started(directory).may_have_voted
-
-
-def test_after_a_refetch_only_all_peers_prove_that_there_was_no_cell(directory: Path) -> None:
-    lock_membership = started(directory, "", refetches=1)
-    lock_membership.observe_peers({"b": About(), "c": None})
-    assert started(directory, refetches=1).may_have_voted
-    lock_membership.observe_peers({"b": None, "c": About()})
-    assert not started(directory, refetches=1).may_have_voted
-    assert started(directory, refetches=2).may_have_voted, "it may be an old backup"
-
-
-@pytest.mark.parametrize("is_older", [False, True])
-def test_a_cell_that_may_be_new_is_not_fetched_in_haste(directory: Path, is_older: bool) -> None:
-    lock_membership = started(directory, refetches=1)
-    lock_membership.observe_peers({"b": About(cell=lock_membership.id), "c": None})
-    peers = {"b": About(cell=lock_membership.id, has_cell=True), "c": None}
-    lock_membership.observe_peers(peers)
-    assert lock_membership.obstacles(2, peers) == ["c is not connected"]
-    peers["c"] = About(cell=lock_membership.id, has_cell=is_older)
-    lock_membership.observe_peers(peers)
-    assert lock_membership.obstacles(2, peers) == []
-    assert lock_membership.may_have_voted == is_older
-
-
-def test_the_only_replica_does_not_begin_again(directory: Path) -> None:
-    lock_membership = started(directory, "a", refetches=1)
-    peers = {"b": About(cell=lock_membership.id, has_cell=True)}
-    lock_membership.observe_peers(peers)
-    assert "from a backup" in lock_membership.obstacles(2, peers)[0]

@@ -14,7 +14,7 @@ from ringleader.services.store.catalog import DatabaseCatalog
 class Node:
     def __init__(self, active=DATABASES, made_at=DATABASES):
         self.opened, self.asked, self.heard, self.now_s = set(), [], [], 0.0
-        self.level = Level(active, made_at)
+        self.level = Level(active, made_at, is_known=active > FIRST or made_at == FIRST)
         runtime = Mock(level=self.level, ask_coordinator=self.ask)
         runtime.router.shard_of_database, runtime.clock.now_s = self.opened, lambda: self.now_s
         self.soon = []

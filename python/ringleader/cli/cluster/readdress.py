@@ -109,7 +109,7 @@ def readdress(words: Sequence[str], directory: Path, as_json: bool) -> None:
 def _parsed(words: Sequence[str]) -> _Given:
     """Parse the command's arguments into the new host and ports of each node that they name."""
     from ringleader.cli.cluster import settings
-    from ringleader.runtime.membership.map.effective import ADDRESS
+    from ringleader.runtime.membership.map.cluster_map import ADDRESS
 
     keys = [key.replace("_", "-") for key in ADDRESS]
     lists: dict[str, list[str]] = {}

@@ -164,7 +164,6 @@ def _check(spec: NodeSpec, *, is_reload: bool) -> tuple[list[str], str]:
     from ringleader.runtime.monitor import certificates
     from ringleader.runtime.net.tls import TlsContexts
     from ringleader.runtime.users import Users
-    from ringleader.services.locks.hosting.membership import LockMembership
 
     written, name, data, memory = spec.config, spec.name, spec.directory, read_limits().memory_bytes
     if spec.variables:
@@ -174,12 +173,11 @@ def _check(spec: NodeSpec, *, is_reload: bool) -> tuple[list[str], str]:
     node, found = config.node(name), certificates.require_certificate(config, name)
     TlsContexts.of(config.tls)
     ignored = []
-    if check.check_directory(config, name, data, is_refetch=spec.refetch):
-        LockMembership.of(written, data)
-        if why := reload.foreseen_refusal(config, data):
-            if is_reload:
-                raise ClusterFileError(f"{name} would not reload: {why}")
-            ignored.append(f"a reload would change nothing: {why}")
+    has_data = check.check_directory(config, name, data, is_refetch=spec.refetch)
+    if has_data and (why := reload.foreseen_refusal(config, data)):
+        if is_reload:
+            raise ClusterFileError(f"{name} would not reload: {why}")
+        ignored.append(f"a reload would change nothing: {why}")
     if last := effective.stored_map(data, refetch=spec.refetch):
         users = Users()
         users.use_files(config)

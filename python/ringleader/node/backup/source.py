@@ -191,7 +191,7 @@ class BackupService(Worker, ClusterListener):
         """Describe the current state of a replica, and its cluster."""
         machine: Any = replica.machine
         cluster = self.runtime.config.identity().cluster_id
-        has_cell = int(self._locks.lock_membership.is_bootstrapped)
+        has_cell = int(self.runtime.config.cell is not None)
         index = replica.applied_index
         generation = 0 if replica.number == CELL_GROUP else machine.generation
         return [cluster, self._restored, has_cell, index, machine.count, generation]

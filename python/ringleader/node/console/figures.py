@@ -37,9 +37,9 @@ def round_trips(
     return [{"from": dcs[0], "to": dcs[1], "ms": median(ms)} for dcs, ms in times.items()]
 
 
-def policy(map: ClusterMap | None, group: int) -> dict[str, Any] | None:
+def policy(map: ClusterMap, group: int) -> dict[str, Any] | None:
     """Return how many replicas a group should have, and the datacenters that should lead it."""
-    if map is None or group not in map.groups:
+    if not map.epoch or group not in map.groups:
         return None
     return {"replicas": map.replicas_of(group), "leaders": map.leaders_of(group)}
 

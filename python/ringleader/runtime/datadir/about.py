@@ -28,12 +28,11 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         state: the sender's admission state: "new", "member", "lost" or "refetching".
         refetched: whether the sender's directory was rebuilt by --refetch.
         your_disk: the disk id that the sender has recorded for the receiver's name, or b"".
-        new_together: whether both nodes had empty directories when that id was recorded.
+        new_together: is sent only by releases up to 0.4.0, and is ignored.
         initial_disks: the disk ids of the members with which the sender bootstrapped the cluster,
             or is ready to.
-        cell: a hash of the lock service's nodes in the sender's cluster file, or b""
-            (`services.locks.hosting.membership`).
-        has_cell: whether the sender has recorded those nodes durably.
+        cell: a hash of the lock service's nodes in the sender's cluster file, or b"".
+        has_cell: whether the sender's cluster map has a lock service.
         no_room: whether the sender's disk is nearly full, or has failed.
         ahead_ms: how far the sender's system clock is ahead of the cluster's time; None if that is
             unknown (`runtime.base.clock`).

@@ -1,12 +1,13 @@
 """Recognises nodes that lost their disk: such a node has forgotten its votes, and must not vote.
 
-The directory of each node has a random *disk id*, which the node sends in its HELLO. Each peer
+The directory of each node has a random *disk id*, which the node sends in its HELLO. Each member
 records the first id that it sees for each name, durably, before it accepts a message from that
 node. If a node's disk was lost, replaced or not mounted, the node has an unexpected id, and its
 peers tell it so. A node is in one of these *admission states*:
 
     new          Its directory was empty at the first start. It neither votes nor leads, and waits
-                 until its peers confirm that its name never held data.
+                 until its peers confirm that its name never held data. It records no disk, so any
+                 directory may be replaced while all nodes are new.
     member       It votes and leads normally.
     lost         A peer recorded another disk for its name, or its log is damaged. It runs no
                  replica, and begins to refetch as soon as the other replicas can do without it.
@@ -16,9 +17,8 @@ A peer confirms a new node by reporting that it recorded this disk as the first 
 peer cannot confirm if its own records are incomplete: if its directory is older than disk ids, or
 was rebuilt by a refetch. A new node may vote in one of these cases:
 
-  - All initial members have met each other with empty directories. Each then lists the same disks
-    in its HELLO, and this bootstraps the cluster. None of them can ever record another disk as the
-    first one of a name.
+  - All initial members have met each other with empty directories, and each lists the same disks
+    in its HELLO. So all of them were new at one moment, and no earlier cluster has a member left.
   - A member lists this node's disk among those with which the cluster was bootstrapped.
   - In each of its groups, more than half of the other replicas are members and confirm it. Any two
     such sets overlap, so they cannot confirm two disks of one name.
@@ -123,10 +123,11 @@ class Disks:
         #: Identifies the restore that the cluster began with; b"" if it began empty.
         self.restored = bytes.fromhex(fields.get(identity.RESTORED, ""))
         self._state: str = fields.get(identity.STATE, MEMBER)
+        recorded = {} if self._state == NEW else fields.get(identity.PEERS, {})
         #: The disk recorded for each peer's name.
-        self.seen = {peer: bytes.fromhex(id) for peer, id in fields.get(identity.PEERS, {}).items()}
-        #: Peers that were new at the same time as this node.
-        self._together = set(fields.get(identity.NEW_TOGETHER, ()))
+        self.seen = {peer: bytes.fromhex(id) for peer, id in recorded.items()}
+        #: While this node is new: what each peer has said in its last HELLO.
+        self._met: dict[str, About] = {}
         #: The disk ids with which this node bootstrapped the cluster, including its own.
         self._initial_disks = tuple(
             bytes.fromhex(id) for id in fields.get(identity.INITIAL_DISKS, ())
@@ -183,7 +184,10 @@ class Disks:
             return OF_ANOTHER_CLUSTER
         disk = about.disk or UNKNOWN
         is_voting = about.state not in (NEW, LOST)
-        self._see(peer, disk, about, is_voting)
+        if self.state == NEW:
+            self._met[peer] = about
+        else:
+            self._see(peer, about)
         report = self._reports.pop(peer, None)
         if report is not None and report.disk != disk:
             report = None
@@ -233,39 +237,26 @@ class Disks:
             return peer not in self.unrelated
         return any(peer in replicas for replicas in self.groups)
 
-    def _see(self, peer: str, disk: bytes, about: About, is_voting: bool) -> None:
+    def _see(self, peer: str, about: About) -> None:
         """Durably record the id of a peer's data directory, or note that it has changed."""
-        known = self.seen.get(peer)
+        known, disk = self.seen.get(peer), about.disk or UNKNOWN
+        is_voting = about.state not in (NEW, LOST)
         self.mismatched.discard(peer)
-        if disk == UNKNOWN and known is not None:
-            return  # the peer runs a release without disk ids for a while
+        if disk == known or (disk == UNKNOWN and known is not None):
+            return  # the peer may run a release without disk ids for a while
         is_free = known is None or (known == UNKNOWN and is_voting)
-        if known != disk and not is_free and (peer in self.pinned or not about.refetched):
+        if not is_free and (peer in self.pinned or not about.refetched):
             self.mismatched.add(peer)
             if is_voting and not self._shares(peer):
                 # They share no shard, so accept the new disk. Report it until the next start.
-                self._record({**self.seen, peer: disk}, self._together)
-            return
-        if known is None and not is_voting and not (about.state == NEW and self.has_all_records):
-            return  # this node cannot tell whether that name is new
-        together = set(self._together)
-        if known != disk:
-            together.discard(peer)
-        if about.state == NEW and self.state == NEW:
-            together.add(peer)
-        seen = {**self.seen, peer: disk}
-        if seen != self.seen or together != self._together:
-            self._record(seen, together)
-            self.seen, self._together = seen, together
+                self._record({**self.seen, peer: disk})
+        elif known is not None or is_voting or (about.state == NEW and self.has_all_records):
+            self._record({**self.seen, peer: disk})
+            self.seen[peer] = disk
 
-    def _record(self, seen: Mapping[str, bytes], together: set[str]) -> None:
-        """Write the ids of the peers' data directories to `identity.json`.
-
-        `together` names the peers whose directories were empty at the same time as this node's.
-        """
-        peers = {name: id.hex() for name, id in seen.items()}
-        changes = {identity.PEERS: peers, identity.NEW_TOGETHER: sorted(together) or None}
-        identity.update(self.directory, changes)
+    def _record(self, seen: Mapping[str, bytes]) -> None:
+        """Write the ids of the peers' data directories to `identity.json`."""
+        identity.update(self.directory, {identity.PEERS: {n: id.hex() for n, id in seen.items()}})
 
     # --- reports of this node ---------------------------------------------------------------------
 
@@ -276,7 +267,6 @@ class Disks:
             "state": self.state,
             "refetched": self.refetch.incarnation > 0,
             "your_disk": self.seen.get(peer, b""),
-            "new_together": peer in self._together,
             "initial_disks": self.initial_disks,
         }
 
@@ -287,9 +277,15 @@ class Disks:
         A new node lists those with which it would, once it has met all initial members. The result
         is () if the node joined later, or rebuilt its data from peers.
         """
-        if self.state == NEW and self._together.issuperset(self._other_nodes):
-            return (self.id, *(self.seen[name] for name in self._other_nodes if name in self.seen))
+        if self.state == NEW and len(new := self._new_disks) == len(self.nodes):
+            return new
         return () if self.refetch.incarnation else self._initial_disks
+
+    @property
+    def _new_disks(self) -> tuple[bytes, ...]:
+        """The disks of this new node, and of the initial members that it has last met as new."""
+        met = (self._met.get(name) for name in self._other_nodes)
+        return (self.id, *(it.disk for it in met if it and it.state == NEW))
 
     @property
     def _other_nodes(self) -> list[str]:
@@ -322,10 +318,10 @@ class Disks:
                 return [f"{name} has not been reached yet"]
             if about is None or about.state in (LOST, REFETCHING):
                 away.append(name)
-            elif report is None or report.your_disk != self.id:
-                silent.add(name)
+            elif about.state == NEW:
+                new.add(name)
             else:
-                (new if about.state == NEW else members).add(name)
+                (members if report and report.your_disk == self.id else silent).add(name)
 
         def suffice(replicas: Sequence[str]) -> bool:
             if self.is_new:
@@ -389,6 +385,8 @@ class Disks:
     def admit(self, peers: Mapping[str, About | None]) -> None:
         """Record durably that this node is a voting member, and with which disks it bootstrapped.
 
+        A new node also records the disks of the peers that it has met.
+
         Raises:
             IdentityError, OSError: this could not be made durable; nothing has changed.
         """
@@ -397,14 +395,16 @@ class Disks:
         initial = self._bootstrapped_with(peers) if self._state == NEW else ()
         is_first = not any(it and it.state == MEMBER for it in peers.values())
         if is_first and not initial and (self.is_new or self.restored):
-            initial = (
-                self.id,
-                *(self.seen[name] for name in sorted(self._together & {*self.seen})),
-            )
+            initial = self._new_disks
+        seen = self.seen
+        if self._state == NEW:
+            seen = {name: it.disk or UNKNOWN for name, it in self._met.items() if it.state != LOST}
         changes = {
             identity.STATE: None,
             identity.INITIAL_DISKS: [id.hex() for id in initial] or None,
+            identity.PEERS: {name: id.hex() for name, id in seen.items()} or None,
         }
         identity.update(self.directory, changes | {identity.PRIOR_CLUSTER: None})
+        self.seen = seen
         self._state, self.is_resuming = MEMBER, False
         self._initial_disks = initial

@@ -43,9 +43,9 @@ _OLD = "old"
 DISK = "disk"
 STATE = "part"
 PEERS = "peers"
-NEW_TOGETHER = "together"
 INITIAL_DISKS = "founders"
-#: The nodes of the lock service (`services.locks.hosting.membership`).
+#: The nodes of a lock service that began before the first map: by a restore, or in a release
+#: up to 0.4.0.
 CELL = "cell"
 #: Identifies the restore that the cluster began with (`runtime.backup.restore`).
 RESTORED = "restored"
@@ -309,7 +309,8 @@ def level(directory: Path) -> Level:
 
     made_at = fields.get(_MADE_AT, FIRST)
     is_old = made_at == FIRST or _OLD in fields
-    return Level(fields.get(_LEVEL, FIRST), made_at, save, is_old=is_old)
+    is_known = _LEVEL in fields or fields.get(STATE) != NEW
+    return Level(fields.get(_LEVEL, FIRST), made_at, save, is_old=is_old, is_known=is_known)
 
 
 def record_old_cluster(directory: Path) -> None:

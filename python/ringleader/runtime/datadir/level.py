@@ -10,7 +10,7 @@ docs/formats/log.md, "Levels", lists the content of each level. The active level
 rise only while all nodes of the cluster are connected and know the next level. Then it rises
 
   - when the operator runs `ringleader cluster upgrade --finish`, or
-  - automatically in a new cluster: every directory was made by a release that knows the level.
+  - when a new cluster is founded, before any of its nodes votes (`runtime.founding`).
 
 Each node stores the active level in its `identity.json` and sends it in its HELLO. A node that
 receives a higher level makes it durable before it reads anything else on that connection. So the
@@ -62,9 +62,10 @@ class Level:
         made_at: the highest level known to the release that made the directory.
         save: makes a higher level durable; raises if that fails.
         is_old: whether the cluster is known to have been created by a release without levels.
+        is_known: False while a new directory belongs to no cluster. The node then runs no replica.
     """
 
-    __slots__ = ("_save", "active", "is_old", "made_at")
+    __slots__ = ("_save", "active", "is_known", "is_old", "made_at")
 
     def __init__(
         self,
@@ -73,8 +74,10 @@ class Level:
         save: Callable[[int], None] = lambda level: None,
         *,
         is_old: bool = False,
+        is_known: bool = True,
     ) -> None:
         self.active = active
+        self.is_known = is_known
         self.made_at = made_at
         self.is_old = is_old
         self._save = save
@@ -82,9 +85,9 @@ class Level:
     def __repr__(self) -> str:
         return f"Level({self.active})"
 
-    def is_starting_at(self, level: int) -> bool:
-        """Return whether the cluster may be new, and activates `level` once all nodes have met."""
-        return self.active == FIRST and self.made_at >= level and not self.is_old
+    def lacks(self, level: int) -> bool:
+        """Return whether a feature of this level needs `ringleader cluster upgrade --finish`."""
+        return self.is_known and self.active < level
 
     def raise_to(self, to: int) -> bool:
         """Save a higher feature level and make it active. Return False if it is not higher.
@@ -95,7 +98,7 @@ class Level:
         if to <= self.active:
             return False
         self._save(to)
-        self.active = to
+        self.active, self.is_known = to, True
         return True
 
 
@@ -129,10 +132,11 @@ def is_new_cluster(own: Level, peers: Mapping[str, About | None]) -> bool:
     )
 
 
-def bootstrap_level(own: Level, peers: Mapping[str, About | None]) -> int:
-    """Return the feature level (cluster version) that a new cluster activates without an operator.
+def founding_level(own: Level, peers: Mapping[str, About | None]) -> int:
+    """Return the highest level that the releases of all connected nodes know, if all are new.
 
-    That is the highest level known to all the releases that created the nodes' directories. A peer
-    that is not connected counts as the first release.
+    If one of them has been a member, the cluster has its level already, and the result is `FIRST`.
     """
-    return min([own.made_at, *(FIRST if each is None else each.made_at for each in peers.values())])
+    met = [about for about in peers.values() if about]
+    is_new = all(about.state == "new" for about in met)
+    return min([own.made_at, *(about.made_at for about in met)]) if is_new else FIRST

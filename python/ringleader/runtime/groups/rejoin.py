@@ -1,4 +1,4 @@
-"""A node that lost its log rejoins its shards: `ringleader serve --refetch`.
+"""A node that lost its log rejoins its shards, in a cluster that has no map to plan moves with.
 
 A replica without its log has forgotten its votes and the entries that it acknowledged. If it went
 on voting, acknowledged writes could be lost. So it leaves each of its groups and joins again:
@@ -27,8 +27,8 @@ could answer from an old configuration.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final
 
 from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
@@ -41,6 +41,7 @@ from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
 if TYPE_CHECKING:
     from ringleader.runtime.groups.replica import Replica
+    from ringleader.runtime.peers.peers import Peers
 
 #: The requests to a leader: remove the sender from the request's shard, or add it again.
 LEAVE: Final = b"MEMBER.LEAVE"
@@ -176,18 +177,30 @@ def describe(
     return f"it waits for the other replicas of {' and '.join(groups)} ({why})"
 
 
-class Rejoin(Protocol):
-    """Brings one replica that lost its log back into its group, step by step."""
+def begin(
+    group: ShardLayout,
+    peers: Peers,
+    start: Callable[[int, Sequence[str]], Replica],
+    on_joined: Callable[[int], None],
+    *,
+    has_log: bool,
+) -> QuorumRejoin | TwoReplicaRejoin:
+    """Begin to bring this node's lost replica back into a group. Call `step` every `PERIOD_S`.
 
-    number: int
-    is_done: bool
-
-    def step(self) -> None:
-        """Take the next step to bring a replica that lost its log back into its group.
-
-        Call this every `PERIOD_S`.
-        """
-        ...
+    Args:
+        start: starts the replica of a group with these initial members.
+        has_log: whether an earlier process has started the new replica already.
+    """
+    number, others = group.number, [name for name in group.replicas if name != peers.name]
+    members = group.replicas if len(others) == 1 else ()
+    replica, empty = start(number, members) if has_log else None, lambda n: start(n, members)
+    if members:
+        (other,) = others
+        return TwoReplicaRejoin(
+            number, replica, other, peers.call, peers.has_data, empty, on_joined
+        )
+    action = JOIN if has_log else LEAVE
+    return QuorumRejoin(number, action, others, peers.call, peers.connected, empty, on_joined)
 
 
 class QuorumRejoin:
@@ -213,7 +226,7 @@ class QuorumRejoin:
         others: Iterable[str],
         call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
         connected: Callable[[str], bool],
-        on_left: Callable[[int], None],
+        on_left: Callable[[int], object],
         on_joined: Callable[[int], None],
     ) -> None:
         self.number = number

@@ -25,8 +25,8 @@ from ringleader.runtime.lifecycle import name_wait
 from ringleader.runtime.lifecycle.refetch_wait import RefetchWaiter
 from ringleader.runtime.membership import agent
 from ringleader.runtime.membership.map import relocation
-from ringleader.runtime.membership.map.cluster_map import ClusterMap
-from ringleader.runtime.membership.map.effective import ADDRESS, config_at_start, stored_map
+from ringleader.runtime.membership.map.cluster_map import ADDRESS, ClusterMap
+from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.monitor.logs import Logger
 from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import Service

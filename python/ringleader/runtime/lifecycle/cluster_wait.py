@@ -66,7 +66,7 @@ class ClusterWait:
         self._name, self._directory, self._own = env.name, env.directory, config.node(env.name)
         self._others = [peer for peer in env.peers if peer.name != env.name]
         self._context = tls.peer_dial(config.tls)
-        self._server = RpcServer(discovery.PURPOSE, discovery.handler(self._reply))
+        self._server = RpcServer(discovery.PURPOSE, discovery.handler(self._reply), host)
         self._was_removed = (env.directory / identity.FILE_NAME).exists()
         #: Whether this node knows of a running cluster, and so must not create another one.
         self._knows_cluster = self._was_removed or (env.directory / joining.FILE_NAME).exists()
@@ -139,7 +139,9 @@ class ClusterWait:
 
     async def _round(self) -> str:
         """Ask all peers once, and apply the rules. Return why the node must wait, or ""."""
-        asked = (discovery.ask(peer, self._name, self._context) for peer in self._others)
+        asked = (
+            discovery.ask(peer, self._name, self._context, self._host) for peer in self._others
+        )
         replies = dict(zip(self._others, await asyncio.gather(*asked), strict=True))
         answers = {peer: it for peer, it in replies.items() if isinstance(it, DiscoveryReply)}
         for peer, answer in answers.items():

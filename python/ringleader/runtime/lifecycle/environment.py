@@ -31,7 +31,8 @@ from ringleader.runtime.config.parse import read_toml
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership import discovery, joining
 from ringleader.runtime.membership.discovery import BootstrapRecord
-from ringleader.runtime.membership.map.effective import ADDRESS, config_at_start, stored_map
+from ringleader.runtime.membership.map.cluster_map import ADDRESS
+from ringleader.runtime.membership.map.effective import config_at_start, stored_map
 from ringleader.runtime.monitor import certificates
 from ringleader.runtime.peers.secret_files import tls_in
 from ringleader.storage.directory import locked

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import msgspec
 
-from ringleader.runtime import refetch_check
+from ringleader.runtime import founding, refetch_check
 from ringleader.runtime.admission import QUIET_WAIT_S, has_other_copies, unfetchable_group
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
@@ -64,13 +64,9 @@ class RefetchWaiter:
         self.metrics = Metrics(self.status, self._services.metrics)
         self._services.check_groups(config)
         config.check_identity(directory, name, host.random_bytes)
-        self._services.open(written, name, directory)
         self._map = map = stored_map(directory, refetch=True)
-        self.groups = [
-            group
-            for group in config.groups_of(name)
-            if has_other_copies(group) and (map or self._services.is_bootstrapped(group.number))
-        ]
+        self.groups = [group for group in config.groups_of(name) if has_other_copies(group)]
+        self._with_cell = config if map else written
         self.has_log = refetch_check.has_log(directory)
         #: Whether the node has decided on this refetch by itself.
         self.is_automatic = False
@@ -87,7 +83,7 @@ class RefetchWaiter:
             on_peer=self._on_peer,
             level=identity.level(directory),
             credentials=Credentials.of(config, directory, refetches=True),
-            more_about=lambda: self._services.hello() | _WITHOUT_DATA,
+            more_about=lambda: founding.about(written, config) | _WITHOUT_DATA,
             dials_back=True,
             server_ssl=tls.peer_port(config.tls),
             client_ssl=tls.peer_dial(config.tls),
@@ -148,8 +144,10 @@ class RefetchWaiter:
     def status(self) -> LocalNodeStatus:
         """Return the status of a node that waits to rebuild its data: not ready, no shards."""
         own, waiting = self.own, self.waiting or "it is about to fetch its shards"
-        reserved = self._services.reserved_group
-        status = reserved.waiting_status(own) if reserved else LocalNodeStatus()
+        reserved = self._services.reserved_owner
+        status = (
+            reserved.waiting_status(self._with_cell, own.name) if reserved else LocalNodeStatus()
+        )
         status |= waiting_status(self.config, own.name, self.started_s, waiting)
         peers = {peer["name"]: peer for peer in self.peers.status()}
         return status | LocalNodeStatus(level=self.peers.level.active, peers=peers)

@@ -303,7 +303,7 @@ class Runner:
 
     async def _raise_replicas(self, runtime: Runtime) -> None:
         """Have a new node ask for a replica, if the cluster has too few."""
-        while self.replicas and (map := runtime.agent_host.agent.map) is not None:
+        while self.replicas and (map := runtime.agent_host.agent.map).epoch:
             wanted = min(self.replicas, len(goal.eligible_nodes(map)))
             if not isinstance(map.policy.replicas, int) or map.policy.replicas >= wanted:
                 break
@@ -329,7 +329,7 @@ async def _keep_place(runtime: Runtime, wanted: Mapping[str, Any]) -> None:
         if not (changes := {k: it for k, it in wanted.items() if getattr(own, k) != it}):
             return
         pause_s = _PLACE_AGAIN_S
-        if runtime.agent_host.agent.map is not None:
+        if runtime.config.epoch:
             reply = await asyncio.wrap_future(submit(runtime, SetNode(runtime.name, **changes)))
             if reply.outcome == "refused":
                 variables = ", ".join(f"RINGLEADER_{key.upper()}" for key in changes)

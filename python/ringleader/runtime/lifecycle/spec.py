@@ -10,7 +10,7 @@ from typing import Any
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.lifecycle.environment import CHANGEABLE, EnvironmentNode
 from ringleader.runtime.lifecycle.joining import Join
-from ringleader.runtime.membership.map.effective import PLACE
+from ringleader.runtime.membership.map.cluster_map import PLACE
 
 
 @dataclass(frozen=True)

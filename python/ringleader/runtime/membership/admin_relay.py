@@ -151,7 +151,7 @@ class AdminRelay:
             respond(reply)
             return
         map, liveness, envelope = self._gossip.map, self._liveness, _decoded(call.request, respond)
-        if not (map and envelope and isinstance(envelope.request, Recover)):
+        if not (map.epoch and envelope and isinstance(envelope.request, Recover)):
             return
         observed = dataclasses.replace(liveness.observed(map), has_coordinator=False)
         if (
@@ -214,8 +214,8 @@ class AdminRelay:
         if waiting.request is None:
             self._statuses.append((report.status(map, self._liveness), waiting.respond))
             return
-        why = "no coordinator has answered" if map else "the cluster has no map yet"
-        if map and (down := self._liveness.down(map)):
+        why = "no coordinator has answered" if map.epoch else "the cluster has no map yet"
+        if map.epoch and (down := self._liveness.down(map)):
             why += f" (down: {', '.join(sorted(down))})"
             observed = self._liveness.observed(map)
             can_recover = map.head.level >= level.RECOVERY

@@ -21,7 +21,6 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from ringleader.consensus.driver import Driver
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.membership import report
 from ringleader.runtime.membership.admin_relay import AdminRelay
@@ -58,6 +57,7 @@ class Agent:
 
     Args:
         saved: the state that was last passed to `host.save`.
+        map: the map of that state, or else the draft.
         boot: a random number below 2**63 that identifies this run of the process.
         election_s: the election timeout of the groups.
         version: the version of this release, for the status.
@@ -71,6 +71,7 @@ class Agent:
         self,
         host: AgentEnvironment,
         saved: AgentState,
+        map: ClusterMap,
         *,
         boot: int,
         election_s: float,
@@ -82,8 +83,8 @@ class Agent:
         self.host = host
         #: The expected round trips between datacenters in ms, if the node knows them.
         self.round_trips: Mapping[frozenset[str], float] = {}
-        self.gossip = MapGossip(saved.map, self._send, self._use)
-        self.replicas = LocalReplicas(host, saved, boot, self._send, self._note_change)
+        self.gossip = MapGossip(map, self._send, self._use)
+        self.replicas = LocalReplicas(host, saved, map, boot, self._send, self._note_change)
         self.executor = MoveExecutor(host, self.replicas.drivers, self._send, election_s)
         self.liveness = NodeLiveness(host, REPORTS_MISSED * REPORT_PERIOD_S)
         self.splitter = make_splitter(self.replicas, self.liveness.up, self._report)
@@ -94,7 +95,6 @@ class Agent:
         self._setup = setup
         self._node_state = node_state
         self._inspector = Inspector(host.name)
-        self._initial_map: ClusterMap | None = None
         self._sequence = self._users_epoch = 0
         self._has_changed = True
         self._report_due_s = 0.0
@@ -102,22 +102,15 @@ class Agent:
         self._inbox: deque[messages.Message] = deque()
 
     @property
-    def map(self) -> ClusterMap | None:
-        """Return the newest cluster map that this node knows, or None if it has none yet."""
+    def map(self) -> ClusterMap:
+        """Return the newest cluster map that this node knows. At epoch 0, that is its draft."""
         return self.gossip.map
 
     def start(self) -> None:
         """Apply the saved cluster map, and start the replicas that are on this node's disk."""
-        if self.map:
+        if self.map.epoch:
             self._use(self.map)
         self.replicas.start()
-
-    def bootstrap(self, initial_map: ClusterMap) -> None:
-        """Set the cluster map that this node proposes as the first, if it comes to lead its group.
-
-        The proposal of the first leader of the cluster map's consensus group wins.
-        """
-        self._initial_map = initial_map
 
     def adopt(self, map: ClusterMap) -> None:
         """Switch to a committed cluster map if it is newer than this node's.
@@ -133,13 +126,14 @@ class Agent:
         It adopts the newest cluster map, advances shard splits, and reports this node's status to
         its peers. If the node leads the cluster map's group, it also drives the replica moves.
         """
+        self.replicas.elect_first_leaders()
         self._follow_map_group()
         if self.splitter:
             self.splitter.tick()
         if self.must_report:
             self._report()
         if self.coordinator:
-            self.coordinator.tick(self._initial_map)
+            self.coordinator.tick()
         self.work()
 
     @property
@@ -207,13 +201,10 @@ class Agent:
         own = (self.coordinator.progress, self.coordinator.postponed) if self.coordinator else ()
         return finish(report.status(self.map, self.liveness, *own))
 
-    def replica_states(self, drivers: Mapping[int, Driver]) -> ReplicaStates:
-        """Return the health of the given replicas of this node, and which replicas are missing.
-
-        The caller passes the replicas' consensus drivers, because this object manages no replicas
-        until there is a cluster map.
-        """
-        return self._inspector.look(drivers, self.map, self.replicas.lost(), self.host.now_s())
+    def replica_states(self) -> ReplicaStates:
+        """Return the health of this node's replicas, and which replicas are missing."""
+        replicas = self.replicas
+        return self._inspector.look(replicas.drivers, self.map, replicas.lost(), self.host.now_s())
 
     def _send(self, node: str, message: messages.Message) -> None:
         """Send a membership message to a node, which may be this one."""
@@ -242,7 +233,7 @@ class Agent:
                 self.replicas.create(message)
             case messages.MoveOrder() | messages.RemovalQuery() if self._is_opening(message.group):
                 pass  # the local replica may belong to a start that was given up
-            case messages.MoveOrder() if self.map:
+            case messages.MoveOrder() if self.map.epoch:
                 self.executor.execute_order(node, message, self.map)
             case messages.RemovalQuery():
                 self.executor.confirm_removal(node, message)
@@ -273,7 +264,7 @@ class Agent:
 
     def _is_opening(self, number: int) -> bool:
         """Return whether a group holds a database that is not open, as far as this node knows."""
-        group = self.map.groups.get(number) if self.map else None
+        group = self.map.groups.get(number)
         return group is not None and group.is_opening
 
     def _follow_map_group(self) -> None:
@@ -301,7 +292,7 @@ class Agent:
 
     def _publish(self, map: ClusterMap) -> None:
         """Adopt a cluster map that this node has just committed, and push it to the other nodes."""
-        old = self.map or map
+        old = self.map
         since = self.gossip.epoch
         if map.epoch < since:
             return  # this deposed coordinator already has a map from its successor
@@ -341,7 +332,7 @@ class Agent:
         host, replicas, map = self.host, self.replicas, self.map
         self._has_changed = False
         self._report_due_s = host.now_s() + REPORT_PERIOD_S
-        if map is None:
+        if not map.epoch:
             return
         state = self._node_state()
         self.executor.disk_hangs = bool(state.disk_hangs)
@@ -368,7 +359,7 @@ class Agent:
             self.splitter.child_status() if self.splitter else {},
             self._setup,
             self.splitter.prepared if self.splitter else None,
-            state=replace(state, replicas=self.replica_states(drivers)),
+            state=replace(state, replicas=self.replica_states()),
             saved=replicas.saved.map.epoch if replicas.saved.map else 0,
             memory={n: host.memory(n) for n in drivers if n != MAP_GROUP and leads(drivers[n])},
             positions=replicas.positions() if is_hurt else None,

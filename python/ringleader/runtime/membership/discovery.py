@@ -22,6 +22,7 @@ from ringleader.errors import FormatError, IdentityError, RefusedError, Unreacha
 from ringleader.limits import PEER_HANDSHAKE_SECONDS
 from ringleader.runtime.config.environment import Peer
 from ringleader.runtime.datadir import checksummed, identity
+from ringleader.runtime.host import Host
 from ringleader.runtime.membership.joining import decoded
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.peers.rpc import RpcHandler, rpc_call
@@ -79,9 +80,9 @@ class DiscoveryReply(Struct, frozen=True, omit_defaults=True):
     wait_reason: Annotated[str, Meta(max_length=512)] = ""
 
 
-def reply_from_map(map: ClusterMap | None, base: DiscoveryReply, asker: str) -> DiscoveryReply:
+def reply_from_map(map: ClusterMap, base: DiscoveryReply, asker: str) -> DiscoveryReply:
     """Add to a running node's answer what its cluster map says about the asking node."""
-    if map is None:
+    if not map.epoch:
         return base
     invitation = map.invitations.get(asker)
     return msgspec.structs.replace(
@@ -102,11 +103,15 @@ def handler(answer: Callable[[str], DiscoveryReply]) -> RpcHandler:
     )
 
 
-async def ask(peer: Peer, name: str, context: ssl.SSLContext | None) -> DiscoveryReply | str:
+async def ask(
+    peer: Peer, name: str, context: ssl.SSLContext | None, host: Host
+) -> DiscoveryReply | str:
     """Ask a peer on behalf of the node `name`. Return its answer, or why there is none."""
     address, request = (peer.host, peer.port), msgspec.msgpack.encode(name)
     try:
-        reply = await rpc_call(address, context, PURPOSE, _KEY, request, PEER_HANDSHAKE_SECONDS)
+        reply = await rpc_call(
+            address, context, PURPOSE, _KEY, request, PEER_HANDSHAKE_SECONDS, host=host
+        )
         found = decoded(reply, DiscoveryReply)
     except RefusedError as error:
         return f"{error}: check that both nodes have the same RINGLEADER_SECRET"

@@ -55,7 +55,7 @@ class Inspector:
     def look(
         self,
         drivers: Mapping[int, Driver],
-        map: ClusterMap | None,
+        map: ClusterMap,
         lost: Iterable[int],
         now_s: float,
     ) -> ReplicaStates:
@@ -63,17 +63,16 @@ class Inspector:
 
         `lost` names the groups of which this node should have a replica, but has none.
         """
-        groups = map.groups if map else {}
         found = ReplicaStates({n: Fault(state.MISSING) for n in lost if n not in drivers})
         before, self._led = self._led, {}
         for number, driver in drivers.items():
             core: Any = driver.core
-            group = groups.get(number)
+            group = map.groups.get(number)
             fault = _fault(driver)
             if group and group.move and core.id not in (each.member for each in group.replicas):
                 # This counts only if the node's old replica is lost, and this one replaces it.
                 fault = fault or Fault(state.MISSING, "a new copy is on its way")
-            if fault and (map is None or self._counts(fault, core, group)):
+            if fault and (not map.epoch or self._counts(fault, core, group)):
                 found.faults[number] = fault
             if driver.failed is not None or core.leader != core.id:
                 continue

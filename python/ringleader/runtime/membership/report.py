@@ -281,7 +281,7 @@ def _databases(
 
 
 def status(
-    map: ClusterMap | None,
+    map: ClusterMap,
     liveness: NodeLiveness,
     progress: MoveProgress | None = None,
     postponed: Container[int] = (),
@@ -291,7 +291,7 @@ def status(
     `progress` tracks the running replica moves, and `postponed` has the groups whose moves were put
     off. Only the coordinator (the leader of the cluster map's group) knows and passes them.
     """
-    if map is None:
+    if not map.epoch:
         return ClusterStatus(problems=(NO_MAP,), findings=Findings([NO_MAP], [], False))
     up, down, now_s = liveness.up(), liveness.down(map), liveness.host.now_s()
     states = _answers(map, liveness)  # from the same moment as `health`

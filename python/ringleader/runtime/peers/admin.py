@@ -100,8 +100,7 @@ def is_coming(directory: Path) -> bool:
     """
     if is_copy(directory):
         return False
-    saved = identity.level(directory)
-    return saved.active >= level.MAPPED or saved.is_starting_at(level.MAPPED)
+    return not identity.level(directory).lacks(level.MAPPED)
 
 
 def is_copy(directory: Path) -> bool:

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import math
 import ssl
-import time
 from collections.abc import Iterable
+from functools import partial
 from typing import Any, cast
 
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_UNAUTHENTICATED_MAX
-from ringleader.runtime.net.sockets import listen_addresses
+from ringleader.runtime.host import Host
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.reader import FrameReader
@@ -25,8 +25,8 @@ class RpcServer:
     The number of connections, their time and the size of their frames are limited.
     """
 
-    def __init__(self, purpose: str, handler: RpcHandler) -> None:
-        self.purpose, self.handler = purpose, handler
+    def __init__(self, purpose: str, handler: RpcHandler, host: Host) -> None:
+        self.purpose, self.handler, self.host = purpose, handler, host
         #: The open connections, oldest first.
         self.open: dict[_Connection, None] = {}
         #: When a node last began the handshake of peers.
@@ -35,13 +35,9 @@ class RpcServer:
 
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Start to listen. Raises OSError if the port is not available."""
-        self._server = await asyncio.get_running_loop().create_server(
-            lambda: _Connection(self),
-            await listen_addresses(host),
-            port,
-            ssl=context,
-            ssl_handshake_timeout=PEER_HANDSHAKE_SECONDS if context else None,
-        )
+        tls: dict[str, Any] = {"ssl": context, "ssl_handshake_timeout": PEER_HANDSHAKE_SECONDS}
+        accept = partial(_Connection, self)
+        self._server = await self.host.listen(accept, host, port, **(tls if context else {}))
 
     async def stop(self) -> None:
         """Stop listening, and close all connections."""
@@ -52,7 +48,7 @@ class RpcServer:
 
     def was_dialled_within(self, seconds: float) -> bool:
         """Return whether a node has recently taken this one for a peer in its cluster."""
-        return time.monotonic() < self.dialled_s + seconds
+        return self.host.monotonic_s() < self.dialled_s + seconds
 
 
 class _Connection(asyncio.Protocol):
@@ -93,7 +89,7 @@ class _Connection(asyncio.Protocol):
             self._call = RpcCall(cast("Link[Any]", self), value, server.handler, key)
         else:
             if kind in (c.HELLO, c.CHALLENGE):
-                server.dialled_s = time.monotonic()
+                server.dialled_s = server.host.monotonic_s()
             raise FormatError("this node belongs to no cluster")
 
     def write(self, frames: Iterable[bytes]) -> None:

@@ -130,16 +130,13 @@ class DatabaseCatalog:
 
     def _check_uses(self) -> None:
         """Answer the callers whose database is open or overdue, and send due requests."""
-        now_s, is_starting = (
-            self._runtime.clock.now_s(),
-            self._runtime.level.is_starting_at(level.DATABASES),
-        )
+        now_s = self._runtime.clock.now_s()
         for number, use in list(self._uses.items()):
             self._runtime.note_work()  # an idle node would forward the request late
             self._runtime.wake()
             if number in self._runtime.router.shard_of_database:
                 self._end(number, "")
-            elif self._runtime.level.active < level.DATABASES and not is_starting:
+            elif self._runtime.level.lacks(level.DATABASES):
                 self._end(
                     number,
                     f"database {number} needs feature level {level.DATABASES}: upgrade all nodes, "
@@ -155,7 +152,7 @@ class DatabaseCatalog:
             done(f"database {number} was not open after {DATABASE_OPEN_SECONDS:g} s: {use.why}")
         if not use.callers:
             del self._uses[number]
-        elif self._runtime.level.is_starting_at(level.DATABASES):
+        elif not self._runtime.level.is_known:
             use.why = "a new cluster creates no database until all its nodes have been up together"
         elif use.ask_s is not None and use.ask_s <= now_s:
             use.ask_s, use.why = None, use.why or _SILENT

@@ -154,9 +154,9 @@ def test_select_is_shown_and_checked(talk: Talk) -> None:
 
 
 def test_select_works_while_a_new_cluster_activates_its_level(talk: Talk) -> None:
-    talk.router.level = level.Level(level.FIRST, level.NEWEST)
+    talk.router.level = level.Level(level.FIRST, level.NEWEST, is_known=False)
     assert talk.line("SELECT 1") == OK
-    talk.router.level.is_old = True
+    talk.router.level.is_known = True
     assert isinstance(talk.line("SELECT 1"), Error)
 
 

@@ -51,7 +51,7 @@ def test_the_first_release_is_never_sent_one(line: str) -> None:
 @pytest.mark.parametrize("line", ["RPUSH l a", "PUBLISH c m", "EVAL return 0", "MSETNX a 1 b 2"])
 def test_a_node_that_has_yet_to_learn_the_level_asks_for_a_retry(line: str) -> None:
     talk = Talk()
-    talk.router.level = Level(made_at=NEWEST)
+    talk.router.level = Level(made_at=NEWEST, is_known=False)
     assert talk.line(line).startswith("TRYAGAIN")
-    talk.router.level.is_old = True
+    talk.router.level.is_known = True
     assert talk.line(line).startswith(("ERR", "CROSSSLOT"))

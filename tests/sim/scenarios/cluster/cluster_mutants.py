@@ -20,11 +20,11 @@ from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
 from ringleader.runtime.admission import Admission
-from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.disks import Disks
-from ringleader.runtime.datadir.level import NEWEST
+from ringleader.runtime.datadir.level import FIRST, NEWEST
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.lifecycle.cluster_wait import ClusterWait
 from ringleader.runtime.membership import inspector
 from ringleader.runtime.membership.map import cluster_map, relocation
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap, Move, MoveStep
@@ -61,6 +61,7 @@ from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
+from ringleader.sim.scenarios.cluster.founding import Founding, Upgrade
 from ringleader.sim.scenarios.cluster.links import BrokenLinks
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
@@ -214,11 +215,8 @@ class FirstRelease(ClusterScenario):
 
     def play(self) -> None:
         site, operator = self.site, self.operator
-        site.is_calm = False
+        site.is_calm, site.made_at = False, FIRST
         operator.bootstrap(self.count, 3)
-        for node in site.nodes.values():
-            site.config.check_identity(node.directory, node.id, node.random.randbytes)
-            identity.update(node.directory, {"made_at": None, identity.STATE: None})
         for node in self.random.sample([*site.nodes.values()], 2):
             self.clock.run(self.clock.now_us + 4 * site.election_us)
             node.crash(site.election_us)
@@ -410,6 +408,19 @@ MUTANTS = {
     "lost-replica-returns-before-its-removal": Mutant(
         "5", rejoin.grant, "if name not in membership.members:\n            return DONE",
         "if True:\n            return DONE", "none", FirstRelease),
+    "shards-start-before-the-first-map": Mutant(
+        "20", LocalReplicas._begin, "if is_early or ", "if ", "none", Founding()),
+    "a-new-node-records-disks": Mutant(
+        "10", Disks.record_hello, "if self.state == NEW:\n", "self._see(peer, about)\n"
+        "        if self.state == NEW:\n", "none", Founding()),
+    "discovery-does-without-an-absent-node": Mutant(
+        "12 14 20", ClusterWait._round, "        if absent:\n", "        if False:\n", "none",
+        Founding(is_from_environment=True)),
+    "the-end-of-an-upgrade-forgets-the-replicas": Mutant(
+        "12", LocalReplicas.hold_first, "{**replicas, **self.held}", "{**replicas}", "none",
+        Upgrade(FIRST)),
+    "the-map-stays-at-its-level": Mutant(
+        "12", coordinator.Coordinator._reconcile, "> old.head.level", "< 0", "none", Upgrade(5)),
     "a-broken-link-waits-for-its-timeout": Mutant(
         "21", Detours._is_broken, "back = peer.incoming", "return False", "none", BrokenLinks()),
     "a-switch-sends-nothing-again": Mutant(

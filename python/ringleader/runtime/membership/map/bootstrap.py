@@ -1,14 +1,25 @@
-"""Builds a cluster's first map from its cluster file. No data is converted or moved."""
+"""Builds the *draft*: the cluster map at epoch 0 that follows from a cluster file.
+
+A node runs by its draft until it has a committed map. `runtime.founding` completes the draft to the
+cluster's first map. No data is converted or moved.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.datadir import identity as identity_file
 from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.datadir.level import MAPPED
+from ringleader.runtime.membership.map import restored
 from ringleader.runtime.membership.map.cluster_map import (
+    ADDRESS,
     MAP_GROUP,
+    PLACE,
     ClusterMap,
     GroupDescriptor,
     MapHeader,
@@ -16,7 +27,6 @@ from ringleader.runtime.membership.map.cluster_map import (
     Policy,
     ReplicaDescriptor,
 )
-from ringleader.runtime.membership.map.effective import ADDRESS, PLACE
 
 
 def initial_members(identity: Identity) -> tuple[str, ...]:
@@ -33,9 +43,7 @@ def initial_members(identity: Identity) -> tuple[str, ...]:
 def initial_map(
     config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
 ) -> ClusterMap:
-    """Return the map that this node proposes as the cluster's first, built from the cluster file.
-
-    The map has no lock service yet. A `Describe` request adds that later.
+    """Return the map of the nodes and shards in a cluster file, without a lock service.
 
     Args:
         disks: the disk id of each node, as far as it is known.
@@ -68,3 +76,23 @@ def initial_map(
         .with_nodes(*nodes)
         .with_groups(*groups)
     )
+
+
+def draft(config: ClusterConfig, directory: Path) -> ClusterMap:
+    """Return the map of a cluster file, with the groups that the data directory has beside it.
+
+    Those come from a restore, or from a lock service that an earlier release began without a map.
+    """
+    map = initial_map(config, {}, b"")
+    if not (directory / identity_file.FILE_NAME).exists():
+        return map
+    if names := identity_file.read(directory).get(identity_file.CELL):
+        in_file = config.cell.replicas if config.cell else ()
+        map = with_cell(map, config, in_file if sorted(in_file) == names else tuple(names))
+    return restored.read(directory).added_to(map)
+
+
+def with_cell(map: ClusterMap, config: ClusterConfig, names: tuple[str, ...]) -> ClusterMap:
+    """Return a draft with the lock service on these nodes."""
+    count = config.locks.replicas if config.locks else 0
+    return replace(map, policy=replace(map.policy, cell_replicas=count)).with_reserved_group(names)

@@ -34,6 +34,8 @@ from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 MAP_GROUP: Final = limits.SHARDS_MAX
 #: The fields of `NodeDescriptor` that are ports. These strings are stored and sent.
 PORTS: Final = ("port", "peer_port", "http_port", "locks_port", "second_port")
+ADDRESS: Final = ("host", *PORTS)
+PLACE: Final = ("dc", "zone", "weight")
 
 Count = Annotated[int, Meta(ge=0)]
 Port = Annotated[int, Meta(ge=0, le=65535)]
@@ -402,8 +404,9 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
     Versions share their dicts, so never modify one.
 
     Attributes:
-        epoch: the version number, which is 0 until a first map is committed. The `with_...` methods
-            leave it unchanged, and `changes.changed` increments it.
+        epoch: the version number, which is 0 in the draft that a node has before the first map
+            (`bootstrap`). The `with_...` methods leave it unchanged, and `changes.changed`
+            increments it.
         jobs: the running jobs, and the last few that have ended.
         removed: the disk ids of the most recently removed nodes, by name.
         users: the users that have been created or changed, by name.

@@ -12,7 +12,6 @@ from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 from types import MappingProxyType
-from typing import Final
 
 from ringleader.errors import IdentityError
 from ringleader.limits import SHARDS_MAX
@@ -26,9 +25,10 @@ from ringleader.runtime.config.cluster import (
 from ringleader.runtime.config.layout import Layout, ShardLayout
 from ringleader.runtime.datadir import addresses, identity
 from ringleader.runtime.datadir.identity import Identity
-from ringleader.runtime.membership.map import map_file
+from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import (
-    PORTS,
+    ADDRESS,
+    PLACE,
     ClusterMap,
     GroupDescriptor,
     NodeDescriptor,
@@ -36,26 +36,21 @@ from ringleader.runtime.membership.map.cluster_map import (
 )
 from ringleader.runtime.membership.map.relocation import overridden
 
-ADDRESS: Final = ("host", *PORTS)
-PLACE: Final = ("dc", "zone", "weight")
-
 
 def effective(
     config: ClusterConfig,
     map: ClusterMap,
     initial: Identity | None = None,
-    cell: ShardLayout | None = None,
 ) -> ClusterConfig:
     """Return the configuration with its nodes, shards and policy taken from the cluster map.
 
     Args:
         initial: the identity with which the cluster was bootstrapped. The default is that of
             `config`.
-        cell: the layout of a lock service that has started, but may not be in the map yet.
     """
     in_file = {node.name: node for node in config.nodes}
     shards = tuple([layout_of(group) for group in map.shards])
-    cell = next((layout_of(group) for group in map.reserved_groups), cell)
+    cell = next((layout_of(group) for group in map.reserved_groups), None)
     return replace(
         config,
         nodes=tuple(_node(it, in_file.get(it.name), config.is_local) for it in map.nodes.values()),
@@ -120,14 +115,14 @@ def config_at_start(
 ) -> ClusterConfig:
     """Return the configuration with which a node starts, given the map in its data directory.
 
-    Nothing is written.
+    Without such a map, the draft counts. Nothing is written.
 
     Raises:
         IdentityError: the directory is damaged or belongs to another node, or the node was removed.
     """
     map = stored_map(directory, refetch=refetch and not config.is_local)
     if map is None:
-        return config
+        return config if config.is_local else effective(config, bootstrap.draft(config, directory))
     initial = identity.read_cluster(directory) if config.is_local else config.identity()
     initial.claim(directory, name, is_embedded=config.is_embedded)
     fields = identity.read(directory)
@@ -141,9 +136,7 @@ def config_at_start(
             f"{directory}: {name} was removed from {map.head.name}.  To use this machine again, "
             f"empty the directory, and {remedy}"
         )
-    has_cell = not config.is_local and identity.CELL in fields
-    map = overridden(map, addresses.read(directory).overrides)
-    return effective(config, map, initial, config.cell if has_cell else None)
+    return effective(config, overridden(map, addresses.read(directory).overrides), initial)
 
 
 def differs_from_file(config: ClusterConfig, map: ClusterMap) -> bool:

@@ -34,6 +34,8 @@ class LocalReplica(msgspec.Struct, frozen=True):
 class AgentState(msgspec.Struct, frozen=True):
     """What a node stores for cluster membership: the newest cluster map, and its replicas by group.
 
+    `map` is None until the node has a committed map, because the draft is not stored.
+
     `held` lists the replicas whose logs are on this disk, so code that discards the logs must empty
     `held` first. The node then reports these replicas as lost, and the cluster rebuilds them.
     """
@@ -58,6 +60,12 @@ class AgentEnvironment(Protocol):
 
     def make_admin_key(self) -> bytes:
         """Return a new admin key that nobody can guess."""
+
+    def first_map(self) -> ClusterMap:
+        """Return the map that this node proposes as the cluster's first."""
+
+    def awaits_first_map(self) -> bool:
+        """Return whether only the map group may run until the first map is stored."""
 
     def now_s(self) -> float:
         """Return the seconds of a clock that never goes back."""

@@ -1,13 +1,11 @@
 """Records the groups that a restore has placed by their policies, instead of by the cluster file.
 
 These are the databases, and a reserved group with a placement of its own. Every restored directory
-has the same record, so the first map has these groups whichever node proposes it. Their replicas
-start as soon as their node has a map.
+has the same record, so every node's draft of the first map has these groups.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
 from pathlib import Path
 
 import msgspec
@@ -17,7 +15,6 @@ from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.base.users import User
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, GroupDescriptor, Policy
-from ringleader.runtime.membership.map.interfaces import LocalReplica
 
 
 class RestoredGroups(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -39,14 +36,6 @@ class RestoredGroups(msgspec.Struct, frozen=True, omit_defaults=True):
             if group.number in RESERVED_GROUPS:
                 map = map.with_reserved_group(group.nodes)
         return replace(map, policy=self.policy or map.policy).with_groups(*self.groups)
-
-    def replicas_on(self, node: str, logged: Container[int]) -> dict[int, LocalReplica]:
-        """Return the replicas that were restored on a node, of the groups that its log has."""
-        return {
-            group.number: LocalReplica(own.replica_id, tuple(it.member for it in group.replicas))
-            for group in self.groups
-            if (own := group.on(node)) and group.number in logged
-        }
 
 
 def read(directory: Path) -> RestoredGroups:

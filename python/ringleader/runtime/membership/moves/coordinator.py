@@ -119,11 +119,11 @@ class Coordinator:
             round_trips=self.round_trips,
         )
 
-    def tick(self, initial_map: ClusterMap | None) -> None:
+    def tick(self) -> None:
         """Drive the cluster's replica moves once. The leader of the cluster map's group calls this.
 
         It orders the leader of each moving group to take the next step, and queues an update of the
-        cluster map. If the cluster has no map yet, `initial_map` is proposed as the first.
+        cluster map. If the cluster has no map yet, that update is its first map.
         """
         map = map_of(self.driver)
         self.progress.use(map, self.host.now_s())
@@ -132,7 +132,7 @@ class Coordinator:
             confirm(self.driver, partial(self._send_orders, terms, self._liveness.up()))
         if not self._is_editing:
             self._is_editing = True
-            self.editor.add(partial(self._reconcile, initial_map), self._edited)
+            self.editor.add(self._reconcile, self._edited)
 
     def approve_write_off(self, number: int, lost: ReplicaDescriptor) -> None:
         """Permit the other replicas of a group to form a quorum without one whose data is lost.
@@ -180,13 +180,13 @@ class Coordinator:
                 boot = reports[move.target.node].boot
                 self._send(move.target.node, CreateReplica(number, move.target.replica_id, boot))
 
-    def _reconcile(self, initial_map: ClusterMap | None, old: ClusterMap) -> Steps[ClusterMap]:
+    def _reconcile(self, old: ClusterMap) -> Steps[ClusterMap]:
         """Return the updated cluster map, with the progress of replica moves and shard splits.
 
         The new map also records the start of the replica moves that are due.
         """
         if not old.epoch:
-            return initial_map or old
+            return self.host.first_map()
         map, reports, now_s = old, self._liveness.up(), self.host.now_s()
         if (level := self.host.active_level()) > old.head.level:
             map = replace(map, head=replace(map.head, level=level))

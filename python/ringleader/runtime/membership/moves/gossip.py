@@ -24,9 +24,7 @@ class MapGossip:
     The epoch of `map` never decreases. `on_map` is called with each newer map.
     """
 
-    def __init__(
-        self, start: ClusterMap | None, send: Send, on_map: Callable[[ClusterMap], None]
-    ) -> None:
+    def __init__(self, start: ClusterMap, send: Send, on_map: Callable[[ClusterMap], None]) -> None:
         self.map = start
         self._send = send
         self._on_map = on_map
@@ -36,8 +34,8 @@ class MapGossip:
 
     @property
     def epoch(self) -> int:
-        """Return the epoch (the version number) of the newest known map, or 0 without a map."""
-        return self.map.epoch if self.map else 0
+        """Return the epoch (the version number) of the newest known map, or 0 for the draft."""
+        return self.map.epoch
 
     def adopt(self, new: ClusterMap) -> None:
         """Switch to a committed cluster map if it is newer than the current one.
@@ -48,10 +46,10 @@ class MapGossip:
         old = self.map
         if new.epoch <= self.epoch:
             return
-        head = (old or new).head
+        head = (old if old.epoch else new).head
         if (head.cluster_id, head.admin_key) != (new.head.cluster_id, new.head.admin_key):
             raise FormatError("cluster map: it belongs to another cluster")
-        if old and new.epoch == old.epoch + 1:
+        if old.epoch and new.epoch == old.epoch + 1:
             self._changes.append(cluster_map.encode(difference(old, new)))
         else:
             self._changes.clear()
@@ -73,10 +71,10 @@ class MapGossip:
 
         A map whose secrets were removed is never passed on.
         """
-        if self.map and not admin_key.has_secrets(self.map):
+        if not admin_key.has_secrets(self.map):
             return
         behind = self.epoch - fetch.epoch
-        if self.map and behind > len(self._changes):
+        if behind > len(self._changes):
             self._send(node, MapUpdate(whole=cluster_map.encode(self.map)))
         elif behind > 0:
             self._send(node, MapUpdate(changes=list(self._changes)[-behind:]))
@@ -88,7 +86,7 @@ class MapGossip:
             FormatError: the update is malformed, or belongs to another cluster.
         """
         new = cluster_map.decode(update.whole) if update.whole else self.map
-        if new is not None:
+        if new.epoch:
             for change in update.changes[:CHANGES_KEPT]:
                 new = changed(new, decode_change(change)) or new
             self.adopt(new)

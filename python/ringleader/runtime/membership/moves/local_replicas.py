@@ -17,6 +17,8 @@
    deleted. `planner.opening` has the steps.
 7. After a forced recovery of its group, a replica never runs again. The chosen survivor continues
    its log under a new id, once all remaining nodes have saved that map (`planner.recovery`).
+8. `runtime.founding` names the replicas with which an initial member begins. In a new cluster, only
+   that of the map group runs until the first map is saved.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -47,6 +49,9 @@ from ringleader.runtime.membership.moves.messages import (
     ReplicaLost,
     Send,
 )
+
+#: The time in which the other nodes start their replicas of a new group.
+_START_S: Final = 0.05
 
 
 def placed(group: GroupDescriptor) -> list[ReplicaDescriptor]:
@@ -80,6 +85,7 @@ class LocalReplicas:
     """Starts and deletes this node's replicas as the cluster map and the groups' leaders allow.
 
     Args:
+        map: the map of `state`, or else the draft.
         boot: the random id of this run of the process.
         on_change: is called after a new map was saved, or a replica was started or deleted.
 
@@ -87,13 +93,13 @@ class LocalReplicas:
         saved: the map and the list of replicas that are durable.
         held: the replicas on this disk, by group. It may be ahead of `saved`.
         drivers: the replicas that are running, by group.
-        restored: the replicas whose logs a restore has written. They are held from the next map on.
     """
 
     def __init__(
         self,
         host: AgentEnvironment,
         state: AgentState,
+        map: ClusterMap,
         boot: int,
         send: Send,
         on_change: Callable[[], None],
@@ -102,8 +108,9 @@ class LocalReplicas:
         self.saved = state
         self.held = dict(state.held)
         self.drivers: dict[int, Driver] = {}
-        self.restored: dict[int, LocalReplica] = {}
-        self._map = state.map
+        self._map = map
+        #: When this node starts the first election of each group of a new cluster.
+        self._campaigns_s: dict[int, float] = {}
         self._boot = boot
         self._send = send
         self._on_change = on_change
@@ -123,21 +130,17 @@ class LocalReplicas:
     def use(self, map: ClusterMap) -> None:
         """Save a newer cluster map, and start the replicas of new databases and missed splits."""
         old, self._map = self._map, map
-        while self.restored:
-            number, replica = self.restored.popitem()
-            if number not in self.held:
-                self.held[number] = replica
-                self._after_save.append(partial(self._begin, number))
+        if not old.epoch:
+            self._after_save.append(self._begin_first)
         for number in [n for n in self.drivers if self._is_superseded(n)]:
             self.drivers.pop(number).close()
         if (takeovers := self._takeovers()) != self._awaited[0]:
             self._awaited = takeovers, map.epoch
-        if old and len(map.groups) > len(old.groups):
+        if old.epoch and len(map.groups) > len(old.groups):
             self._note_children(old, map)
         self._begin_children()
         self._follow_databases()
-        if old:
-            self._elect_first_leaders(old, map)
+        self._elect_database_leaders(old, map)
         self._save(self._on_change)
 
     def hold(
@@ -155,6 +158,32 @@ class LocalReplicas:
             self.held[number] = LocalReplica(replica_id, tuple(initial_members))
             self._save(partial(self._begin, number))
         self._save(done)
+
+    def hold_first(self, replicas: Mapping[int, LocalReplica]) -> None:
+        """Durably record, all at once, the replicas of an initial member, and start them."""
+        self.held = {**replicas, **self.held}
+        self._save(self._begin_first)
+
+    def _begin_first(self) -> None:
+        """Start the saved replicas that do not run yet, and prepare their first elections."""
+        for number, held in sorted(self.saved.held.items()):
+            if number in self.drivers or held.is_discarded or self.held.get(number) != held:
+                continue
+            self._begin(number)
+            driver: Any = self.drivers.get(number)
+            if driver and not driver.core.term and self._map.epoch <= 1:
+                skip_lease_wait(driver)
+                group = self._map.groups.get(number)
+                if group and group.nodes[0] == self.host.name:
+                    self._campaigns_s[number] = self.host.now_s() + _START_S
+
+    def elect_first_leaders(self) -> None:
+        """Start the first election in each group of a new cluster that this node should lead."""
+        for number in [n for n, due_s in self._campaigns_s.items() if due_s <= self.host.now_s()]:
+            del self._campaigns_s[number]
+            driver: Any = self.drivers.get(number)
+            if driver and not driver.core.term:
+                campaign(driver)
 
     def reserve(self, number: int, done: Callable[[], None]) -> None:
         """Durably record that a first log is being written for a group, and then call `done`.
@@ -182,7 +211,7 @@ class LocalReplicas:
         The request is ignored unless it agrees with the cluster map and names this run of the
         process, because an earlier disk may have voted under the same replica id.
         """
-        group = self._map.groups.get(request.group) if self._map else None
+        group = self._map.groups.get(request.group)
         if request.boot != self._boot or group is None or request.group in self.held:
             return
         move = group.move
@@ -205,7 +234,7 @@ class LocalReplicas:
 
         They are then reported as lost, and rebuilt with new ids.
         """
-        groups = self._map.groups if self._map else {}
+        groups = self._map.groups
         for number, held in self.held.items():
             if number in groups and len(placed(groups[number])) > 1 and not held.is_discarded:
                 if driver := self.drivers.pop(number, None):
@@ -220,7 +249,7 @@ class LocalReplicas:
         declared lost could still commit.
         """
         takeovers, epoch = self._awaited
-        if not takeovers or self._map is None:
+        if not takeovers:
             return
         # A node without data runs no replica, and may wait for a leader before it reports again.
         remaining = [
@@ -245,7 +274,7 @@ class LocalReplicas:
 
     def _is_superseded(self, number: int) -> bool:
         """Return whether a replica on this disk is from before a forced recovery of its group."""
-        group, held = self._map.groups.get(number) if self._map else None, self.held[number]
+        group, held = self._map.groups.get(number), self.held[number]
         first_id = group.takeover.replica_id if group and group.takeover else 0
         return held.replica_id < first_id and not held.is_discarded
 
@@ -253,7 +282,7 @@ class LocalReplicas:
         """Return the new replica id of each group that this process has yet to take over."""
         return {
             number: it.replica_id
-            for number, group in (self._map.groups.items() if self._map else ())
+            for number, group in self._map.groups.items()
             if (it := group.takeover) and it.boot == self._boot
             if group.on(self.host.name) == ReplicaDescriptor(self.host.name, it.replica_id)
             if (self._is_superseded(number) if number in self.held else group.database)
@@ -284,7 +313,7 @@ class LocalReplicas:
 
     def lost(self) -> dict[int, int]:
         """Return the id of each replica that this node should have but lacks, by group."""
-        groups = self._map.groups.items() if self._map else ()
+        groups = self._map.groups.items() if self._map.epoch else ()
         return {
             n: replica_id
             for n, group in groups
@@ -294,7 +323,7 @@ class LocalReplicas:
 
     def moving(self) -> dict[int, int]:
         """Return the id of the replica that runs here, for each group that moves or is opening."""
-        groups = self._map.groups.items() if self._map else ()
+        groups = self._map.groups.items()
         numbers = [n for n, it in groups if (it.move or it.is_opening) and n in self.drivers]
         return {number: self.held[number].replica_id for number in numbers}
 
@@ -317,7 +346,6 @@ class LocalReplicas:
 
         A loss is reported to the nodes that replicate the cluster map.
         """
-        assert self._map is not None
         number = MAP_GROUP if isinstance(message, ReplicaLost) else message.group
         nodes = {each.node for each in placed(self._map.groups[number])}
         # A loss is reported to this node too: it may be the coordinator, or run the replacement.
@@ -349,7 +377,7 @@ class LocalReplicas:
         This needs a replica of the original shard on this disk. The new shard's replica can then
         have run on no other disk, so an empty start forgets no vote.
         """
-        groups = self._map.groups if self._map else {}
+        groups = self._map.groups
         for number in [n for held in self.held.values() for n in held.children]:
             if number not in self.held and groups[number].parent is None:
                 for each in groups[number].replicas:
@@ -359,7 +387,7 @@ class LocalReplicas:
 
     def _follow_databases(self) -> None:
         """Start the first replicas of new databases, and delete those of a start that failed."""
-        for group in self._map.databases.values() if self._map else ():
+        for group in self._map.databases.values():
             number, database = group.number, group.database
             assert database is not None
             held, own = self.held.get(number), group.on(self.host.name)
@@ -380,7 +408,7 @@ class LocalReplicas:
             self._begin(number)
             skip_lease_wait(self.drivers[number])
 
-    def _elect_first_leaders(self, old: ClusterMap, new: ClusterMap) -> None:
+    def _elect_database_leaders(self, old: ClusterMap, new: ClusterMap) -> None:
         """Start an election in each database that has just opened, if this node should lead it."""
         for number, group in old.groups.items():
             boots = group.database.boots if group.database else {}
@@ -391,7 +419,7 @@ class LocalReplicas:
 
     def _is_unplaced(self, number: int) -> bool:
         """Return whether this node keeps a group's replica that the cluster map does not list."""
-        group = self._map.groups.get(number) if self._map else None
+        group = self._map.groups.get(number)
         held = self.held[number]
         if group is None or held.is_discarded:
             return False
@@ -399,12 +427,13 @@ class LocalReplicas:
 
     def _begin(self, number: int) -> None:
         """Start this node's replica of a group, once its replica id has been saved."""
-        if self._is_superseded(number):
+        is_early = not self.saved.map and number != MAP_GROUP and self.host.awaits_first_map()
+        if is_early or self._is_superseded(number):
             return
         held, commands = self.held[number], None
         machine = MapMachine() if number == MAP_GROUP else None
         if held.takes_over:
-            commands = [replacement(self._map)] if machine and self._map else []
+            commands = [replacement(self._map)] if machine else []
         self.drivers[number] = self.host.start_replica(
             number, held.replica_id, held.initial_members, machine, commands
         )
@@ -434,7 +463,7 @@ class LocalReplicas:
         """
         if self._is_saving or not self._after_save:
             return
-        state = AgentState(self._map, dict(self.held))
+        state = AgentState(self._map if self._map.epoch else None, dict(self.held))
         waiting, self._after_save = self._after_save, []
 
         def done() -> None:

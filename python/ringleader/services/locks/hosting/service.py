@@ -13,7 +13,6 @@ import os
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from ringleader._internal import descriptors
@@ -21,7 +20,7 @@ from ringleader.consensus.driver import Transport
 from ringleader.consensus.message import Message
 from ringleader.consensus.paxos.messages import Accept
 from ringleader.consensus.raft.messages import AppendEntries
-from ringleader.errors import FormatError, RingleaderError
+from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP, CELL_HEARTBEAT_S
 from ringleader.runtime.config.cluster import ClusterConfig, Locks, NodeConfig
 from ringleader.runtime.datadir.replica_ids import node_of
@@ -35,12 +34,13 @@ from ringleader.runtime.start import listen
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Bounds, Resume
 from ringleader.services.locks.group import CellSettings
-from ringleader.services.locks.hosting.bootstrap import NOT_STARTED, CellBootstrap
 from ringleader.services.locks.hosting.group import CellGroup, CellMachine
 from ringleader.services.locks.hosting.port import LockListener
 
 #: The log, the memory and the port are checked at one in this many polls.
 _POLLS_PER_CHECK = 10
+#: The status of a node that holds the lock service, while it runs no replica of it.
+NOT_STARTED = "its replica has not started"
 
 
 def _is_commit_notice(message: Message) -> bool:
@@ -69,7 +69,6 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
 
     Attributes:
         replica, cell: the consensus replica and the server on it, or None while none runs here.
-        lock_membership: this node's record of the lock service's nodes, from `open` on.
     """
 
     #: No MessagePack value begins with this byte, so older releases drop the data.
@@ -86,7 +85,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self.inputs = self.outputs = (self._cells,)
         self._group: CellGroup | None = None
         #: The obstacle to the bootstrap, and the counts of refusals, as they were last logged.
-        self._logged_obstacle: str | None = None
+        self._logged_obstacle = ""
         self._logged_refusals: Counter[str] = Counter()
         #: The node that a replica is moving to, or "", and whether any replica ever began to move.
         self._move_target = ""
@@ -101,17 +100,10 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
 
     # --- start and stop -------------------------------------------------------------------------
 
-    def open(self, written: ClusterConfig, name: str, directory: Path) -> CellBootstrap:
-        """Read this node's record of the nodes that hold the lock service. Raise IdentityError if
-        the cluster file names other nodes."""
-        self._bootstrap = CellBootstrap(written, name, directory)
-        self.lock_membership = self._bootstrap.membership
-        return self._bootstrap
-
     def attach(self, runtime: ServiceContext) -> None:
         """Create the listener for ZooKeeper clients, without opening its port."""
         super().attach(runtime)
-        self._bootstrap.runtime = runtime
+        self._file_cell = None if runtime.loaded.is_local else runtime.loaded.cell
         self.peers, self.logger, self.wake = runtime.peers, runtime.logger, runtime.wake
         runtime.users.listeners.append(self._follow_users)
         self._locks = runtime.config.locks or Locks()
@@ -124,9 +116,15 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         return self.runtime.config
 
     @property
+    def _nodes(self) -> tuple[str, ...]:
+        """The nodes that hold the lock service, or on which the cluster file would begin it."""
+        cell = self.config.cell or self._file_cell
+        return tuple(sorted(cell.replicas)) if cell else ()
+
+    @property
     def is_member(self) -> bool:
         """True if the cluster file or the map puts a replica of the lock service on this node."""
-        return self.peers.name in self.lock_membership.replicas
+        return self.peers.name in self._nodes
 
     async def start(self) -> None:
         """Open the port for ZooKeeper clients, if this node holds the lock service."""
@@ -190,7 +188,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         locks = self._locks
         settings = CellSettings(
             name=self.peers.name,
-            replicas=tuple(self.lock_membership.replicas),
+            replicas=self._nodes,
             users=self.runtime.users,
             bounds=Bounds(*(getattr(locks, name) for name in Bounds.__struct_fields__)),
             election_s=self.config.election_ms / 1000,
@@ -228,9 +226,6 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self._has_moved = group is not None and (
             group.next_replica_id > 1 or len(group.replicas) < len(map.head.cell_initial_members)
         )
-        if config.epoch and config.cell:
-            self.lock_membership.replicas = sorted(config.cell.replicas)
-            self.lock_membership.is_bootstrapped = True
         self._reconfigure()
 
     def _reconfigure(self) -> None:
@@ -238,7 +233,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         node's replica has the data."""
         if self.replica is None or self.cell is None or self.replica.failed is not None:
             return
-        names = tuple(sorted({*self.lock_membership.replicas, self._move_target} - {""}))
+        names = tuple(sorted({*self._nodes, self._move_target} - {""}))
         nodes = [self.config.node(name) for name in names if self._has_moved]
         self.cell.reconfigure(names, _config_text(nodes, self.peers.client_host), self.config.epoch)
         # The group's own log counts first, because the map may stall in the middle of a move.
@@ -275,7 +270,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def _check(self) -> None:
         """Limit the size of the log and the clients' memory, and open the ZooKeeper port if it
         should be open. Log what delays the bootstrap, and why clients were refused."""
-        if (obstacle := self._bootstrap.waiting) and obstacle != self._logged_obstacle:
+        if (obstacle := self.runtime.reserved_group_delay) and obstacle != self._logged_obstacle:
             self.logger.warning("the lock service cannot be bootstrapped yet", why=obstacle)
         self._logged_obstacle = obstacle
         if self.replica is None or self.cell is None:
@@ -294,12 +289,9 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     # --- peers ----------------------------------------------------------------------------------
 
     def peer_changed(self, is_connected: bool) -> None:
-        """Record whether the peers' handshakes rule out that this node has voted in the lock
-        service's group with a data directory that it has lost since."""
+        """Follow the host for clients that a peer reports when it connects."""
         if is_connected:
-            with suppress(OSError, RingleaderError):  # `CellBootstrap.bootstrap` tries again
-                self.lock_membership.observe_peers(self.peers.abouts())
-            self._reconfigure()  # the peer may have reported another host for clients
+            self._reconfigure()
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send the group's consensus messages, except commit notices to nodes without clients.
@@ -319,7 +311,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def receive(self, peer: str, data: bytes) -> None:
         """Pass a message from the ZooKeeper server on another node to the one on this node."""
         # Under a map any peer may send, because a new replica may lead before the map names it.
-        if self._group is not None and (self.config.epoch or peer in self.lock_membership.replicas):
+        if self._group is not None and (self.config.epoch or peer in self._nodes):
             try:
                 self._group.receive(peer, memoryview(data)[len(self.prefix) :])
             except FormatError:
@@ -333,7 +325,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         with suppress(OSError):
             values["open_file_descriptor_count"] = len(os.listdir("/dev/fd")) - 1
         replica = self.replica
-        if replica is not None and replica.leads and len(self.lock_membership.replicas) > 1:
+        if replica is not None and replica.leads and len(self._nodes) > 1:
             matches = replica.match_indexes()
             indexes = [index for name, index in matches.items() if self.peers.connected(name)]
             values["learners"] = values["followers"] = len(indexes)
@@ -343,6 +335,12 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def status(self) -> LocalNodeStatus:
         """Return the field `locks` of the node's status: None if the node holds no replica."""
         return LocalNodeStatus(locks=self._replica_status() if self.is_member else None)
+
+    def waiting_status(self, config: ClusterConfig, name: str) -> LocalNodeStatus:
+        """Return the field `locks` of the status of a node that has not opened its log."""
+        status = LocksStatus(port=config.node(name).locks_port, waiting=NOT_STARTED)
+        is_member = config.cell is not None and name in config.cell.replicas
+        return LocalNodeStatus(locks=status if is_member else None)
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of the lock service, if this node has a replica of it."""
@@ -371,7 +369,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         """Return the state and counters of this node's replica, or why it has not started."""
         port = self._own.locks_port
         if self.replica is None or self.cell is None:
-            return LocksStatus(port=port, waiting=self._bootstrap.waiting or NOT_STARTED)
+            return LocksStatus(port=port, waiting=self.runtime.reserved_group_delay or NOT_STARTED)
         replica, machine, shared = self.replica, self.cell.machine, self.cell.shared
         return LocksStatus(
             port=port,

@@ -64,7 +64,6 @@ from ringleader.runtime.base.scheduler import Job
 from ringleader.runtime.base.streams import room_after
 from ringleader.runtime.base.users import ADMIN, DEFAULT, User
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.datadir.level import NEWEST
 from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.routing import (
     PENDING,
@@ -1105,7 +1104,7 @@ class RedisSession:
             elif transaction is None and len(args) > 1 and args[0].upper() == b"WATCH":
                 self.has_refused_watch = True
             needs_level = isinstance(error, LevelError) or error.args[0] == CROSSSLOT
-            if needs_level and self.state.cluster.level.is_starting_at(NEWEST):
+            if needs_level and not self.state.cluster.level.is_known:
                 return _NO_LEVEL
             return error.reply
 

@@ -54,7 +54,8 @@ INVARIANTS: Final = {
     "connection fails",
     18: "transactions are strictly serializable, and each takes effect on all its shards or none",
     19: "the lock service never repeats or lowers a fencing token, and ends each abandoned session",
-    20: "a cluster is bootstrapped once, and a forced recovery leaves one working group of each",
+    20: "a cluster is founded once, by a complete first map, and a forced recovery leaves one "
+    "working group of each",
     21: "a node with a path to the others serves everything, and a broken link delays a command by "
     "at most two election timeouts",
     22: "no detour takes the data of a confined database out of its datacenters",
@@ -167,7 +168,7 @@ class ClusterChecker:
         self.story: deque[tuple[int, tuple[object, ...]]] = deque(maxlen=STORY_EVENTS)
         self._violation: InvariantViolation | None = None
         self.expects_recovery = False
-        self._maps = {0: EMPTY}
+        self.maps = {0: EMPTY}
         #: The epoch of the last map that a forced recovery has made without a commit, or 0.
         self._forced_epoch = 0
         self._counted: set[tuple[str, int, int]] = set()
@@ -243,7 +244,7 @@ class ClusterChecker:
         if self.expects_recovery and new.epoch > self.map.epoch + EPOCH_GAP // 2:
             self._forced_epoch = new.epoch
             self._commit(new, b"")
-        if new.epoch >= self._forced_epoch and new != self._maps.get(new.epoch):
+        if new.epoch >= self._forced_epoch and new != self.maps.get(new.epoch):
             self.violate(3, f"{node} has a map of epoch {new.epoch} that was never committed")
 
     def planned(self, command: bytes) -> None:
@@ -269,9 +270,9 @@ class ClusterChecker:
         """Record and check the next cluster map."""
         old, self.map = self.map, new
         self._before = old
-        self._maps[new.epoch] = new
+        self.maps[new.epoch] = new
         for name in sorted(old.nodes.keys() - new.nodes.keys()):
-            if any(name in it.nodes and it.head.key == new.head.key for it in self._maps.values()):
+            if any(name in it.nodes and it.head.key == new.head.key for it in self.maps.values()):
                 self.violate(9, f"{name} is removed at epoch {new.epoch}, and has the admin key")
         self._check_databases(old)
         for number, group in new.groups.items():

@@ -8,11 +8,15 @@ from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 from ringleader.errors import LogDamagedError, RefusedError, UnreachableError
+from ringleader.runtime.config import environment
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.datadir import identity
+from ringleader.runtime.datadir.level import FIRST, NEWEST
 from ringleader.runtime.host import LogSizes
+from ringleader.runtime.lifecycle.environment import EnvironmentNode
 from ringleader.runtime.lifecycle.joining import Join
 from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership.map import map_file
@@ -40,6 +44,11 @@ def node_config(name: str, dc: str, zone: str = "") -> NodeConfig:
     return NodeConfig(name, dc, zone, f"127.0.1.{name[1:]}", 7000, 7100, 7200)
 
 
+def _open_no_backup(path: Path) -> NoReturn:
+    """Refuse to open a backup, which no simulated node names."""
+    raise FileNotFoundError(path)
+
+
 @lru_cache(maxsize=64)
 def _saved_state(content: bytes | None) -> AgentState:
     """Return the state in a `map.json` with this content."""
@@ -56,6 +65,8 @@ class Site:
         is_healed: the faults of the run have ended.
         is_calm: nothing fails in this run.
         is_unattended: no operator starts a node with --refetch.
+        is_from_environment: the initial members have variables instead of a cluster file.
+        made_at: the level of the release that has made the initial members' directories.
     """
 
     config: ClusterConfig
@@ -83,7 +94,8 @@ class Site:
         self.nodes: dict[str, Computer] = {}
         self.addresses: dict[str, Computer] = {}
         self.draft = EMPTY
-        self.is_healed = self.is_unattended = False
+        self.is_healed = self.is_unattended = self.is_from_environment = False
+        self.made_at = NEWEST
         self.is_calm = {*faults.parts} <= {"membership", "pipelines", "databases"}
         random = Random(f"{seed}:site")
         drawn: Any = self.family.draw_config(profile, faults, random)
@@ -208,12 +220,39 @@ class Computer:
     def spec(self) -> NodeSpec:
         """Describe the node as `ringleader serve --config` does, or as `ringleader join` does."""
         config, join = self.site.config, None
+        if self.site.is_from_environment and not self.key:
+            env = replace(environment.read(self._variables()), directory=self.directory)
+            return NodeSpec.of_variables(EnvironmentNode(env, _open_no_backup))
         if self.key:
             through = self.random.choice(self.site.running() or [self]).own
             ports = {kind: getattr(self.own, kind) for kind in config.port_kinds}
             join = Join([(through.host, through.peer_port)], ports, self.key)
             config = replace(config, nodes=(self.own,))
         return NodeSpec(config, self.id, Path(), refetch=self.refetches, join=join)
+
+    def _variables(self) -> dict[str, str]:
+        """Return the environment variables that say what the cluster file does."""
+        config = self.site.config
+        own, keys = config.node(self.id), ("tick_ms", "heartbeat_ms", "election_ms", "settle_ms")
+        values = {f"timing.{key}": getattr(config, key) for key in keys}
+        keys = ("name", "dc", "zone", "port", "http_port")
+        values |= {f"nodes.{key}": getattr(own, key) for key in keys}
+        values |= {key: getattr(config, key) for key in ("name", "consensus", "shards", "replicas")}
+        values |= {
+            "nodes.bind": own.host,
+            "limits.patience_ms": config.limits.patience_ms,
+            "start.peers": ",".join(f"{it.name}={it.host}:{it.peer_port}" for it in config.nodes),
+            "start.dir": self.directory,
+            "start.locks": config.locks is not None,
+        }
+        return {environment.variable_of(key): str(value) for key, value in values.items()}
+
+    def make_older_directory(self) -> None:
+        """Give the node the empty directory that the release of `Site.made_at` would make."""
+        self.site.config.check_identity(self.directory, self.id, self.random.randbytes)
+        is_first = self.site.made_at == FIRST
+        changes = {"made_at": None, identity.STATE: None} if is_first else {}
+        identity.update(self.directory, changes or {"made_at": self.site.made_at})
 
     def on_exit(self, end: tuple[int, Exception | None]) -> None:
         """Act as an operator, whose node has stopped by itself or has refused to start."""

@@ -62,7 +62,7 @@ def _is_connected(node: Computer, names: Sequence[str]) -> bool:
 def _offer(node: Computer, offered: ClusterMap) -> None:
     """Offer a running node the cluster map of a copied data directory. The node adopts the map
     unless its addresses conflict with connected peers, as in the real `AdminServer`."""
-    if (own := node.process.agent.map) is None:
+    if not (own := node.process.agent.map).epoch:
         return
     node.site.checker.coverage["maps of copies offered"] += 1
     now = relocation.addresses_of(own.nodes.values())

@@ -46,9 +46,7 @@ class HealthCheck:
         checker = self.site.checker
         node = self.site.nodes.get(checker.leader(MAP_GROUP))
         agent = node.process.agent if node and node.is_serving else None
-        is_current = (
-            agent and agent.coordinator and agent.map and agent.map.epoch == checker.map.epoch
-        )
+        is_current = agent and agent.coordinator and agent.map.epoch == checker.map.epoch
         return agent if is_current else None
 
     def problems(self) -> Iterator[str]:

@@ -76,7 +76,9 @@ class Operator:
         )
         site.draft = bootstrap.initial_map(site.config, {}, b"", NEWEST)
         for node in nodes:
-            Computer(site, node.name, node.dc)
+            computer = Computer(site, node.name, node.dc)
+            if site.made_at < NEWEST:
+                computer.make_older_directory()
         for computer in site.nodes.values():
             site.clock.after(self.random.randrange(site.election_us // 4), computer.start, 0)
 
@@ -97,7 +99,7 @@ class Operator:
 
         def again(_: None) -> None:
             if id in self.open:
-                nodes = [node for node in site.running() if node.process.agent.map]
+                nodes = [node for node in site.running() if node.process.agent.map.epoch]
                 site.clock.after(ASK_AGAIN_US if nodes else ASK_AGAIN_US // 10, again)
                 if nodes:
                     node = self.random.choice(nodes)

@@ -18,6 +18,7 @@ from ringleader.errors import RingleaderError
 from ringleader.node.node import Node, replicated_services
 from ringleader.runtime.agent_host import PREFIX
 from ringleader.runtime.datadir import disks
+from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.lifecycle.runner import Runner
@@ -90,6 +91,8 @@ class _Host(SimHost):
         process.checker.started(group, core, process.computer.disk_id)
         if group == MAP_GROUP:
             machine.execute = partial(process.execute_in_map, machine, machine.execute)
+        elif process.site.made_at >= MAPPED and not process.computer.saved_state.map:
+            process.checker.violate(20, f"{process.name} starts group {group} without a map")
         driver = process.drivers[group] = _Driver(*parts, **settings)
         driver.process, driver.number = process, group
         return driver
@@ -246,7 +249,7 @@ class Process(Worker, ClusterListener):
 
     def note_suspects(self) -> None:
         """Tell the checker which nodes this node regards as down, if it is the coordinator."""
-        if self.agent.coordinator is not None and self.agent.map is not None:
+        if self.agent.coordinator is not None:
             for name in self.agent.liveness.down(self.agent.map):
                 self.checker.suspected_us[name] = self.site.clock.now_us
 

@@ -65,8 +65,7 @@ def select(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     database = integer(args[1])
     if not 0 <= database < DATABASES:
         raise CommandError("ERR DB index is out of range")
-    own = session.state.cluster.level
-    if database and own.active < level.DATABASES and not own.is_starting_at(level.DATABASES):
+    if database and session.state.cluster.level.lacks(level.DATABASES):
         raise CommandError(
             f"ERR databases other than 0 need feature level {level.DATABASES}: upgrade all nodes, "
             "and then run `ringleader cluster upgrade --finish`"

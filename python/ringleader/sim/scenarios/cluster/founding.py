@@ -1,0 +1,116 @@
+"""Simulates the two moments at which a cluster gets its features: its founding and an upgrade."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from ringleader.runtime.datadir import identity, level
+from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.sim.runner import Settings, Simulation
+from ringleader.sim.scenarios.cluster.computer import Computer
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
+
+
+@dataclass(frozen=True)
+class Founding:
+    """Creates runs in which nodes crash and lose their directories while the cluster is founded.
+
+    Attributes:
+        is_from_environment: the nodes have variables instead of a cluster file.
+    """
+
+    is_from_environment: bool = False
+
+    def __call__(self, settings: Settings) -> Simulation:
+        return _FoundingScenario(settings, self)
+
+
+class _FoundingScenario(ClusterScenario):
+    """One node starts late. Any directory may be lost before that, and one is lost afterwards."""
+
+    def __init__(self, settings: Settings, plan: Founding) -> None:
+        super().__init__(settings)
+        site = self.site
+        site.is_calm, site.is_unattended = False, True
+        site.is_from_environment = plan.is_from_environment
+
+    def play(self) -> None:
+        """Found the cluster under faults, and check its first map and its final state."""
+        site, random, checker = self.site, self.random, self.checker
+        self.operator.has_locks = random.random() < 0.5
+        self.operator.bootstrap(self.count, 3)
+        late, *early = nodes = random.sample([*site.nodes.values()], self.count)
+        late.lost = True
+        for node in random.choices(early, k=2):
+            self._pass(2 * site.election_us)
+            node.crash(random.randrange(site.election_us))
+            node.wipe(keeps_directory=False)
+            node.is_wiped = False  # it must not be taken for a node that has lost data
+        self._pass(2 * site.election_us)
+        late.revive()
+        due_us = self.clock.now_us + 6 * site.election_us
+        while not checker.map.epoch and self.clock.now_us < due_us:
+            self._pass(site.election_us // 2)
+            random.choice(nodes).crash(random.randrange(site.election_us // 2))
+        self.wait(self.unfinished)
+        if self.operator.has_locks:
+            self.locks.start()
+        self._check(checker.maps[1], nodes)
+        self._pass(2 * site.election_us)
+        late.crash(site.election_us)
+        late.wipe(keeps_directory=False)
+        self.finish()
+
+    def _pass(self, most_us: int) -> None:
+        """Run the simulation for a random time."""
+        self.clock.run(self.clock.now_us + self.random.randrange(most_us))
+
+    def _check(self, first: ClusterMap, nodes: list[Computer]) -> None:
+        """Check that the first map has the level, the admin key, the locks and no wrong disk."""
+        disks = {it.id: identity.read(it.directory)[identity.DISK] for it in nodes}
+        is_complete = first.head.level == level.NEWEST and first.head.admin_key
+        has_disks = all(it.disk in ("", disks[name]) for name, it in first.nodes.items())
+        if (
+            not (is_complete and has_disks)
+            or bool(first.reserved_groups) != self.operator.has_locks
+        ):
+            self.checker.violate(20, f"the first map is not complete: {first}")
+
+
+@dataclass(frozen=True)
+class Upgrade:
+    """Creates runs that begin at an older feature level, and finish their upgrade under faults."""
+
+    level: int
+
+    def __call__(self, settings: Settings) -> Simulation:
+        return _UpgradeScenario(settings, self.level)
+
+
+class _UpgradeScenario(ClusterScenario):
+    """The usual run, whose operator keeps asking for the newest level from a random moment on."""
+
+    def __init__(self, settings: Settings, made_at: int) -> None:
+        super().__init__(settings)
+        self.site.made_at = made_at
+        self.clock.after(self.random.randrange(settings.duration_us), self._finish_upgrade)
+
+    def _finish_upgrade(self, _: None) -> None:
+        """Ask a random node to raise the level, until one has done so."""
+        nodes = self.site.running()
+        levels = [node.process.runtime.level for node in nodes]
+        if not any(it.active == level.NEWEST for it in levels):
+            self.clock.after(self.site.election_us // 2, self._finish_upgrade)
+        if nodes and all(it.is_known for it in levels):
+            node = self.random.choice(nodes)
+            node.run(node.process.runtime.raise_level, level.NEWEST)
+
+    def unfinished(self) -> Iterator[str]:
+        """Also yield whatever is still below the newest level."""
+        yield from super().unfinished()
+        if self.checker.map.head.level < level.NEWEST:
+            yield f"the map is at level {self.checker.map.head.level}"
+        for name in self.checker.map.nodes:
+            if self.site.nodes[name].process.runtime.level.active < level.NEWEST:
+                yield f"{name} is below the newest level"

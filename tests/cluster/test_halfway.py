@@ -1,0 +1,116 @@
+"""Directories that a release has left in the middle of a founding or a restore."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+from cluster.cells import CellCluster
+from cluster.processes import wait_until
+from cluster.releases import FIFTH, FOURTH, SIXTH, release
+
+pytestmark = pytest.mark.soak
+
+#: The method of each release that takes the step after a stage.
+STAGES = {
+    "no-map-file": {FOURTH: "_enrol", FIFTH: "_adopt_map", SIXTH: "_adopt_map"},
+    "no-map": {FOURTH: "_found", FIFTH: "_bootstrap_map", SIXTH: "_bootstrap_map"},
+    "no-locks-in-the-map": {FOURTH: "_describe", FIFTH: "_describe", SIXTH: "_describe"},
+}
+SETTINGS = {"shards": 2, "locks": {}, "timing": {"election_ms": 600}}
+
+
+def stopping_at(stage: str, commit: str, folder: Path) -> Path:
+    """The code of a release whose founding never gets past a stage."""
+    code = release(commit, folder)
+    path = (
+        code / "ringleader" / ("node/steward.py" if commit == FOURTH else "runtime/agent_host.py")
+    )
+    head = rf"(    def {STAGES[stage][commit]}\(self.*:\n)"
+    text, count = re.subn(head, r"\1        return False\n", path.read_text("utf-8"))
+    assert count == 1
+    path.write_text(text, "utf-8")
+    return code
+
+
+def use(cluster: CellCluster, code: Path | None) -> None:
+    for node in cluster.nodes.values():
+        node.release = code
+
+
+def upgrade(cluster: CellCluster) -> None:
+    use(cluster, None)
+    cluster.start()
+    wait_until(lambda: cluster.run("cluster", "upgrade", "--finish")[0] == 0, "it is finished")
+    wait_until(lambda: cluster.run("status", "--check")[0] == 0, "all is well", step=0.2)
+    assert cluster.healthy("eu-1")["epoch"] > 0
+
+
+@pytest.mark.parametrize("stage", STAGES)
+@pytest.mark.parametrize("commit", [FOURTH, FIFTH, SIXTH])
+def test_a_founding_ends_with_what_was_written(tmp_path: Path, commit: str, stage: str) -> None:
+    with CellCluster(tmp_path / "c", settings=SETTINGS) as cluster:
+        use(cluster, stopping_at(stage, commit, tmp_path / "old"))
+        cluster.start()
+        wait_until(lambda: cluster.call("eu-1", "SET", "key", "kept"), "it takes a write")
+        cluster.client("eu-1").create("/kept", b"data")
+        if stage != "no-map-file":
+            for node in cluster.nodes.values():
+                wait_until((node.directory / "map.json").exists, "it has reached the stage")
+        cluster.end_clients()
+        cluster.kill()
+        upgrade(cluster)
+        assert cluster.call("eu-2", "GET", "key") == b"kept"
+        assert cluster.client("eu-2").get("/kept")[0] == b"data"
+
+
+def test_nodes_that_had_met_form_a_cluster_although_one_is_replaced(tmp_path: Path) -> None:
+    with CellCluster(tmp_path / "c", settings=SETTINGS) as cluster:
+        use(cluster, release(SIXTH, tmp_path / "old"))
+        cluster.launch("eu-1", "eu-2")
+        file = cluster.nodes["eu-1"].directory / "identity.json"
+        wait_until(lambda: file.exists() and '"peers"' in file.read_text("utf-8"), "they have met")
+        cluster.kill("eu-1", "eu-2")
+        shutil.rmtree(cluster.nodes["eu-2"].directory)
+        upgrade(cluster)
+
+
+@pytest.mark.parametrize("stage", ["never-started", "no-map-file", "no-map"])
+@pytest.mark.parametrize("commit", [FIFTH, SIXTH])
+def test_a_restore_ends_with_all_its_groups(tmp_path: Path, commit: str, stage: str) -> None:
+    file, old = tmp_path / "backup", release(commit, tmp_path / "old")
+
+    def run(*words: object) -> None:
+        variables = os.environ | {"PYTHONPATH": str(old), "RINGLEADER_PURE": "1"}
+        command = [sys.executable, "-m", "ringleader", *map(str, words)]
+        subprocess.run(command, env=variables, check=True, capture_output=True)
+
+    with CellCluster(tmp_path / "c", settings=SETTINGS) as cluster:
+        use(cluster, old)
+        cluster.start()
+        cluster.client("eu-1").create("/kept", b"data")
+        with cluster.connect("eu-1") as connection:
+            wait_until(lambda: connection.call("SELECT", 2), "it has databases")
+            wait_until(lambda: connection.call("SET", "key", "kept"), "it takes a write")
+        run("backup", file, "--config", cluster.config)
+        cluster.end_clients()
+        cluster.kill()
+        token = int(time.time())
+        for name, node in cluster.nodes.items():
+            shutil.rmtree(node.directory)
+            run("restore", file, "--config", cluster.config, "--node", name, "--token", token)
+        if stage != "never-started":
+            use(cluster, stopping_at(stage, commit, tmp_path / "stopping"))
+            cluster.start()
+            cluster.kill()
+        upgrade(cluster)
+        with cluster.connect("eu-2") as connection:
+            connection.call("SELECT", 2)
+            assert connection.call("GET", "key") == b"kept"
+        assert cluster.client("eu-2").get("/kept")[0] == b"data"
