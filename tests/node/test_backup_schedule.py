@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -12,6 +13,8 @@ from unittest.mock import Mock
 import pytest
 
 from ringleader.errors import ClusterFileError, StorageError
+from ringleader.node.backup import command
+from ringleader.node.backup import schedule as schedule_module
 from ringleader.node.backup.folder import BackupFolder
 from ringleader.node.backup.schedule import ScheduledBackups, is_due
 from ringleader.runtime.config import environment
@@ -40,6 +43,7 @@ def parsed(backup: object, service: str = "") -> ClusterConfig:
         *(({"nodes": it, "dir": "d"}, "must be a list") for it in ("a", [], [1], [[]], ["../a"])),
         ({"nodes": ["a"], "dir": "d", "keep": 0}, "backup.keep: 0 is not between"),
         ({"nodes": ["a"], "dir": "d", "interval": 5}, "unknown key.*interval_s"),
+        *(({"nodes": ["a"], "dir": "d", "command": it}, "a program") for it in ("cp a b", [1])),
         (True, "backup: must be a table"),
     ],
 )
@@ -59,8 +63,10 @@ def test_a_misspelt_node_gets_a_warning_and_a_member_refuses_the_table() -> None
 def test_the_environment_gives_a_schedule() -> None:
     given = {"PEERS": "a=127.0.0.1", "NODE": "a", "DIR": "/d", "BIND": "127.0.0.1"}
     given |= {"BACKUP_NODES": "a, b", "BACKUP_DIR": "/b", "BACKUP_KEEP": "3"}
+    given |= {"BACKUP_COMMAND": "cp {file} '/a, b'"}
     env = environment.read({f"RINGLEADER_{key}": value for key, value in given.items()})
-    assert provisional(env, may_bootstrap=True).backup == BackupSchedule(("a", "b"), "/b", keep=3)
+    expected = BackupSchedule(("a", "b"), "/b", keep=3, command=("cp", "{file}", "/a, b"))
+    assert provisional(env, may_bootstrap=True).backup == expected
 
 
 @pytest.mark.parametrize(("node", "hours"), [("a", [0, 2, 26, 50]), ("b", [0, 14, 38, 62])])
@@ -126,3 +132,76 @@ def test_a_folder_that_hangs_is_reported_while_it_does() -> None:
 
     asyncio.run(asyncio.wait_for(service._watched(hang(), 0.01), 60))
     assert "had not ended after 0.01 s" in service.status()["backups"]["failed"]
+
+
+def copier(*words: str, timeout_s: int = 60) -> BackupSchedule:
+    return BackupSchedule(("a",), "", command=words, command_timeout_s=timeout_s)
+
+
+def test_the_command_meets_no_shell_and_no_secret(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for variable in ("RINGLEADER_SECRET", "STORE_PASSWORD"):
+        monkeypatch.setenv(variable, "sesame")
+    (path := tmp_path / "a b;$(c)*").write_bytes(b"data")
+    command.run(copier("cp", "{file}", "{file}.{copy}"), path, threading.Event())
+    assert Path(f"{path}.{{copy}}").read_bytes() == b"data"
+    script = "! env | grep sesame"
+    command.run(copier("sh", "-c", script), path, threading.Event(), "STORE_PASSWORD")
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        (["no-such-program"], "cannot run no-such-program"),
+        (["sh", "-c", "seq 100000; echo denied >&2; exit 3"], "exited with 3: .{,400} denied$"),
+        (["sh", "-c", "sleep 600 & exit 1"], "exited with 1$"),
+        (["sh", "-c", "kill -9 $$"], "killed by signal 9"),
+    ],
+)
+def test_a_command_that_fails_says_why(tmp_path: Path, words: list[str], error: str) -> None:
+    with pytest.raises(StorageError, match=error):
+        command.run(copier(*words), tmp_path / "file", threading.Event())
+
+
+def test_a_command_that_hangs_is_ended_with_its_children(tmp_path: Path) -> None:
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        schedule = copier("sh", "-c", "sleep 600 >pipe & wait", timeout_s=1)
+        with pytest.raises(StorageError, match="had not ended after"):
+            command.run(schedule, tmp_path / "file", threading.Event())
+        os.set_blocking(reader.fileno(), True)
+        assert reader.read() == b"", "the child has closed the pipe"
+
+
+def test_a_backup_is_late_until_its_command_succeeds_also_after_a_restart(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(schedule_module, "_POLL_S", 0.001)
+    monkeypatch.setattr(schedule_module, "BACKUP_RETRY_S", 0.01)
+    given = {"nodes": ["a"], "dir": str(tmp_path), "command": ["cp", "{file}", "../vault/"]}
+    config, folder, host = parsed(given), BackupFolder(tmp_path, "a", "c"), Host()
+
+    def status_after_start(holds: Any) -> Any:
+        async def follow() -> Any:
+            (service := ScheduledBackups()).attach(runtime := Mock(config=config, host=host))
+            runtime.name, service._is_ready = "a", lambda: False
+            await service.start()
+            while not holds(status := service.status()["backups"]):
+                await asyncio.sleep(0.001)
+            await service.drain()
+            return status
+
+        return asyncio.run(asyncio.wait_for(follow(), 60))
+
+    folder.prepare(host.wall_s() - 10 * HOUR).write_bytes(b"old")
+    assert status_after_start(lambda it: it["failed"])["age_s"] is None
+    (vault := tmp_path / "vault").mkdir()
+    assert not status_after_start(lambda it: it["age_s"])["failed"]
+    vault.rename(tmp_path / "away")
+    folder.prepare(host.wall_s() - HOUR).write_bytes(b"new")
+    folder.prune(1, host.wall_s())
+    assert status_after_start(lambda it: it["failed"])["age_s"] >= 10 * HOUR
+    vault.mkdir()
+    status_after_start(lambda it: it["age_s"] and it["age_s"] < 2 * HOUR)
+    assert [it.read_bytes() for it in vault.iterdir()] == [b"new"]

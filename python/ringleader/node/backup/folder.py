@@ -11,6 +11,8 @@ from ringleader.errors import StorageError
 from ringleader.storage import durable
 
 _TIME: Final = "%Y%m%dT%H%M%SZ"
+#: The file with the name of the newest backup for which `backup.command` has succeeded.
+_COPIED: Final = ".copied"
 
 
 class KeptBackup(NamedTuple):
@@ -22,7 +24,7 @@ class KeptBackup(NamedTuple):
 
 
 class BackupFolder:
-    """Names, lists and deletes the files `root/NODE/CLUSTER-TIME.backup`, and touches no others.
+    """Names, lists and deletes the files `root/NODE/CLUSTER-TIME.backup`, and deletes no others.
 
     A file gets such a name only after it has been verified. The methods block, and raise `OSError`.
     """
@@ -63,6 +65,17 @@ class BackupFolder:
         """Delete all backups but the newest `keep`."""
         for old in self.backups(now_s)[keep:]:
             old.path.unlink(missing_ok=True)
+
+    def note_copied(self, backup: KeptBackup) -> None:
+        """Record that `backup.command` has succeeded for this backup."""
+        durable.replace(self._path / _COPIED, backup.path.name.encode())
+
+    def copied_s(self, now_s: float) -> float | None:
+        """Return when the backup of the last `note_copied` began, even if it has been deleted."""
+        if not (path := self._path / _COPIED).exists():
+            return None
+        began_s = self._began_s(path.read_text("utf-8", "replace"))
+        return began_s if began_s is not None and began_s <= now_s else None
 
     def _began_s(self, name: str) -> float | None:
         """Return the time in a file's name, or None if that is not the name of a backup."""

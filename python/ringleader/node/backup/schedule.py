@@ -6,6 +6,10 @@ record. Old backups are deleted only after a new one has been verified.
 
 A backup is made by `ringleader backup` in a process of its own. Verifying loads every shard, which
 would stall the node's event loop.
+
+With `backup.command`, a backup counts for the status only once that command has succeeded. So the
+alerts for late backups also watch the copies. A command that fails is repeated for the newest
+backup, and the local backups go on meanwhile.
 """
 
 from __future__ import annotations
@@ -14,6 +18,7 @@ import asyncio
 import contextlib
 import subprocess
 import sys
+import threading
 from collections.abc import Awaitable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
@@ -26,6 +31,7 @@ from ringleader.limits import (
     MEMORY_BASE_BYTES,
 )
 from ringleader.node import child
+from ringleader.node.backup import command
 from ringleader.node.backup.folder import BackupFolder, KeptBackup
 from ringleader.runtime.config.cluster import BackupSchedule
 from ringleader.runtime.monitor import health
@@ -39,6 +45,7 @@ if TYPE_CHECKING:
     from ringleader.runtime.runtime import Runtime
 
 _POLL_S: Final = 1.0
+_AGE: Final = "The age of the node's newest verified backup for which any backup.command succeeded."
 
 
 def is_due(schedule: BackupSchedule, node: str, newest_s: float | None, now_s: float) -> bool:
@@ -59,6 +66,9 @@ class ScheduledBackups(Service):
     def __init__(self) -> None:
         self._task: asyncio.Task[None] | None = None
         self._newest: KeptBackup | None = None
+        #: When the newest backup began for which `backup.command` has succeeded.
+        self._copied_s: float | None = None
+        self._stopped = threading.Event()
         #: Why the last attempt has failed, or None.
         self._failed: str | None = None
         self._process: subprocess.Popen[str] | None = None
@@ -72,6 +82,7 @@ class ScheduledBackups(Service):
 
     async def drain(self) -> None:
         """Abandon a backup in progress."""
+        self._stopped.set()
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
@@ -84,10 +95,14 @@ class ScheduledBackups(Service):
         while True:
             await asyncio.sleep(_POLL_S)
             newest_s = self._newest.began_s if self._newest else None
-            if not (is_due(schedule, runtime.name, newest_s, host.wall_s()) and self._is_ready()):
+            takes = is_due(schedule, runtime.name, newest_s, host.wall_s()) and self._is_ready()
+            if not (takes or self._uncopied(schedule)):
                 continue
             try:
-                await self._watched(self._take(schedule, folder), timeout_s)
+                if takes:
+                    await self._watched(self._take(schedule, folder), timeout_s)
+                if backup := self._uncopied(schedule):
+                    await self._copy(schedule, folder, backup)
                 self._failed = None
             except Exception as error:  # whatever goes wrong, the schedule goes on
                 self._failed = describe_error(error)[:BACKUP_ERROR_CHARS_MAX]
@@ -122,6 +137,22 @@ class ScheduledBackups(Service):
     async def _find_newest(self, folder: BackupFolder) -> None:
         host = self.runtime.host
         self._newest = next(iter(await host.in_thread(folder.backups, host.wall_s())), None)
+        self._copied_s = await host.in_thread(folder.copied_s, host.wall_s())
+
+    def _uncopied(self, schedule: BackupSchedule) -> KeptBackup | None:
+        """Return the newest backup if `backup.command` has yet to succeed for it."""
+        newest = self._newest
+        return newest if schedule.command and newest and newest.began_s != self._copied_s else None
+
+    async def _copy(self, schedule: BackupSchedule, folder: BackupFolder, it: KeptBackup) -> None:
+        """Run `backup.command` for a backup, and record its success. Raise `OSError` on failure."""
+        runtime, host = self.runtime, self.runtime.host
+        began_s, secret = host.monotonic_s(), runtime.config.password_env
+        await host.in_thread(command.run, schedule, it.path, self._stopped, secret)
+        await host.in_thread(folder.note_copied, it)
+        self._copied_s = it.began_s
+        seconds = round(host.monotonic_s() - began_s, 1)
+        runtime.logger.info("backup copied", file=str(it.path), seconds=seconds)
 
     def _is_ready(self) -> bool:
         """Return whether the node serves, and a command can find its cluster."""
@@ -186,10 +217,11 @@ class ScheduledBackups(Service):
         if (schedule := self.runtime.config.backup) is None:
             return LocalNodeStatus()
         newest, failed = self._newest, self._failed
+        began_s = self._copied_s if schedule.command else newest.began_s if newest else None
         return LocalNodeStatus(
             backups=BackupsStatus(
                 interval_s=schedule.interval_s,
-                age_s=self.runtime.host.wall_s() - newest.began_s if newest else None,
+                age_s=None if began_s is None else self.runtime.host.wall_s() - began_s,
                 bytes=newest.bytes if newest else None,
                 failed=failed,
             ),
@@ -201,7 +233,7 @@ class ScheduledBackups(Service):
         if own := status.get("backups"):
             for name, words, value in (
                 ("interval_seconds", "The time between scheduled backups.", own["interval_s"]),
-                ("age_seconds", "The age of the node's newest verified backup.", own["age_s"]),
+                ("age_seconds", _AGE, own["age_s"]),
                 ("bytes", "The size of the node's newest backup.", own["bytes"]),
                 ("failed", "1 if the node's last scheduled backup failed.", bool(own["failed"])),
             ):

@@ -152,6 +152,11 @@ class BackupSchedule:
     with_locks: bool = setting(True, (), "Whether the backups include the lock service.")
     freeze: bool = setting(True, (), "Whether writes [wait briefly](../howto/backup.md#take-a-"
         "backup), so that a backup is one moment of all shards.")
+    command: tuple[str, ...] = setting((), (), "The program and arguments that [copy each backup "
+        "elsewhere](../howto/backup.md#copy-backups-off-the-site). `{file}` stands for the "
+        "backup's path. No shell is used.")
+    command_timeout_s: int = setting(3_600, (1, 366 * 86_400),
+        "The seconds after which that command is ended, and has failed.")
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import shlex
 import socket
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -216,6 +217,11 @@ def _typed(variable: str, text: str, row: Setting) -> Any:
         return _FLAGS[text.lower()]
     if row.kind == "str":
         return os.path.abspath(text) if row.is_file else text  # links stay links
+    if row.key == "backup.command":  # its arguments may have commas
+        try:
+            return shlex.split(text)
+        except ValueError as error:
+            raise _error(variable, f"cannot be split into words: {error}") from None
     if row.kind.startswith("tuple"):
         return [each.strip() for each in text.split(",")]
     if "Mapping" in row.kind and "=" in text:

@@ -241,6 +241,9 @@ def _nodes(given: Any, errors: ConfigErrors, *, is_store: bool) -> tuple[NodeCon
         for key in ("host", "bind"):
             if not is_host(host := values[key]):
                 table.error(key, f"invalid host name {host!r}: 1 to 63 characters between dots")
+        for key in sorted(keys.keys() & {row.name for row in rows("")} - values.keys()):
+            table.take(key)
+            table.error(key, "is a key of the cluster: move it above the file's first [table]")
         table.done()
         nodes.append(NodeConfig(**values))
     return tuple(nodes)
@@ -417,7 +420,14 @@ def _backup(table: TomlTable, folder: Path, service: str) -> BackupSchedule:
         names = ()
     if not values["dir"] and not table.errors:
         table.error("dir", "is empty: name the directory for the backups")
+    words = values["command"]
+    is_list = isinstance(words, list | tuple)
+    if not (is_list and all(isinstance(it, str) and "\0" not in it for it in words)):
+        example = '["rclone", "copy", "{file}", "vault:"]'
+        table.error("command", f"must be a list of a program and its arguments, such as {example}")
+        words = ()
     values.update(nodes=tuple(dict.fromkeys(names)), dir=str(folder / values["dir"]))
+    values.update(command=tuple(words))
     return BackupSchedule(**values)
 
 

@@ -186,7 +186,8 @@ class BackupsStatus(TypedDict):
 
     Attributes:
         interval_s: the setting `backup.interval_s`.
-        age_s, bytes: the age and size of the node's newest backup, or None if it has none.
+        age_s, bytes: the age and size of the node's newest backup, or None if it has none. With
+            `backup.command`, the age is that of the newest one for which it has succeeded.
         failed: why its last attempt has failed, or None.
     """
 
