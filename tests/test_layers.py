@@ -162,6 +162,7 @@ OUTSIDE: dict[str, set[str]] = {
     "replicated": {"msgspec"},
     "replicated.fixtures": {"pytest"},
     "cli.files": {"numpy", "pyarrow", "openpyxl"},
+    "cli.deploy": {"click", "rich", "cryptography"},
     "cli.cluster": {"numpy", "click", "rich", "matplotlib", "msgspec", "hiredis"},
     "cli": {"numpy", "click", "rich", "pyarrow", "matplotlib", "hiredis"},
 }

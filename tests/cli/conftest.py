@@ -77,6 +77,12 @@ def start(tmp_path: Path) -> Iterator[Callable[..., subprocess.Popen[bytes]]]:
 
 
 @pytest.fixture
+def no_syncs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A folder of `init` has dozens of files, and each would wait for the disk twice."""
+    monkeypatch.setattr(os, "fsync", lambda descriptor: None)
+
+
+@pytest.fixture
 def without(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
     """Make a package look as if it were not installed."""
 

@@ -292,6 +292,7 @@ def test_a_job_that_is_stuck_has_no_time_left():
     [
         ("eu-1 weight=2 peer_port 7", SetNode("eu-1", weight=2, peer_port=7)),
         ("rate zone=b", SetNode("rate", zone="b")),
+        ("leaders default", SetPolicy(leaders=())),
         ("replicas eu=3,us=0 leaders eu,us", SetPolicy({"eu": 3}, ("eu", "us"))),
         (
             "lock-replicas eu=3 lock-leaders eu",

@@ -1,7 +1,9 @@
-"""Every command finds its cluster by a flag, then by RINGLEADER_DIR, then in ./ringleader-data."""
+"""Commands find their cluster by a flag, by RINGLEADER_DIR, in ./ringleader-data or in /etc."""
 
 import pytest
 
+from ringleader.cli.cluster import installed
+from ringleader.cli.cluster.options import find_cluster
 from ringleader.node import local
 
 COMMANDS = [
@@ -44,3 +46,17 @@ def test_serve_lists_the_nodes_to_choose_from(refused, tmp_path):
 def test_up_does_not_write_into_the_directory_of_a_node(refused, tmp_path):
     (tmp_path / "identity.json").touch()
     assert "belongs to one node" in refused("up", "--dir", ".")
+
+
+def test_a_deployed_cluster_is_found_by_its_file_and_then_by_its_node(run, tmp_path, monkeypatch):
+    config = local.prepare(tmp_path / "etc", local.Options())
+    monkeypatch.setattr(installed, "SETTINGS", tmp_path / "etc")
+    assert find_cluster(None, None) == (None, str(tmp_path / "etc/cluster.toml"))
+    assert "eu-1 holds" in run("serve", "--node", "eu-1", "--check").stdout
+    config.check_identity(own := config.directory("eu-1"), "eu-1")
+    (own / "admin.key").touch()
+    assert find_cluster(None, None) == (str(own), None)
+    own.rename(own.with_name("eu-1.old"))
+    assert find_cluster(None, None)[0] is None
+    (tmp_path / "ringleader-data").mkdir()
+    assert find_cluster(None, None) == ("ringleader-data", None)

@@ -41,11 +41,11 @@ CLI = Path(cli.__file__).parent
 COLOUR = re.compile(r"\x1b\[(?:\d+;)*(?:[349]\d|10\d)[;m]")
 
 WITHOUT_TABLE = {
-    "cell rm", "cell set", "completion", "join", "lock", "plot", "ring check-mapped",
+    "cell rm", "cell set", "completion", "install", "join", "lock", "plot", "ring check-mapped",
     "ring plot", "ring save-mapped", "serve",
 }  # fmt: skip
 #: `serve` logs its steps instead, and the others wait for nothing.
-WITHOUT_BAR = {"completion", "readdress", "secret", "serve", "token"}
+WITHOUT_BAR = {"completion", "init", "readdress", "secret", "serve", "token"}
 RING = (
     '[[node]]\nname = "alpha"\ndc = "europe"\n[[node]]\nname = "beta"\ndc = "europe"\nweight = 0\n'
 )
@@ -113,6 +113,7 @@ def test_every_command_has_a_bar_at_hand() -> None:
             "cluster.py": "admin_client.py",
             "demo.py": "demo_placement.py",
             "fork.py": "backup.py",
+            "install.py": "installing.py",
         }
         file = file.with_name(shared.get(file.name, file.name))
         names = ast.walk(ast.parse(file.read_text("utf-8")))

@@ -1,4 +1,4 @@
-"""A real Prometheus scrapes real nodes, and raises the alerts of examples/alerts.yml.
+"""A real Prometheus scrapes real nodes, and raises the packaged alerts.
 
 `test_monitoring.py` tries every rule with its own delay, on recorded samples.
 """
@@ -15,7 +15,8 @@ from pathlib import Path
 
 import hiredis
 import pytest
-from cluster.processes import ROOT, Cluster, inside, wait_until
+from cluster.processes import Cluster, inside, wait_until
+from support import deploy
 from support.ports import free_ports
 
 pytestmark = [pytest.mark.soak, pytest.mark.needs("prometheus")]
@@ -46,7 +47,7 @@ class Prometheus:
 @contextmanager
 def scraping(cluster: Cluster, folder: Path) -> Iterator[Prometheus]:
     """Run Prometheus with the rules, whose delays and ranges are cut to two seconds."""
-    rules = (ROOT / "examples" / "alerts.yml").read_text("utf-8")
+    rules = (deploy.PACKAGED / "alerts.yml").read_text("utf-8")
     rules = re.sub(r"(for: |\[)\d+[smh]\b", r"\g<1>2s", rules)
     (folder / "alerts.yml").write_text(rules, "utf-8")
     targets = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes.values()]

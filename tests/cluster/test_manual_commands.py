@@ -43,6 +43,7 @@ PAGES_NOT_RUN = {
         f"docs/howto/{page}.md": "it needs systemd and several machines: test_operations.py runs it"
         for page in ("deploy", "backup", "change", "repair")
     },
+    "docs/reference/certificates.md": "it needs OpenSSL: monitor/test_certificates.py runs it",
     "docs/howto/failover.md": "it needs three machines: frameworks/test_failover.py runs it",
     "docs/howto/datacenters.md": "it starts its own cluster: test_manual_trials.py runs it",
     **{

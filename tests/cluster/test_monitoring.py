@@ -12,12 +12,13 @@ from typing import Any
 
 import pytest
 from cluster.cells import CellCluster
-from cluster.processes import ROOT, wait_until
+from cluster.processes import wait_until
+from support import deploy
 from support.certificates import Authority
 
 pytestmark = pytest.mark.soak
 
-RULES = ROOT / "examples" / "alerts.yml"
+RULES = deploy.PACKAGED / "alerts.yml"
 #: The alerts that a metric raises with these values: one a minute, in promtool's notation.
 ALERTS = [
     ("NodeDown", "up", "0+0x30"),

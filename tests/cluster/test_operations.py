@@ -1,211 +1,341 @@
-"""The guides to deploying, backing up, changing and repairing work, as does examples/week.sh."""
+"""The guides to deploying, backing up, changing and repairing work, as does examples/week.sh.
+
+cluster/datacenters.py says how to run the guides from a wheel.
+"""
 
 from __future__ import annotations
 
+import json
 import os
 import re
-import shlex
+import ssl
 import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import closing
+from itertools import combinations
 from pathlib import Path
 
 import pytest
-from cluster.machines import FOLDERS, MACHINES_SH, NO_OVERLAY, PRIVATE, RINGLEADER, install, need
-from cluster.processes import ROOT
-from cluster.test_manual_commands import shape, tokens
+from cluster import wan
+from cluster.datacenters import OUTSIDE, UNIT, Operator, routed
+from cluster.machines import RINGLEADER, install, need
+from cluster.processes import ROOT, Connection, socket_in, wait_until
+from support.needs import give_up
 
 import ringleader
+from ringleader.cli.deploy import forecast
 
-MACHINES = {f"eu-{number}": f"10.0.1.{number}" for number in (1, 2, 3, 4)}
-FIRST = ("eu-1", "eu-2", "eu-3")
-CLUSTER_FILE, UNIT = "/etc/ringleader/cluster.toml", "/etc/systemd/system/ringleader@.service"
-PREPARATIONS = ("useradd", 'name = "orders"', "[timing]", "ringleader@.service")
-WAIT = f"ringleader status --config {CLUSTER_FILE} --wait 120"
-READ = "REDISCLI_AUTH=$(cat password) redis-cli --tls --cacert ca.pem -h 10.0.1.1 get greeting"
+sys.path.append(str(ROOT))
 
-#: Installing needs a network and minutes (.ci/wheel tries it), and systemd a whole machine.
-#: Everything else is real.
-STAND_INS = {
-    "apt-get": "",
-    "python3": '[ "$1 $2" = "-m venv" ]; install -D /run/stand-ins/.pip "$3/bin/pip"',
-    ".pip": '[ "$*" = "install .[node]" ]; cp /run/stand-ins/.ringleader "${0%/*}/ringleader"',
-    ".ringleader": RINGLEADER,
-    "systemctl": f"""
-        unit=${{@: -1}}
-        values() {{ sed -n "s/%i/${{unit#ringleader@}}/; s/^$1=//p" {UNIT}; }}
-        user=$(values User)
-        as_user="setpriv --reuid $user --regid $user --init-groups --no-new-privs"
-        cd /
-        words=$*
-        case "${{words/ --no-block/}}" in
-        "start $unit" | "enable --now $unit") $as_user $(values ExecStart) & echo $! >/run/$unit ;;
-        "stop $unit") kill $(</run/$unit); tail -s 0.05 --pid $(</run/$unit) -f /dev/null ;;
-        "restart $unit") systemctl stop $unit; systemctl start $unit ;;
-        "reload $unit") MAINPID=$(</run/$unit) $as_user sh -ec "$(values ExecReload)" ;;
-        *) exit 1 ;;
-        esac
-    """,
-}
+from bench.failover import clients
+
+FIRST = {"eu-1": "10.0.1.1", "us-1": "10.0.2.1", "ap-1": "10.0.3.1"}
+DCS = [name[:2] for name in FIRST]
+INIT = "ringleader init orders eu="
+WAIT = "ringleader status --wait 300"
+#: The most that the fastest of several commands may take beyond the forecast. A further round
+#: trip between any two datacenters would add more.
+LATENCY_SLACK_MS = 60
+#: A remote for rclone that encrypts, on a WebDAV server on the operator's computer.
+RCLONE = """
+mkdir vault
+setsid rclone serve webdav vault --addr 10.0.4.1:8080 >vault.log 2>&1 &
+rclone --config rclone.conf config create storage webdav url=http://10.0.4.1:8080
+rclone --config rclone.conf config create vault crypt remote=storage: password=sesame
+"""
 
 
-class Operator:
-    """Collects the commands of a reader who follows the guides, each with its machine.
-
-    Attributes:
-        unused: the blocks of commands that the reader has not come to.
-        outputs: what the guides show as the output of the other blocks.
-        profile: the commands with which each shell begins.
-    """
-
-    def __init__(self, *pages: str) -> None:
-        found = (it for page in pages for it in tokens(f"docs/howto/{page}.md"))
-        self.blocks = [it for it in found if it.type == "fence"]
-        self.unused = {it.content for it in self.blocks if it.info in ("sh", "toml")}
-        self.steps: list[tuple[str, str]] = []
-        self.outputs: list[str] = []
-        self.profile = ""
-
-    def block(self, words: str) -> str:
-        """Return the commands of the first block with these words."""
-        at, block = next(it for it in enumerate(self.blocks) if words in it[1].content)
-        self.unused.discard(block.content)
-        if block.info == "toml":
-            return f"cat >>{CLUSTER_FILE} <<'END'\n{block.content}END"
-        self.outputs += [it.content for it in self.blocks[at + 1 : at + 2] if it.info == "text"]
-        return block.content
-
-    def run(self, commands: str, name: str = "eu-1") -> None:
-        """Run commands on the machine of a node."""
-        self.steps.append((name, self.profile.replace("eu-1", name) + commands))
-
-    def follow(self, words: str, name: str = "eu-1") -> None:
-        self.run(self.block(words), name)
-
-    def on_each(self, words: str, names: tuple[str, ...] = FIRST) -> None:
-        """Follow a block on several machines, each with its own name and address."""
-        for name in names:
-            own = commands = self.block(words)
-            if not commands.startswith("cat >>"):
-                own = commands.replace("eu-1", name).replace(MACHINES["eu-1"], MACHINES[name])
-            self.run(own, name)
-
-    def copy(self, words: str, pattern: str) -> None:
-        """Follow a block, and keep a part of its output in the file `copied`."""
-        self.run(f"{self.block(words).strip()} | tee said; grep -o -- '{pattern}' said >copied")
-
-    def has_its_data(self) -> None:
-        self.run(f'{WAIT}; [ "$({READ})" = hello ]')
+@pytest.fixture
+def operator(tmp_path: Path) -> Iterator[Operator]:
+    """A reader who has followed deploy.md, in datacenters with the page's round trips."""
+    need("ip", "nsenter", "useradd", "runuser", "setpriv")
+    if reason := wan.missing():
+        pytest.skip(reason)
+    with Operator(tmp_path, "deploy", "backup", "repair", "change") as it:
+        trips = re.findall(r"(\w+)-(\w+)=(\d+)", it.block(INIT))
+        assert {frozenset(pair) for *pair, _ in trips} == {*map(frozenset, combinations(DCS, 2))}
+        for one, other, ms in trips:
+            it.wan.round_trip(one, other, int(ms))
+            if one == "eu":
+                it.wan.round_trip(OUTSIDE, other, int(ms))
+        for name, host in {"own": "10.0.4.1", **FIRST}.items():
+            it.new_machine(name, host)
+        it.follow(INIT)
+        for name in FIRST:
+            hand_out(it, name)
+        # A busy machine gets more time than the page gives.
+        it.follow("ringleader status --wait 60", "eu-1", wait="300")
+        it.follow("cluster user shop", "us-1")
+        it.copy("shop.password", "us-1", "own")
+        (it.machines["own"].home / "example.py").write_text(
+            routed(it.block("import Redis")), "utf-8"
+        )
+        it.run("cp orders/clients/ca.pem .; /opt/ringleader/bin/python example.py")
+        yield it
 
 
-def deploy(operator: Operator) -> None:
-    operator.follow("base64 > password")
-    for words in (*PREPARATIONS, "--node eu-1 --check"):
-        operator.on_each(words)
-    for words in ("set greeting", "acl setuser", "req -x509"):
-        operator.follow(words)
-    for words in ("x509 -req", "[tls]", "node.pem\n"):
-        operator.on_each(words)
-    operator.follow("redis-cli --tls")
-    operator.run(
-        """systemctl reload ringleader@eu-2
-        if command -v systemd-analyze; then
-            [ -z "$(systemd-analyze verify ringleader@eu-2.service 2>&1 | grep ringleader)" ]
-        fi""",
-        "eu-2",
-    )
+def hand_out(operator: Operator, name: str) -> None:
+    operator.follow_for("scp -r orders/eu-1", name, on="own")
+    assert "warning" not in operator.follow_for("ringleader install eu-1", name)
 
 
-def back_up_and_restore(operator: Operator) -> None:
-    for words in ("backup orders.backup --config", "--verify", "--copy-of"):
-        operator.follow(words)
-    for words in ("-m 700 /var/backups", "[backup]", "systemctl restart ringleader"):
-        operator.on_each(words)
-    operator.run("until ls /var/backups/ringleader/eu-1/*.backup; do sleep 1; done")
-    for words in ("eu-1.old", "-m 600 orders.backup"):
-        operator.on_each(words)
-    operator.copy("restore /var", "--token [0-9]*")
-    for name in FIRST[1:]:
-        commands = re.sub(r"--token \d+", "$(<copied)", operator.block("--node eu-2 --token"))
-        operator.run(commands.replace("eu-2", name), name)
-    operator.on_each("systemctl start --no-block ringleader@eu-1")
-    operator.has_its_data()
+def connect(operator: Operator, name: str, db: int = 0) -> Connection:
+    """Connect as the guide's user to a machine's first node, from the same datacenter."""
+    machine, home = operator.machines[name], operator.machines["own"].home
+    context = ssl.create_default_context(cafile=home / "ca.pem")
+    with socket_in(machine.namespace) as sock:
+        sock.settimeout(30)
+        sock.connect((machine.host, 6379))
+        connection = Connection(context.wrap_socket(sock, server_hostname=machine.host))
+    password = (home / "shop.password").read_text("utf-8").strip()
+    assert connection.call("AUTH", "shop", password) == connection.call("SELECT", db) == b"OK"
+    return connection
 
 
-def repair_a_node(operator: Operator) -> None:
-    operator.follow("eu-3.lost", "eu-3")
-    by_hand = operator.block("--refetch").strip()
-    operator.run(
-        f"""systemctl stop ringleader@eu-3
-        rm -r /var/lib/ringleader/eu-3
-        systemctl start ringleader@eu-3
-        until ringleader status --config {CLUSTER_FILE} | grep 'with --refetch'; do sleep 1; done
-        systemctl stop ringleader@eu-3
-        {by_hand} &
-        {WAIT}
-        kill $!; wait $! || true
-        systemctl start ringleader@eu-3""",
-        "eu-3",
-    )
-    operator.has_its_data()
+def has_its_data(operator: Operator, name: str) -> None:
+    operator.run(WAIT, name)
+    with connect(operator, name) as client:
+        assert client.call("GET", "greeting") == b"hello"
 
 
-def change(operator: Operator) -> None:
-    operator.profile = operator.block("export RINGLEADER_DIR")
-    operator.follow("cluster drain")
-    operator.run("ringleader cluster drain eu-2 --for 0")
-    for words in (*PREPARATIONS, "x509 -req", "[tls]"):
-        operator.on_each(words, ("eu-4",))
-    files = operator.block("node.pem\n").partition("systemctl")[0]
-    operator.run(files.replace("eu-1", "eu-4"), "eu-4")
-    operator.copy("cluster add", "--secret .*")
-    operator.run("sed -i 's/--dir eu-4//' copied")
-    operator.run(operator.block("rl1-").replace("--secret rl1-...", "$(<copied)"), "eu-4")
-    for words in ("status --watch", "cluster split"):
-        operator.follow(words)
-    operator.run("systemctl reload ringleader@eu-4", "eu-4")
-    operator.follow("cluster remove")
-    operator.profile = ""
-    operator.has_its_data()
-    operator.run('[ -z "$(find /var/lib/ringleader ! -user ringleader)" ]')
+def takes_as_predicted(operator: Operator, name: str, predicted: dict[str, float]) -> None:
+    """Compare the fastest of several commands with the forecast, so that a busy machine passes."""
+
+    def fastest_ms(*command: object) -> float:
+        times = []
+        for _ in range(5):
+            began = time.perf_counter()
+            if not isinstance(client.call(*command), Exception):
+                times.append(1000 * (time.perf_counter() - began))
+        return min(times, default=-1)
+
+    def agrees() -> bool:
+        found = {"write_ms": fastest_ms("SET", "probe", 1), "read_ms": fastest_ms("GET", "probe")}
+        print(f"{name}: predicted {predicted}, measured {found}")
+        return all(0 <= found[key] - ms <= LATENCY_SLACK_MS for key, ms in predicted.items())
+
+    with connect(operator, name) as client:
+        wait_until(agrees, f"the latencies at {name} are those of the forecast", 120)
 
 
-def lose_the_majority(operator: Operator) -> None:
-    for name in FIRST[1:]:
-        operator.run(f"kill -9 $(</run/ringleader@{name})", name)
-    operator.follow("status --config /etc/ringleader/cluster.toml\n")
-    for words in ("--dry-run", "eu-3 --accept-loss"):
-        operator.follow(words)
-    operator.has_its_data()
-    operator.run("systemctl stop ringleader@eu-1")
-    operator.follow("--from-dir")
+def needs_what_was_predicted(operator: Operator) -> None:
+    """Write 20 MB in eu, and compare the traffic to ap and the disk in eu with the forecast."""
+
+    def received_bytes() -> int:
+        return int(operator.run("grep wan0 /proc/net/dev", "ap-1").split(":")[1].split()[0])
+
+    before, written = received_bytes(), 0
+    with connect(operator, "eu-1", db=9) as client:
+        wait_until(lambda: client.call("SET", "first", 1) == b"OK", "the database exists")
+        for batch in range(40):
+            commands = [("SET", f"{batch:03}:{at:03}", os.urandom(1000)) for at in range(500)]
+            client.send(*commands)
+            written += sum(1007 for _ in commands if client.reply() == b"OK")
+        operator.run(WAIT, "eu-1")
+        sent = received_bytes() - before
+        used = int(operator.run("du -sB1 /var/lib/ringleader/eu-1", "eu-1").split()[0])
+        print(f"written {written}, on the link {sent}, on the disk {used}")
+        assert 10**7 < written < sent < written * forecast.TRAFFIC_FACTOR
+        assert written < used < forecast.node_used_bytes(written)
+        for batch in range(40):
+            client.call("DEL", *(f"{batch:03}:{at:03}" for at in range(500)))
+
+
+def back_up_off_the_site(operator: Operator) -> None:
+    """Schedule backups with a copy. Only their interval differs from the page's."""
+    operator.run(RCLONE)
+    operator.follow("cp rclone.conf")
+    table = operator.block("[backup]").replace("3600", "20") + operator.block("command = [")
+    operator.run(f"cat >>orders/cluster.toml <<'END'\n{table}END")
+    operator.follow("ringleader init orders\n")
+    for name in FIRST:
+        hand_out(operator, name)
+    for name in FIRST:
+        operator.follow_for("systemctl restart ringleader@eu-1", name)
+
+
+def replace_eu(operator: Operator) -> None:
+    assert "ringleader cluster replace eu-1 eu-2" in operator.follow("orders --replace eu-1")
+    operator.new_machine("eu-2", "10.0.1.2")
+    operator.follow_for("scp -r orders/eu-1", "eu-2", on="own")
+    printed = operator.follow("cluster replace eu-1", "us-1").splitlines()[-1]
+    assert printed.startswith("ringleader install eu-2 --join ")
+    operator.run(printed, "eu-2")
+    operator.follow("status --watch", "eu-2")
+    operator.run(WAIT, "eu-2")
+
+
+def restore(operator: Operator, names: list[str]) -> None:
+    """Restore the newest remote copy, after the data and the local backups are gone."""
+    for name in names:
+        operator.follow_for("us-1.old", name)
+        operator.run("rm -rf /var/backups/ringleader/*", name)
+    operator.follow("lsf vault:")
+    operator.follow("--for-restore")
+    for name in names:
+        operator.follow_for("scp -r orders/eu-1", name, on="own")
+        operator.copy("orders.backup", "own", name)
+    token = re.findall(r"--token (\d+)", operator.follow("install us-1 --restore", "us-1"))[0]
+    for name in (it for it in names if it != "us-1"):
+        operator.follow_for("orders.backup --token", name, token=token)
+    for name in names:
+        operator.follow_for("systemctl start ringleader@us-1", name)
 
 
 @pytest.mark.soak
-def test_the_guides_on_fresh_machines(tmp_path: Path) -> None:
-    need("ip", "openssl", "redis-cli", "useradd", "runuser", "setpriv")
-    install(tmp_path / "stand-ins", STAND_INS)
-    operator = Operator("deploy", "backup", "repair", "change")
-    for part in (deploy, back_up_and_restore, repair_a_node, change, lose_the_majority):
-        part(operator)
-    # The first is the same as `WAIT`. The tests of replacements and of copies have the others.
-    elsewhere = r"^ringleader status .* --wait 60\n$|cluster replace|host=10\."
-    assert [it for it in operator.unused if not re.search(elsewhere, it)] == []
-    lines = [
-        ("source", str(MACHINES_SH)),
-        ("cp", "-r", str(ROOT / "deploy"), "machines/clone/"),
-        *(("new_machine", *machine, *FOLDERS) for machine in MACHINES.items()),
-        *(("on", *step) for step in operator.steps),
-    ]
-    command = [*PRIVATE, "bash", "-c", "\n".join(map(shlex.join, lines))]
-    done = subprocess.run(
-        command, cwd=tmp_path, stdout=subprocess.PIPE, encoding="utf-8", timeout=1800
+@pytest.mark.needs("rclone")
+def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
+    operator: Operator,
+) -> None:
+    def runs_jobs() -> None:
+        def has_run_more() -> bool:
+            celery.keep_worker()
+            return sum(when > since for when in celery.noted("ran").values()) >= 5
+
+        since = time.time()
+        wait_until(has_run_more, "the worker runs jobs", 180, step=0.25)
+
+    if reason := clients.missing(["celery"]):
+        give_up(reason)
+    home = operator.machines["own"].home
+    expected = json.loads(operator.run(f"{operator.block(INIT).strip()} --dry-run --json"))
+    for name in FIRST:
+        takes_as_predicted(operator, name, expected["latency"][name[:2]])
+    needs_what_was_predicted(operator)
+    back_up_off_the_site(operator)
+
+    hosts, files = [*map(routed, FIRST.values())], {"ca.pem": (home / "ca.pem").read_text("ascii")}
+    password = (home / "shop.password").read_text("ascii").strip()
+    celery = clients.Application("celery", operator.folder / "celery", hosts, files, password)
+    with closing(celery):
+        celery.start(operator.wan.namespace(OUTSIDE))
+        runs_jobs()
+        operator.wan.cut("eu")
+        operator.machines.pop("eu-1").destroy()
+        runs_jobs()
+        for name in ("us-1", "ap-1"):
+            takes_as_predicted(operator, name, expected["latency_after_loss"][name[:2]])
+        operator.wan.heal()
+        replace_eu(operator)
+        takes_as_predicted(operator, "eu-2", expected["latency"]["eu"])
+        runs_jobs()
+        celery.stop_writer()
+
+        def has_run_all() -> bool:
+            celery.keep_worker()
+            # Celery can lose the job that its worker was taking when the connection broke.
+            return len(celery.noted("acknowledged").keys() - celery.noted("ran").keys()) <= 1
+
+        wait_until(has_run_all, "the worker has run the acknowledged jobs", 300, step=0.25)
+
+    with connect(operator, "eu-2") as client:
+        assert client.call("SET", "last", "after the replacement") == b"OK"
+    now = f"orders-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}.backup"
+    log = operator.machines["eu-2"].home / "eu-2.log"
+
+    def has_copied() -> bool:
+        copied = re.findall(r'.*"backup copied".*', log.read_text("utf-8"))
+        return any(re.findall(r"orders-\w+\.backup", line)[0] > now for line in copied)
+
+    wait_until(has_copied, "the new node has copied a backup", 300, step=0.5)
+    stored = [path.read_bytes() for path in (home / "vault").iterdir()]
+    assert stored
+    assert not any(b"greeting" in content for content in stored)
+    restore(operator, ["eu-2", "us-1", "ap-1"])
+    assert b"greeting" in (home / "orders.backup").read_bytes()
+    has_its_data(operator, "ap-1")
+    with connect(operator, "eu-2") as client:
+        assert client.call("GET", "last") == b"after the replacement"
+    operator.follow("--renew")
+    for words in ("orders.backup --verify", "--copy-of"):
+        operator.follow(words)
+    operator.unused["backup"].remove("ringleader backup orders.backup\n")  # the next test has it
+    assert operator.unused["deploy"] == operator.unused["backup"] == set()
+
+
+def renew(operator: Operator) -> None:
+    def certificate() -> bytes:
+        with connect(operator, "us-1") as client:
+            return client.sock.getpeercert(binary_form=True)
+
+    before = certificate(), operator.run("cat /run/us-1.pid", "us-1")
+    operator.follow("--renew")
+    hand_out(operator, "us-1")
+    wait_until(lambda: certificate() != before[0], "the node has its new certificate")
+    assert operator.run("cat /run/us-1.pid", "us-1") == before[1]
+
+
+def repair_a_node(operator: Operator) -> None:
+    operator.follow("ap-1.lost", "ap-1")
+    by_hand = operator.block("--refetch").strip()
+    operator.run(
+        f"""systemctl stop ringleader@ap-1
+        {by_hand} 2>>ap-1.log &
+        {WAIT}
+        kill $!; wait $! || true
+        systemctl start ringleader@ap-1""",
+        "ap-1",
     )
-    print(done.stdout)
-    if done.returncode == NO_OVERLAY:
-        pytest.skip("The kernel does not let root mount an overlay file system.")
-    assert done.returncode == 0
-    assert "…" not in done.stdout
-    said = shape(done.stdout)
-    assert [it for it in "".join(operator.outputs).splitlines() if shape(it) not in said] == []
+    has_its_data(operator, "ap-1")
+    operator.run(
+        "systemctl stop ringleader@ap-1; rm -r /var/lib/ringleader /etc/ringleader", "ap-1"
+    )
+    hand_out(operator, "ap-1")
+    has_its_data(operator, "ap-1")
+
+
+def change(operator: Operator) -> None:
+    operator.follow("cluster drain", "eu-1")
+    operator.run("ringleader cluster drain us-1 --for 0", "eu-1")
+    said = operator.follow("orders --add us=", add="us=10.0.2.2,nodes=2")
+    operator.new_machine("us-2", "10.0.2.2")
+    operator.follow_for("scp -r orders/eu-1", "us-2", on="own")
+    first, second = re.findall(r"ringleader cluster add .*", said)
+    assert first.startswith(operator.block("cluster add us-2").strip())
+    for invitation in (first, second):
+        operator.run(operator.run(invitation, "eu-1").splitlines()[-1], "us-2")
+        operator.follow("status --watch", "us-2")
+    assert "MemoryMax=37%" in operator.run(f"cat {UNIT}", "us-2")
+    operator.follow("cluster split", "us-2")
+    operator.run("ringleader cluster remove us-3", "eu-1")
+    operator.follow("cluster remove us-2", "eu-1")
+    operator.follow("orders --remove us-2")
+    has_its_data(operator, "eu-1")
+    for name in ("eu-1", "us-2"):
+        assert operator.run("find /var/lib/ringleader ! -user ringleader", name) == ""
+    operator.machines.pop("us-2").destroy()
+
+
+def lose_the_majority(operator: Operator) -> None:
+    for name in ("us-1", "ap-1"):
+        operator.machines.pop(name).destroy()
+    operator.follow("ringleader status\n", "eu-1")
+    for words in ("ap-1 --dry-run", "ap-1 --accept-loss"):
+        operator.follow(words, "eu-1")
+    has_its_data(operator, "eu-1")
+    assert "the loss of one node can stop" in operator.run("ringleader status", "eu-1")
+    operator.run("systemctl stop ringleader@eu-1", "eu-1")
+    operator.follow("--from-dir", "eu-1")
+
+
+@pytest.mark.soak
+def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
+    operator.follow("ringleader backup orders.backup\n", "ap-1")
+    operator.run(
+        """if command -v systemd-analyze; then
+            [ -z "$(systemd-analyze verify ringleader@us-1.service 2>&1 | grep ringleader)" ]
+        fi""",
+        "us-1",
+    )
+    for part in (renew, repair_a_node, change, lose_the_majority):
+        part(operator)
+    # The first test has these, `change` runs the printed form of --join, and the tests of copies
+    # have the new addresses.
+    elsewhere = r"init orders\n|systemctl restart|replace eu-1|--join|host=10\."
+    unused = operator.unused["change"] | operator.unused["repair"]
+    assert [it for it in unused if not re.search(elsewhere, it)] == []
 
 
 @pytest.mark.soak

@@ -11,12 +11,13 @@ from pathlib import Path
 
 import pytest
 from cluster.processes import START_SECONDS_MAX, Cluster, Node
+from support import deploy
 
 from ringleader.storage.directory import locked
 
 pytestmark = pytest.mark.soak
 
-UNIT = Path(__file__).resolve().parents[2] / "deploy" / "ringleader@.service"
+UNIT = deploy.PACKAGED / "ringleader@.service"
 AGAIN, NEVER = 1, 2
 #: Of the addresses for documentation (RFC 5737): no machine has it.
 NOWHERE = "192.0.2.1"

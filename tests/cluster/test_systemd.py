@@ -15,10 +15,10 @@ from support import deploy
 from ringleader.node import systemd
 
 
-def test_the_unit_waits_for_the_node_without_a_limit() -> None:
+def test_the_unit_shows_the_status_and_does_not_wait_for_a_majority() -> None:
     unit = configparser.RawConfigParser(strict=False)
-    unit.read_string((deploy.FOLDER / "ringleader@.service").read_text("utf-8"))
-    assert (unit["Service"]["Type"], unit["Service"]["TimeoutStartSec"]) == ("notify", "infinity")
+    unit.read_string((deploy.PACKAGED / "ringleader@.service").read_text("utf-8"))
+    assert (unit["Service"]["Type"], unit["Service"]["NotifyAccess"]) == ("exec", "main")
 
 
 def test_each_field_is_one_line_and_a_missing_socket_is_no_error(

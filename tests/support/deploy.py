@@ -11,6 +11,8 @@ from typing import Any
 import yaml
 
 FOLDER = Path(__file__).resolve().parents[2] / "deploy"
+#: The folder with the systemd unit and the alert rules.
+PACKAGED = FOLDER.parent / "python/ringleader/cli/deploy/files"
 
 
 @dataclass(frozen=True)

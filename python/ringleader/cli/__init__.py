@@ -10,6 +10,8 @@
     ringleader compare consensus                    compare Raft and Multi-Paxos
     ringleader simulate --seeds N                   test consensus under faults, in virtual time
     ringleader up                                   run a replicated store on this machine
+    ringleader init FOLDER DC=HOST...               prepare a cluster with TLS for its machines
+    ringleader install FOLDER                       install and start the nodes of one machine
     ringleader serve --config FILE --node NAME      run one node of a cluster
     ringleader status --dir DIR                     show a cluster's nodes, shards and leaders
     ringleader cluster add|remove|set|status|...    grow, shrink and change a running cluster

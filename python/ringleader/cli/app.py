@@ -46,6 +46,8 @@ MODULES = {
     "export": "transfer.commands",
     "fork": "cluster.fork",
     "import": "transfer.commands",
+    "init": "deploy.init",
+    "install": "deploy.install",
     "join": "cluster.join",
     "lock": "locks.lock",
     "plan": "rings.plan",
@@ -142,4 +144,15 @@ def _discard_stdout() -> None:
 @click.group(cls=App, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="ringleader")
 def app() -> None:
-    """Place keys on nodes, and run a replicated key-value store and lock service."""
+    """Run a store for Redis clients and locks for ZooKeeper clients that outlive a datacenter, and
+    place keys on nodes by consistent hashing.
+
+    \b
+    Examples:
+      ringleader demo     kill a datacenter, and see that no write is lost
+      ringleader up       run a cluster here, for `redis-cli -p 7000`
+      ringleader init orders eu=10.0.1.1 us=10.0.2.1 ap=10.0.3.1
+                          prepare a cluster with TLS in three datacenters
+      ringleader assign keys.txt --nodes a,b,c -o owners.csv
+                          find the node of every key in a file
+    """

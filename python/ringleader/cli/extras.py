@@ -32,7 +32,7 @@ NODE_PACKAGES = (
 
 #: The commands that start nodes. They are checked in advance, because a node imports some packages
 #: late, and in a process of its own.
-_START_NODES = {"demo", "join", "serve", "up"}
+_START_NODES = {"demo", "install", "join", "serve", "up"}
 #: The commands that run nodes, or work with their directories.
 _NEED_POSIX = _START_NODES | {"backup", "cluster", "fork", "readdress", "restore", "status"}
 _POSIX_MODULES = {"fcntl", "grp", "pwd", "resource", "termios"}
@@ -118,7 +118,7 @@ def extra_for(words: Sequence[str]) -> str:
         return "cli" if "--hosts" in flags else "node"
     if command == "simulate":  # all other machines are parts of the node
         return "cli" if _values(words, "--machine") <= {"map"} else "node"
-    clients = {"bench", "export", "import", "token"}
+    clients = {"bench", "export", "import", "init", "token"}
     return "node" if command in (_NEED_POSIX | clients) - {"demo"} else "cli"
 
 

@@ -35,6 +35,8 @@ GROUPS: Final = {
         "bench": "Measure throughput and latency of a cluster, or of any Redis server.",
     },
     "Operate a cluster": {
+        "init": "Prepare a cluster with TLS, in a folder for each of its machines.",
+        "install": "Install a machine's folder from `ringleader init`, and start its nodes.",
         "serve": "Run one node of a cluster.",
         "cluster": "Grow, shrink and change a running cluster.",
         "join": "Join a running cluster as a new node, and run that node.",

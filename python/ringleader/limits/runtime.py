@@ -141,6 +141,8 @@ SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
 #: Time after a shard has moved during which Redis Cluster clients are redirected.
 MOVED_SECONDS: Final = 600.0
+#: The nodes that `ringleader init` puts on one machine.
+MACHINE_NODES_MAX: Final = 25
 #: Backups that a node serves at a time, and how long it keeps one that is not read.
 BACKUPS_MAX: Final = 4
 BACKUP_IDLE_S: Final = 60.0

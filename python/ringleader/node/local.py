@@ -181,7 +181,7 @@ def cluster_file_text(options: Options) -> str:
     return "\n".join(lines) + "\n"
 
 
-def parse_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
+def parse_wan(text: str, dcs: Sequence[str], option: str = "--wan") -> dict[frozenset[str], float]:
     """Parse `--wan`, which is "default" or such as "eu-us=80,us-ap=150". Return the round trip in
     milliseconds for each pair of datacenters.
 
@@ -191,23 +191,23 @@ def parse_wan(text: str, dcs: Sequence[str]) -> dict[frozenset[str], float]:
     pairs = {"-".join(pair): frozenset(pair) for pair in combinations(dcs, 2)}
     pairs |= {"-".join(reversed(name)): frozenset(name) for name in combinations(dcs, 2)}
     found: dict[frozenset[str], float] = {}
-    if text == "default":
+    if (option, text) == ("--wan", "default"):
         return {pair: float(WAN_MS.get(pair, OTHER_WAN_MS)) for pair in pairs.values()}
     for part in text.split(","):
         name, _, number = (each.strip() for each in part.partition("="))
         if name not in pairs:
             known = ", ".join("-".join(pair) for pair in combinations(dcs, 2)) or "none"
             raise LocalClusterError(
-                f"--wan {text}: unknown pair of datacenters {name!r}; the pairs are {known}, each "
-                "with a round trip in ms, such as eu-us=80"
+                f"{option} {text}: unknown pair of datacenters {name!r}; the pairs are {known}, "
+                "each with a round trip in ms, such as eu-us=80"
             )
         try:
             found[pairs[name]] = float(number)
         except ValueError:
-            raise LocalClusterError(f"--wan {text}: {number!r} is not a number of ms") from None
+            raise LocalClusterError(f"{option} {text}: {number!r} is not a number of ms") from None
     missing = sorted({"-".join(sorted(pair)) for pair in pairs.values() if pair not in found})
     if missing:
-        raise LocalClusterError(f"--wan {text}: no round trip for {', '.join(missing)}")
+        raise LocalClusterError(f"{option} {text}: no round trip for {', '.join(missing)}")
     return found
 
 

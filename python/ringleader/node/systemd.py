@@ -1,4 +1,7 @@
-"""Tells systemd when a node is ready, by the protocol of sd_notify(3)."""
+"""Tells systemd when a node is ready, by the protocol of sd_notify(3).
+
+The packaged unit only shows that as its status. A unit with `Type=notify` also waits for it.
+"""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ from ringleader.runtime.monitor.certificates import CertificateProblems, check_c
 from ringleader.runtime.net.handshake import certificate_names
 from ringleader.runtime.net.tls import TlsContexts
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "howto" / "deploy.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "reference" / "certificates.md"
 SAN = "subjectAltName=DNS:eu-1,IP:10.0.1.1"
 
 
@@ -131,7 +131,7 @@ def test_the_key_of_another_is_refused(ca: Authority) -> None:
 @pytest.mark.needs("openssl")
 def test_the_recipe_of_the_page(tmp_path: Path) -> None:
     """As it stands there, and strict as Python 3.13 is: `check_certificate` tries that."""
-    section = PAGE.read_text(encoding="utf-8").partition("## TLS\n")[2].partition("```toml")[0]
+    section = PAGE.read_text(encoding="utf-8").partition("OpenSSL\n")[2].partition("```toml")[0]
     commands = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL))
     assert commands.count("openssl ") == 3
     subprocess.run(["sh", "-euc", commands], cwd=tmp_path, check=True, capture_output=True)

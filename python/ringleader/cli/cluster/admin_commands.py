@@ -17,10 +17,10 @@ import click
 import msgspec
 from rich.text import Text
 
-from ringleader.cli.cluster import screens, set_database, settings, user
+from ringleader.cli.cluster import installed, screens, set_database, settings, user
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
 from ringleader.cli.cluster.finding import key_directory, local_cluster
-from ringleader.cli.cluster.options import cluster_directory, refusals
+from ringleader.cli.cluster.options import find_cluster, refusals
 from ringleader.cli.cluster.screens import counted, duration
 from ringleader.runtime.config import environment
 from ringleader.runtime.datadir.identity import service_of
@@ -48,7 +48,7 @@ def run(
     whether its work is done.
     """
     with refusals(as_json=as_json):
-        found = key_directory(cluster_directory(directory, file), file)
+        found = key_directory(*find_cluster(directory, file))
     client = AdminClient(found, as_json=as_json, dry_run=dry_run)
     try:
         with refusals(as_json=as_json):
@@ -136,6 +136,12 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
         members = f'{{"{name}": "HOST:PORT", "{node.name}": "{address}"}}'
         return f'replicate(..., me="{name}", members={members}, join=True)'
     client.result |= {"address": address, "secret": join_secret}
+    within = f"within {duration(INVITATION_MS / 1000)}"
+    if installed.is_installed(client.directory):
+        client.print_line(f"run this on the new machine {within}, beside its folder:")
+        return shlex.join(
+            ["ringleader", "install", name, "--join", address, "--secret", join_secret]
+        )
     where, options = "on the new machine", ["--dir", name]
     if config := local_cluster(client.directory):  # there, the next `up` finds the node
         port = max(each.port for each in status.nodes) + len(status.invited)
@@ -144,7 +150,7 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
     if (tls := client.tls()).peers or tls.clients:
         options += ["--cert", tls.cert, "--key", tls.key, *(("--ca", tls.ca) if tls.peers else ())]
         client.print_line(f"the new node needs TLS files at the paths below, made for DNS:{name}")
-    client.print_line(f"run this {where}, within {duration(INVITATION_MS / 1000)}:")
+    client.print_line(f"run this {where}, {within}:")
     return shlex.join(["ringleader", "join", address, "--secret", join_secret, *options])
 
 

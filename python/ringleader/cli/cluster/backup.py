@@ -15,7 +15,7 @@ import click
 
 from ringleader._internal.text import decoded
 from ringleader.cli.as_json import json_option, json_text, print_json
-from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
+from ringleader.cli.cluster.options import config_option, dir_option, find_cluster
 from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import SettingError, Unavailable
@@ -170,7 +170,7 @@ def backup(
     if (databases and verify) or (copy_of and (databases or no_locks)):
         raise click.UsageError("--verify and --copy-of take a whole file: leave out the selection.")
     sources = {"--from-dir": directories or None, "--verify": verify or None, "--copy-of": copy_of}
-    directory = cluster_directory(directory, file, sources)
+    directory, file = find_cluster(directory, file, sources)
     from ringleader.cli.cluster.download import Download, GroupUnavailableError
     from ringleader.cli.cluster.finding import cluster_of
     from ringleader.cli.cluster.login import find_key_file

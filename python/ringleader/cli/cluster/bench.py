@@ -19,7 +19,7 @@ import click
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.client_tls import Trust
-from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
+from ringleader.cli.cluster.options import config_option, dir_option, find_cluster
 from ringleader.cli.progress import working
 from ringleader.errors import RingleaderError, nearest
 from ringleader.node import child
@@ -164,7 +164,7 @@ def bench(
     This writes and reads keys that begin with "bench:". Exit codes: 0 success; 1 some commands
     failed; 2 the benchmark could not run.
     """
-    directory = cluster_directory(directory, file, {"--at": addresses or None}, required=False)
+    directory, file = find_cluster(directory, file, {"--at": addresses or None}, required=False)
     from ringleader.cli.cluster.load import BenchPlan
     from ringleader.cli.tables import console
     from ringleader.runtime.config.password import plain_text

@@ -97,9 +97,9 @@ def status() -> None:
 def add() -> None:
     """Invite a new node, and print the command with which it joins.
 
-    Run the printed `ringleader join` command on the new machine within an hour. Replicas then move
-    to the node. The command contains a secret that admits one machine. Another `add` of the same
-    NAME replaces the secret, and `remove` withdraws it.
+    Run the printed command on the new machine within an hour. Replicas then move to the node. The
+    command contains a secret that admits one machine. Another `add` of the same NAME replaces the
+    secret, and `remove` withdraws it.
     """
 
 
@@ -129,7 +129,8 @@ def set_() -> None:
     \b
     Settings of the cluster, as in `set replicas eu=3,us=2`:
       replicas        replicas of each shard: a number, or one per datacenter
-      leaders         datacenters for leaders, best first, such as eu,us
+      leaders         datacenters for leaders, best first, such as eu,us, or
+                      default, which spreads the leaders over all datacenters
       lock-replicas, lock-leaders
                       the same two settings for the lock service, or default
       rate            the most that one node sends for moves, such as 32MB/s
@@ -283,6 +284,11 @@ def cancel() -> None:
     "--password-file",
     metavar="FILE",
     help="Replace the user's passwords by the one or two lines of this file.",
+)
+@click.option(
+    "--generate",
+    is_flag=True,
+    help="First write a random password to --password-file, unless that file exists.",
 )
 @click.option("--delete", is_flag=True, help="Delete the user, and close its connections.")
 @_dry_run

@@ -1,6 +1,7 @@
 """The options that commands for a running cluster share, and the rule by which they find it.
 
-A flag comes first, then the directory in $RINGLEADER_DIR, then ./ringleader-data.
+A flag comes first, then the directory in $RINGLEADER_DIR, then ./ringleader-data, then the cluster
+that is deployed on this machine.
 """
 
 from __future__ import annotations
@@ -13,18 +14,20 @@ from typing import Final
 import click
 
 from ringleader.cli.as_json import print_json
+from ringleader.cli.cluster import installed
 from ringleader.errors import RefusedError, RingleaderError
 
 EXIT_NOT_YET: Final = 1
 DIRECTORY_VARIABLE: Final = "RINGLEADER_DIR"
 DEFAULT_DIRECTORY: Final = "ringleader-data"
 DEFAULT_HELP: Final = f"[default: ${DIRECTORY_VARIABLE}, or else ./{DEFAULT_DIRECTORY}]"
+FOUND_HELP: Final = f"{DEFAULT_HELP[:-1]}, or else the cluster in {installed.SETTINGS}]"
 
 dir_option = click.option(
     "--dir",
     "directory",
     metavar="DIR",
-    help=f"Data directory of a node, or the directory of `ringleader up`.  {DEFAULT_HELP}",
+    help=f"Data directory of a node, or the directory of `ringleader up`.  {FOUND_HELP}",
 )
 config_option = click.option(
     "--config",
@@ -39,19 +42,21 @@ def default_directory() -> str:
     return os.environ.get(DIRECTORY_VARIABLE) or DEFAULT_DIRECTORY
 
 
-def cluster_directory(
+def find_cluster(
     directory: str | None,
     file: str | None,
     other_flags: Mapping[str, object] | None = None,
     *,
     required: bool = True,
-) -> str | None:
-    """Return the directory of the cluster that a command is for, or None if another flag names it.
+) -> tuple[str | None, str | None]:
+    """Return the directory and the cluster file of the cluster that a command is for.
+
+    At most one of the two is set, and none if another flag names the cluster.
 
     Args:
         directory, file: the values of --dir and --config.
         other_flags: the command's other ways to name a cluster; None for those not given.
-        required: if false, the result is also None when nothing names a cluster.
+        required: if false, none is set either when there is no cluster to be found.
 
     Raises:
         click.UsageError: several flags name a cluster.
@@ -63,19 +68,23 @@ def cluster_directory(
     if given > 1:
         raise click.UsageError(f"Give only one of {', '.join(first)} and {last}.")
     if given:
-        return directory
+        return directory, file
     if os.path.isdir(found := default_directory()):
-        return found
+        return found, None
     if os.environ.get(DIRECTORY_VARIABLE):
         raise RefusedError(
             f"{DIRECTORY_VARIABLE} is {found}, but there is no such directory. Correct the "
             "variable, or start a cluster there with `ringleader up`"
         )
+    if deployed := installed.cluster_file():
+        own = installed.node_directory(deployed)
+        return (str(own), None) if own else (None, str(deployed))
     if not required:
-        return None
+        return None, None
     raise RefusedError(
-        f"no cluster was found: there is no ./{DEFAULT_DIRECTORY}, and {DIRECTORY_VARIABLE} is not "
-        f"set. Start one with `ringleader up`, or name one with {', '.join(first)} or {last}"
+        f"no cluster was found: there is no ./{DEFAULT_DIRECTORY} and no "
+        f"{installed.SETTINGS / installed.CLUSTER_FILE}, and {DIRECTORY_VARIABLE} is not set. "
+        f"Start one with `ringleader up`, or name one with {', '.join(first)} or {last}"
     )
 
 

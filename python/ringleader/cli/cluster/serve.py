@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from ringleader.cli.app import describe_error
-from ringleader.cli.cluster.options import DEFAULT_HELP, cluster_directory
+from ringleader.cli.cluster import installed
+from ringleader.cli.cluster.options import FOUND_HELP, default_directory, find_cluster
 from ringleader.cli.cluster.serve_class import class_options, refuse_without_class, run_member
 from ringleader.limits import OBJECT_CLIENTS_MAX
 
@@ -52,7 +53,7 @@ class TransientStartError(click.ClickException):
     "directory",
     metavar="DIR",
     help="Data directory; with --config, data_dir/NAME by default. Without --config, it may also "
-    f"be the directory of `ringleader up`.  {DEFAULT_HELP}",
+    f"be the directory of `ringleader up`.  {FOUND_HELP}",
 )
 @click.option("--check", is_flag=True, help="Check the cluster file and the data, then exit.")
 @click.option(
@@ -239,8 +240,10 @@ def _node(
     from ringleader.runtime.datadir import identity
     from ringleader.runtime.membership import standalone
 
+    if file is None and directory is None and find_cluster(None, None)[0] != default_directory():
+        file = str(installed.cluster_file())  # as in the systemd unit
     if file is None:
-        folder = Path(cluster_directory(directory, None) or "")
+        folder = Path(directory or default_directory())
         if (folder / local.FILE_NAME).exists() and not (folder / identity.FILE_NAME).exists():
             file, directory = str(folder / local.FILE_NAME), None
     if file is not None:

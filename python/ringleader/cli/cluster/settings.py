@@ -90,7 +90,7 @@ _POLICY: Final[_Keys] = {
         "cell_replicas",
         lambda k, text: 0 if text == DEFAULT else _replicas(k, text),
     ),
-    "leaders": ("leaders", _datacenters),
+    "leaders": ("leaders", lambda key, text: () if text == DEFAULT else _datacenters(key, text)),
     "lock-leaders": ("cell_leaders", _or_default(_datacenters)),
     "rate": ("rate", lambda key, text: min(round(parse_rate(key, text)), 2**62)),
     "moves": ("moves", _whole),

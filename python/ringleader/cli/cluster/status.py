@@ -11,9 +11,9 @@ import click
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import (
     EXIT_NOT_YET,
-    cluster_directory,
     config_option,
     dir_option,
+    find_cluster,
 )
 from ringleader.cli.progress import working
 
@@ -80,7 +80,7 @@ def status(
     from ringleader.node import local
     from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
 
-    directory = cluster_directory(directory, file)
+    directory, file = find_cluster(directory, file)
     end_s = time.monotonic() + (wait_s or 0)
     while directory and is_waiting_for_cluster(Path(directory)) and time.monotonic() < end_s:
         time.sleep(ASK_AGAIN_S)
@@ -137,6 +137,8 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     if seen["locks"]:
         out.print(locks_lines(seen["locks"]))
     out.print(level_line(seen))
+    if warning := replicas_warning(seen):
+        out.print(warning, style="yellow", soft_wrap=True)
     if contents == "keys" and (warning := memory_warning(seen)):
         out.print(warning, style="yellow", soft_wrap=True)
 
@@ -154,6 +156,18 @@ def next_steps(seen: dict[str, Any]) -> list[str]:
                 names.setdefault(step, []).append(node["name"])
                 break
     return [f"next step for {', '.join(each)}: {step}" for step, each in names.items()]
+
+
+def replicas_warning(seen: dict[str, Any]) -> str:
+    """Return a warning if a shard has too few replicas to lose one, as after a recovery, or else
+    "". This fails no health check."""
+    if all(len(shard["replicas"]) > 2 for shard in seen["shards"]):
+        return ""
+    more = "add nodes, and " * (len(seen["nodes"]) < 3)
+    return (
+        "warning: the loss of one node can stop the cluster, because shards have fewer than three "
+        f"replicas: {more}run `ringleader cluster set replicas 3`"
+    )
 
 
 def memory_warning(seen: dict[str, Any]) -> str:

@@ -12,9 +12,9 @@ import click
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import (
     EXIT_NOT_YET,
-    cluster_directory,
     config_option,
     dir_option,
+    find_cluster,
     refusals,
 )
 from ringleader.cli.progress import working
@@ -58,7 +58,7 @@ def upgrade(
     from ringleader.runtime.monitor.collect import collect_status
 
     with refusals(as_json=as_json), working("asking the nodes"):
-        directory = cluster_directory(directory, file)
+        directory, file = find_cluster(directory, file)
         config = cluster_of(directory, file, secrets=finish, any_service=True)
         get = page_fetcher(config, directory)
         seen = asyncio.run(collect_status(config, get=get))

@@ -13,7 +13,7 @@ import click
 
 from ringleader import locks
 from ringleader.cli.client_tls import Trust
-from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option
+from ringleader.cli.cluster.options import config_option, dir_option, find_cluster
 from ringleader.cli.extras import needed
 from ringleader.locks.options import parse_hosts
 from ringleader.locks.wire import round_s
@@ -101,7 +101,7 @@ def cell_options(command: Callable[..., None]) -> Callable[..., None]:
         timeout: float,
         **others: Any,
     ) -> None:
-        directory = cluster_directory(directory, file, {"--hosts": hosts})
+        directory, file = find_cluster(directory, file, {"--hosts": hosts})
         if password_env is not None and password_env not in os.environ:
             raise click.UsageError(f"--password-env {password_env}: this variable is not set.")
         password = None if password_env is None else os.environ[password_env]

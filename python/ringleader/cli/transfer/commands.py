@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from ringleader.cli.as_json import json_option, print_json
-from ringleader.cli.cluster.options import cluster_directory, config_option, dir_option, refusals
+from ringleader.cli.cluster.options import config_option, dir_option, find_cluster, refusals
 from ringleader.cli.progress import working
 from ringleader.cli.transfer.job import Job
 from ringleader.errors import RingleaderError
@@ -174,7 +174,7 @@ def _endpoints(
     other = from_url(url)
     if other.protocol == "redis" and len(other.hosts) > 1:  # a scan cannot change the server
         raise click.UsageError("The URL of a Redis must name only one server.")
-    directory = cluster_directory(directory, file, {url_flag: cluster_url})
+    directory, file = find_cluster(directory, file, {url_flag: cluster_url})
     if cluster_url is None:
         cluster = from_cluster(other.protocol, directory, file)
     elif (cluster := from_url(cluster_url)).protocol != other.protocol:

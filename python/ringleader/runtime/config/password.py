@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import hashlib
 import hmac
+import secrets
 from collections.abc import Iterable
 
 from ringleader.limits import PASSWORD_BYTES_MAX
@@ -62,3 +63,8 @@ def with_hashes(rules: Iterable[str]) -> tuple[str, ...]:
         else:
             raise rule_error(ascii(rule)[1:-1], "a rule is UTF-8 text without spaces")
     return tuple(found)
+
+
+def new_password() -> str:
+    """Return a random password that needs no quoting in a URL or a shell."""
+    return secrets.token_hex(24)

@@ -1,5 +1,5 @@
 # Alerts for Prometheus.  List this file under `rule_files`, and scrape each node's http_port at least
-# once a minute, in a job named "ringleader".  For the remedies, see docs/howto/repair.md.
+# once a minute, in a job named "ringleader".  The manual's page "Repair" has the remedies.
 groups:
   - name: ringleader
     rules:
@@ -151,21 +151,21 @@ groups:
         for: 10m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} is an hour late with its backup."
+          summary: "{{ $labels.instance }} is an hour late with its backup, or with its copy."
 
       - alert: RingleaderBackupMissing
         expr: max by (job) (ringleader_backup_interval_seconds) unless on (job) ringleader_backup_age_seconds
         for: 20m
         labels: {severity: page}
         annotations:
-          summary: "Backups are scheduled, but no running node has one. Check backup.nodes."
+          summary: "Backups are scheduled, but no running node has one. Check backup.nodes and backup.command."
 
       - alert: RingleaderBackupFails
         expr: ringleader_backup_failed == 1
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot take its backup. See ringleader status."
+          summary: "{{ $labels.instance }} cannot take or copy its backup. See ringleader status."
 
       - alert: RingleaderLeadersChange
         expr: max without (shard) (changes(ringleader_shard_term[10m])) > 5

@@ -1,0 +1,94 @@
+"""A cluster's certificate authority, and the certificates of its machines. It does no I/O.
+
+The keys are on the curve P-256, which the TLS library of every client accepts.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Final
+
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
+
+from ringleader.errors import SettingError
+from ringleader.runtime.config.names import is_name
+from ringleader.runtime.peers import authority
+
+AUTHORITY_DAYS: Final = 3650
+#: A certificate is valid so long before it is made, for machines whose clocks are behind.
+_BACKDATED: Final = timedelta(days=1)
+
+
+def new_key() -> bytes:
+    """Return a new private key in PEM."""
+    return authority.private_pem(ec.generate_private_key(ec.SECP256R1()))
+
+
+def new_authority(cluster: str, key_pem: bytes) -> bytes:
+    """Return the self-signed certificate of an authority with this key, in PEM."""
+    key, now = _key(key_pem, "the authority's key"), datetime.now(UTC)
+    id = x509.SubjectKeyIdentifier.from_public_key(key.public_key()).digest.hex()
+    # OpenSSL finds an issuer by its name, so two trusted authorities need different names.
+    name = authority.common_name(f"{cluster[:40]} CA {id[:16]}")
+    valid = now - _BACKDATED, now + timedelta(days=AUTHORITY_DAYS)
+    return authority.sign(key, name, key.public_key(), name, x509.random_serial_number(), valid)
+
+
+class Signer:
+    """Issues certificates. The PEM of trusted authorities must have the one of this key.
+
+    Raises:
+        SettingError: the key or the certificates are unusable, or do not belong together.
+    """
+
+    def __init__(self, key_pem: bytes, trusted_pem: bytes) -> None:
+        self._key = _key(key_pem, "ca.key")
+        try:
+            trusted = x509.load_pem_x509_certificates(trusted_pem)
+        except ValueError:
+            raise SettingError("ca.pem has no certificate: copy it from a machine") from None
+        own = [it for it in trusted if it.public_key() == self._key.public_key()]
+        if not own:
+            raise SettingError("ca.key is the key of no authority in ca.pem")
+        self._own = max(own, key=lambda it: it.not_valid_after_utc)
+
+    def issue(self, key_pem: bytes, names: Sequence[str], days: int) -> bytes:
+        """Return a certificate for a key and these DNS names and IP addresses, in PEM.
+
+        It ends no later than the authority.
+        """
+        now = datetime.now(UTC)
+        end = min(now + timedelta(days=days), self._own.not_valid_after_utc)
+        if end <= now:
+            raise SettingError(f"the authority in ca.pem has expired on {end:%Y-%m-%d}")
+        alternatives = [
+            x509.DNSName(name) if is_name(name) else x509.IPAddress(ipaddress.ip_address(name))
+            for name in dict.fromkeys(names)
+        ]
+        public, subject = _key(key_pem, "node.key").public_key(), authority.common_name(names[0])
+        serial, valid = x509.random_serial_number(), (now - _BACKDATED, end)
+        return authority.sign(
+            self._key, self._own.subject, public, subject, serial, valid, alternatives
+        )
+
+
+def expiry(pem: bytes) -> datetime:
+    """Return when a certificate ends."""
+    return x509.load_pem_x509_certificate(pem).not_valid_after_utc
+
+
+def _key(pem: bytes, what: str) -> ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey:
+    try:
+        key = serialization.load_pem_private_key(pem, password=None)
+    except (ValueError, TypeError, UnsupportedAlgorithm):
+        key = None
+    if not isinstance(key, ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey):
+        raise SettingError(
+            f"{what} is no unencrypted key on an elliptic curve, such as P-256 or Ed25519"
+        )
+    return key

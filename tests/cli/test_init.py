@@ -1,0 +1,248 @@
+"""`ringleader init` writes what nodes, clients and tools accept, and loses no secret.
+
+cluster/test_operations.py installs its folders, and compares its forecast with real nodes.
+"""
+
+import json
+import re
+import shutil
+import ssl
+import subprocess
+import tomllib
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+from cryptography import x509
+
+from ringleader.cli.app import app
+from ringleader.cli.deploy import forecast
+from ringleader.limits import MEMORY_WARNING_PART
+from ringleader.node import sizing
+from ringleader.runtime.config.parse import load_config
+from ringleader.runtime.monitor import certificates, space
+
+pytestmark = pytest.mark.usefixtures("no_syncs")
+
+DOCS = Path(__file__).resolve().parents[2] / "docs/howto"
+MACHINES = "eu=10.0.1.1", "us=10.0.2.1", "ap=10.0.3.1"
+TRIPS = "--round-trips", "eu-us=80,us-ap=150,eu-ap=180"
+INIT = "init", "orders", *MACHINES, *TRIPS
+SECRETS = "password", "ca.key", "eu-1/node.key", "eu-1/password"
+
+
+@pytest.fixture(scope="module")
+def original(tmp_path_factory):
+    path = tmp_path_factory.mktemp("init") / "orders"
+    result = CliRunner().invoke(app, ["init", str(path), *MACHINES, *TRIPS, "--users=eu"])
+    assert (result.exit_code, result.stderr) == (0, "")
+    return path
+
+
+@pytest.fixture
+def folder(original, tmp_path):
+    return shutil.copytree(original, tmp_path / "orders")
+
+
+def contents(folder):
+    files = (path for path in folder.rglob("*") if path.is_file())
+    return {path.relative_to(folder).as_posix(): path.read_bytes() for path in files}
+
+
+def names_in(path):
+    certificate = x509.load_pem_x509_certificate(path.read_bytes())
+    names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+    return [str(name.value) for name in names]
+
+
+def predicted(run, *words):
+    return json.loads(run(*words, "--dry-run", "--json").stdout)
+
+
+def test_every_node_accepts_its_folder_without_a_warning(folder):
+    for name in ("eu-1", "us-1", "ap-1"):
+        config = load_config(folder / name / "cluster.toml")
+        assert (config.tls.clients, config.tls.peers, config.leaders) == (True, True, ("eu", "us"))
+        assert config.password == (folder / "password").read_text("ascii").strip()
+        assert certificates.check_certificate(config, name) == certificates.CertificateProblems()
+        assert config.warnings() == []
+    assert certificates.check_certificate(config, "eu-1").fatal
+
+
+def test_the_key_of_the_authority_stays_with_the_operator(folder):
+    files = contents(folder)
+    assert [name for name, content in files.items() if files["ca.key"] in content] == ["ca.key"]
+    assert len({content for name, content in files.items() if name.endswith(".key")}) == 4
+    assert all((folder / name).stat().st_mode & 0o077 == 0 for name in (".", *SECRETS))
+
+
+def test_the_guide_shows_the_real_output(run):
+    page = (DOCS / "deploy.md").read_text("utf-8")
+    command, shown = re.findall(
+        r"ringleader (init orders eu.*?)```\n\n```text\n(.*?)```", page, re.S
+    )[0]
+    assert shown in run(*command.replace("\\", "").split()).stdout
+
+
+def test_haproxy_gets_the_configuration_that_the_benchmark_of_failover_runs(folder):
+    written = (folder / "clients/eu.haproxy.cfg").read_text("utf-8")
+    assert f"# haproxy.cfg\n{written}```" in (DOCS / "failover.md").read_text("utf-8")
+    assert (
+        "=10.0.3.1:6379,10.0.2.1:6379,10.0.1.1:6379" in contents(folder)["clients/ap.env"].decode()
+    )
+
+
+@pytest.mark.soak
+@pytest.mark.needs("haproxy", "promtool")
+def test_haproxy_and_prometheus_accept_their_files(run, tmp_path):
+    run("init", "orders", "eu=::1,nodes=2", "eu=127.0.0.1", "eu=127.0.0.2")
+    for place, command in (
+        ("clients", "haproxy -c -f eu.haproxy.cfg"),
+        ("monitoring", "promtool check config prometheus.yml"),
+    ):
+        subprocess.run(command.split(), cwd=tmp_path / "orders" / place, check=True)
+
+
+def test_it_asks_until_the_answers_are_valid(run, tmp_path):
+    result = run("init", "orders", *MACHINES, input=b"mars\nap\n80\nfar\n180 ms\n150\n")
+    assert (result.exit_code, result.stderr.count("Error")) == (0, 2)
+    config = load_config(tmp_path / "orders/eu-1/cluster.toml")
+    assert (config.leaders, config.round_trips[frozenset(("eu", "ap"))]) == (("ap", "us"), 180)
+
+
+def test_the_latencies_follow_from_the_round_trips(run, tmp_path):
+    found = predicted(run, *INIT, "--users", "all")
+    assert found["leaders"] == ["us", "eu"]
+    assert found["latency"]["ap"] == {"read_ms": 150, "write_ms": 230}
+    assert found["latency_after_loss"]["ap"] == {"read_ms": 180, "write_ms": 360}
+    assert found["survives"] == {"machines": 1, "datacenters": 1}
+    assert not [*tmp_path.iterdir()]
+
+
+def test_two_datacenters_survive_the_loss_of_neither(run):
+    words = "eu=10.0.1.1", "us=10.0.2.1", "--users=eu", "--round-trips=eu-us=80"
+    found = predicted(run, "init", "orders", *words)
+    assert found["survives"] == {"machines": 0, "datacenters": 0}
+    assert found["latency_after_loss"]["us"]["write_ms"] is None
+    assert "add a third datacenter" in str(found["warnings"])
+
+
+@pytest.mark.parametrize("data", [10**8, 4 * 10**9, 10**11])
+def test_the_needs_are_the_least_without_a_warning(run, folder, data):
+    needs = predicted(run, *INIT, "--users=eu", f"--data={data}")["machines"]["eu-1"]
+    config = load_config(folder / "eu-1/cluster.toml")
+    for part, is_enough in ((1, True), (0.97, False)):
+        fitted = sizing.fit(config, round(needs["memory_bytes"] * part * 0.75))
+        assert (fitted.chosen["memory_bytes_max"] * MEMORY_WARNING_PART >= data) == is_enough
+        total = round(needs["disk_bytes"] * part)
+        low = space.low_bytes(total, space.reserve_bytes(total, [data]))
+        assert (total - forecast.node_used_bytes(data) >= low) == is_enough
+
+
+def test_several_nodes_share_a_machine_but_no_shard(run, tmp_path):
+    words = [f"eu=db{n}.example.com,nodes=3" for n in (1, 2, 3)]
+    assert predicted(run, "init", "big", *words)["survives"] == {"machines": 1, "datacenters": 0}
+    run("init", "big", *words, "--tls-name", "store.example.com", "--tls-name", "10.9.9.9")
+    own = tmp_path / "big/eu-4"
+    hosts = ["db2.example.com", "store.example.com", "10.9.9.9"]
+    assert names_in(own / "node.pem") == ["eu-4", "eu-5", "eu-6", *hosts]
+    assert "MemoryMax=25%" in (own / "ringleader@.service").read_text("utf-8")
+    assert load_config(own / "cluster.toml").node("eu-6").port == 6383
+
+
+def test_renewing_changes_only_the_certificates(run, folder):
+    before = contents(folder)
+    assert "up to date" in run("init", "orders").stdout
+    run("init", "orders", "--renew", "--dry-run")
+    assert contents(folder) == before
+    run("init", "orders", "--tls-name", "store.example.com", "--days", "3650")
+    changed = {name for name, content in contents(folder).items() if content != before[name]}
+    assert changed == {"nodes.toml", "eu-1/node.pem", "us-1/node.pem", "ap-1/node.pem"}
+    run("init", "orders", "--renew")
+    assert "store.example.com" in names_in(folder / "us-1/node.pem")
+    ssl.create_default_context().load_cert_chain(folder / "us-1/node.pem", folder / "us-1/node.key")
+
+
+def test_an_edit_reaches_all_machines_without_the_key_of_the_authority(run, refused, folder):
+    (folder / "ca.key").unlink()
+    with (folder / "cluster.toml").open("a", encoding="utf-8") as file:
+        file.write('# hourly\n[backup]\nnodes = ["eu-1"]\ndir = "/srv/saved"\n')
+    assert "eu-1, us-1, ap-1" in run("init", "orders").stdout
+    assert b"# hourly" in contents(folder)["ap-1/cluster.toml"]
+    assert b"=/var/lib/ringleader -/srv/saved\n" in contents(folder)["eu-1/ringleader@.service"]
+    assert "put the authority's key back" in refused("init", "orders", "--renew")
+
+
+def test_a_replacement_gets_a_new_name_and_the_duties_of_the_old_node(run, folder):
+    with (folder / "cluster.toml").open("a", encoding="utf-8") as file:
+        file.write('[backup]\nnodes = ["eu-1"]\ndir = "/srv/saved"\n')
+    assert "cluster replace eu-1 eu-2" in run("init", "orders", "--replace=eu-1=10.0.1.2").stdout
+    assert "cluster replace eu-2 eu-3" in run("init", "orders", "--replace=eu-2=10.0.1.2").stdout
+    assert "cluster add us-2 --dc us" in run("init", "orders", "--add=us=10.0.2.2").stdout
+    assert "cluster remove us-1" in run("init", "orders", "--remove=us-1").stdout
+    assert (
+        "10.0.1.2:6381,10.0.2.2:6379,10.0.3.1:6379" in contents(folder)["clients/eu.env"].decode()
+    )
+    assert {it.name for it in (folder / "removed").iterdir()} == {"eu-1", "eu-2", "us-1"}
+    config = load_config(folder / "eu-3/cluster.toml")
+    assert ([it.name for it in config.nodes], config.backup.nodes) == (
+        ["eu-1", "us-1", "ap-1"],
+        ("eu-3",),
+    )
+    run("init", "orders", "--for-restore", "--shards=6")
+    settings = tomllib.loads(contents(folder)["ap-1/cluster.toml"].decode())
+    assert [it["name"] for it in settings["nodes"]] == ["ap-1", "eu-3", "us-2"]
+    assert settings["shards"] == 6
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("orders eu=10.0.1.1", "may have the secrets"),
+        ("orders/eu-1", "no operator's folder"),
+        ("new", "also name its machines"),
+        ("a/.. eu=10.0.1.1", "the cluster gets this name"),
+        ("new 10.0.1.1", "DATACENTER=HOST"),
+        ("new eu=h,size=2", "DATACENTER=HOST"),
+        ("new e_u=h", "name the datacenter"),
+        ("new eu=h,nodes=0", "1 to 25 nodes"),
+        *((f"new eu={it}", "no IP address") for it in ("", "h:1", "0.0.0.0", "10.0.1.256", "ü")),
+        ("new eu=h us=H", "has the node eu-1 already"),
+        ("new eu=h --replicas 3", "replicas"),
+        ("new eu=h --tls-name eu-1", "could pose as"),
+        ("new eu=h --data much", "invalid amount"),
+        ("new eu=h --renew", "for an existing folder"),
+        ("new eu=a us=b", "give --users"),
+        ("new eu=a us=b --users eu", "give --round-trips"),
+        ("new eu=a us=b --users ue", "no datacenter 'ue'"),
+        ("new eu=a us=b ap=c --users eu --round-trips eu-us=1", "no round trip for ap-eu"),
+        ("new eu=a us=b --users eu --round-trips eu-us=nan", "a number of ms"),
+        ("orders --users eu", "for a new cluster"),
+        ("orders --add eu=10.0.2.1", "has the node us-1 already"),
+        ("orders --replace eu-1", "also give the new host"),
+        ("orders --replace eu-1=10.0.1.1", "Install its folder on the empty machine"),
+        ("orders --remove eu-2", "no machine 'eu-2'"),
+        ("orders --remove eu-1 --for-restore", "unknown datacenter"),
+    ],
+)
+def test_bad_input_changes_nothing(refused, folder, line, error):
+    assert error in refused("init", *line.split())
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "error"),
+    [
+        ("cluster.toml", "round_trips = { eu.us = 1 }\n", "move it above the file's first [table]"),
+        ("nodes.toml", "prot = 1\n", "unknown key"),
+        ("password", "a\nb\n", "more than two lines"),
+    ],
+)
+def test_a_wrong_edit_is_not_passed_on(refused, folder, name, text, error):
+    with (folder / name).open("a", encoding="utf-8") as file:
+        file.write(text)
+    assert error in refused("init", "orders")
+
+
+def test_the_key_of_another_authority_signs_nothing(refused, folder):
+    (folder / "ca.key").write_bytes((folder / "eu-1/node.key").read_bytes())
+    assert "no authority in ca.pem" in refused("init", "orders", "--renew")

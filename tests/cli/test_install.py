@@ -1,0 +1,114 @@
+"""`ringleader install` puts files in place, and keeps or refuses what it must.
+
+The machine is a folder, and no program runs. cluster/test_operations.py has real machines.
+"""
+
+import os
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+if sys.platform != "linux":
+    pytest.skip("The command needs Linux.", allow_module_level=True)
+
+from ringleader.cli.cluster import installed
+from ringleader.cli.deploy import folders, installing
+from ringleader.errors import RefusedError
+
+MACHINES = "eu=127.0.0.1,nodes=2", "eu=127.0.0.2", "eu=127.0.0.3"
+
+
+def prepare(run, name, data):
+    run("init", name, *MACHINES, "--shards=2")
+    file = Path(name, "cluster.toml")
+    file.write_text(file.read_text("utf-8").replace(folders.DATA, str(data)), "utf-8")
+    run("init", name)
+
+
+@pytest.fixture
+def machine(no_syncs, run, tmp_path, monkeypatch):
+    def call(command, **options):
+        found.commands.append(" ".join(command))
+        if found.error:
+            raise RefusedError(found.error)
+        return ""
+
+    found = SimpleNamespace(etc=tmp_path / "etc", data=tmp_path / "data", commands=[], error="")
+    user = SimpleNamespace(pw_uid=os.getuid(), pw_gid=os.getgid())
+    (tmp_path / "units").mkdir()
+    monkeypatch.setattr(installed, "SETTINGS", found.etc)
+    monkeypatch.setattr(installing, "UNITS", tmp_path / "units")
+    monkeypatch.setattr(installing, "_run", call)
+    monkeypatch.setattr(installing.pwd, "getpwnam", lambda name: user)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    prepare(run, "orders", found.data)
+    assert run("install", "orders/eu-1").exit_code == 0
+    (found.data / "eu-1").mkdir()
+    (found.data / "eu-1/identity.json").touch()
+    return found
+
+
+def test_all_nodes_of_the_machine_are_checked_and_started(machine):
+    units = "ringleader@eu-1.service ringleader@eu-2.service"
+    assert [it.partition(" --node ")[2] or it for it in machine.commands] == [
+        *("eu-1 --check", "eu-2 --check", "systemctl daemon-reload"),
+        *(f"systemctl enable {units}", f"systemctl reload-or-restart {units}"),
+    ]
+    modes = {it.name: it.stat().st_mode & 0o777 for it in machine.etc.iterdir()}
+    assert (modes["password"], modes["node.key"], modes["cluster.toml"]) == (0o600, 0o600, 0o644)
+
+
+def test_a_renewal_keeps_a_password_that_was_changed_on_the_machine(run, machine, tmp_path):
+    (machine.etc / "password").write_text("changed\n", "utf-8")
+    run("init", "orders", "--renew")
+    assert "password was edited on this machine" in run("install", "orders/eu-2").stderr
+    assert (machine.etc / "password").read_text("utf-8") == "changed\n"
+    assert (machine.etc / "node.pem").read_bytes() == (
+        tmp_path / "orders/eu-1/node.pem"
+    ).read_bytes()
+    for password in ("changed\n", "changed again\n"):  # the operator's folder catches up
+        (tmp_path / "orders/password").write_text(password, "utf-8")
+        run("init", "orders")
+        assert run("install", "orders/eu-1").stderr == ""
+        assert (machine.etc / "password").read_text("utf-8") == password
+
+
+def test_the_operators_own_files_are_installed_as_secrets(run, refused, machine):
+    Path("orders/extra").mkdir()
+    Path("orders/extra/rclone.conf").write_bytes(b"key")
+    run("init", "orders")
+    run("install", "orders/eu-1")
+    path = machine.etc / "rclone.conf"
+    assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"key", 0o600)
+    Path("orders/extra/node.key").touch()
+    assert "another name" in refused("init", "orders")
+
+
+def test_files_that_a_node_refuses_are_not_installed(run, refused, machine):
+    run("init", "orders", "--renew")
+    machine.error = "it belongs to another cluster"
+    assert machine.error in refused("install", "orders/eu-1")
+
+
+def test_a_mistake_changes_nothing(run, refused, machine):
+    prepare(run, "other", machine.data)
+    for line, error in {
+        "orders": "is no machine's folder",
+        "orders/eu-9": "is no machine's folder",
+        "orders/eu-3": "this machine has eu-1",
+        "other/eu-1": "is of another cluster",
+        "orders/eu-1 --join 127.0.0.1:1": "needs --secret",
+        "orders/eu-1 --join 127.0.0.1:1 --secret s": "leave out --join",
+        "orders/eu-1 --restore orders/ca.pem": "ca.pem",
+    }.items():
+        assert error in refused("install", *line.split())
+
+
+def test_an_added_node_must_join_on_its_own_machine(run, refused, machine):
+    (machine.data / "eu-1/identity.json").unlink()
+    run("init", "orders", "--remove", "eu-1")
+    run("init", "orders", "--add", "eu=127.0.0.1", "--add", "eu=192.0.2.1")
+    assert "eu-5 must join" in refused("install", "orders/eu-5")
+    assert "Is this its machine?" in refused("install", "orders/eu-6")
