@@ -16,6 +16,7 @@ from cluster.processes import Cluster, wait_until
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.monitor import collect
+from ringleader.runtime.monitor.causes import Down
 
 pytestmark = pytest.mark.soak
 SETTINGS = {
@@ -40,7 +41,7 @@ def views(cluster: Cluster) -> list[list[str]]:
 
     async def fetch(node: NodeConfig, path: str, seconds: float) -> bytes | str:
         is_running = cluster.nodes[node.name].is_running
-        return get(cluster, node.name, path) if is_running else "connection refused"
+        return get(cluster, node.name, path) if is_running else Down("connection refused")
 
     return [
         json.loads(get(cluster, "eu-1", "/console/now")).get("problems"),

@@ -10,6 +10,7 @@ from ringleader.runtime.base.streams import too_large
 from ringleader.runtime.groups import request_ids
 from ringleader.runtime.membership.planner.requests import AdminReply
 from ringleader.runtime.membership.report import ClusterStatus, Findings
+from ringleader.services.store.machine import two_phase
 
 #: The sentences are those of release 0.4.0.
 REASONS = {
@@ -48,3 +49,20 @@ def test_the_codes_within_error_replies_never_change():
     assert request_ids.EXECUTED.text.startswith(released.EXECUTED)
     assert too_large(2, 1).text.startswith(released.EXECUTED)
     assert released.TOO_LARGE in too_large(2, 1).text
+
+
+def test_the_errors_that_nodes_compare_keep_their_texts():
+    """A leader sends each as text, and another node, perhaps a released one, then tries again."""
+    errors = request_ids.NO_SESSION, request_ids.SPLIT, request_ids.GIVEN_UP
+    errors += two_phase.LOCKED, two_phase.PAUSED, two_phase.ABANDONED, two_phase.WATCH_FAILED
+    assert [it.text for it in errors] == [
+        "TRYAGAIN the shard has ended its session with this node",
+        "TRYAGAIN the shard was split before it executed this command",
+        "TRYAGAIN the node no longer waits for this request",
+        "TRYAGAIN a transaction across shards has locked a key: this command was not executed",
+        "TRYAGAIN a split or a backup has paused transactions across shards: this one was not "
+        "executed",
+        "TRYAGAIN the transaction was aborted before it reached all of its shards: it was not "
+        "executed",
+        "ERR a watched key was modified",
+    ]
