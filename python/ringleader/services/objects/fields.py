@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
+from functools import partial
 from itertools import count, islice
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -40,6 +41,9 @@ from ringleader.services.objects.values import encode
 _TABLE_COUNT: Final = ("@", HEAD)
 #: A reference is the MessagePack extension 1 with 8 bytes, and so begins with these two.
 _REFERENCE, _REFERENCE_START = 1, b"\xd7\x01"
+
+#: Making a `Decoder` for each call would cost more than decoding a few rows.
+_decode: Final = msgspec.msgpack.decode
 
 _Kept = TypeVar("_Kept", bound=Cached)
 
@@ -104,7 +108,7 @@ class Fields(Saving):
         self._tested_types = tested_types
         self.rows, self.has_level_7, self._ordinary_max = rows, has_level_7, ordinary_max
         self.spill = self._spill if has_level_7 else None
-        self.decode: Callable[[bytes], Any] = Decoder(ext_hook=self._reference).decode
+        self.decode: Callable[[bytes], Any] = partial(_decode, ext_hook=self._reference)
         self.lazy_sizes: dict[str, int] = {}
         self.needs_ordinary = 0
         self.problem: tuple[str, Exception] | None = None
@@ -305,7 +309,7 @@ def _references(rows: Iterable[tuple[str, int]], contents: Iterable[bytes | None
 
     for (name, _), data in zip(rows, contents, strict=True):
         if data and _REFERENCE_START in data and not is_derived(name):
-            msgspec.msgpack.decode(data, ext_hook=note)
+            _decode(data, ext_hook=note)
     return found
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from itertools import chain, compress, count, islice, repeat
 from operator import is_not, itemgetter, ne
 from typing import Any, Final, Protocol
@@ -151,16 +152,8 @@ class KeyedTable(Table):
     def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
         self._key = codec.parts[0]
         self._item = codec.parts[1] if len(codec.parts) > 1 else None
-        #: The classes of a key and a value that are their own plain forms and equal themselves.
-        self._plain_classes: tuple[Any, Any] | None = None
-        if all(map(is_native, codec.parts)) and self._key.classes[0] is not float:
-            self._plain_classes = (
-                self._key.classes[0],
-                self._item.classes[0] if self._item else type(None),
-            )
         #: The stored rows that `clear` has made void.
         self._erased: list[tuple[str, int]] = []
-        self._is_sealed = all(part.is_sealed for part in codec.parts)
         self._scan: Scan | None = None
         super().__init__(owner, name, codec)
 
@@ -204,6 +197,17 @@ class KeyedTable(Table):
         if self._scan is not None:
             self._scan.end()
             self._scan = None
+
+    @property
+    def _is_sealed(self) -> bool:
+        return self._key.is_sealed and (self._item is None or self._item.is_sealed)
+
+    @cached_property
+    def _plain_classes(self) -> tuple[Any, Any] | None:
+        """The classes of a key and a value that are their own plain forms and equal themselves."""
+        if not all(map(is_native, self.codec.parts)) or self._key.classes[0] is float:
+            return None
+        return self._key.classes[0], self._item.classes[0] if self._item else type(None)
 
     def _key_of(self, plain: Any) -> Any:
         return self._loaded(self._key, plain if self._item is None else plain[0])
@@ -373,6 +377,7 @@ class KeyedTable(Table):
         self, version: int, entries: Iterator[tuple[int, Any]], has_keys: bool, has_values: bool
     ) -> Iterator[Any]:
         item, kept, key, value = self._item, self._values, None, None
+        notes_keys = not self._is_sealed  # the value of each key is likely to be looked up next
         # A plain form of these classes needs no loading.
         key_class = item and is_native(self._key) and self._key.classes[0]
         value_class = item and is_native(item) and item.classes[0]
@@ -382,7 +387,7 @@ class KeyedTable(Table):
             elif has_keys and not (key_class and type(key := plain[0]) is key_class):
                 key = self._key_of(plain)
             if not has_values:
-                if not self._is_sealed:  # its value is likely to be looked up next
+                if notes_keys:
                     self._numbers[key], self._keys[number] = number, key
             elif number in kept:
                 value = kept[number]
