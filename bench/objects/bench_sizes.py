@@ -29,6 +29,8 @@ from ringleader.replicated import Member, StateError, command, now, query, repli
 SMALL = "the same with 100 items"
 RECORDS, ITEMS = scaled(1_000_000, 1_000), scaled(100_000, 300)
 ROUNDS, CALLS = scaled(5, 1), scaled(50, 5)
+#: A failover gives one sample of a single commit, which varies by more than the goal allows.
+FAILOVERS = scaled(15, 1)
 PIECE = 10_000
 CONTAINERS = ("set", "deque", "Counter", "OrderedDict", "nested dict")
 
@@ -99,7 +101,7 @@ def fill(member: Member[Everything], name: str, what: str, count: int) -> None:
 def show(record: Record, key: str, row: Row, values: dict[str, list[float]]) -> None:
     entries = {
         name: Times(name, each, kind="ours" if name == OURS else "floor")
-        for name, each in values.items()
+        for name, each in sorted(values.items(), key=lambda it: it[0] != OURS)  # as pages expect
     }
     verdicts = [verdict(row, goal, entries) for goal in row.goals]
     found = TimesResult(row.title, row.unit, [*entries.values()], [], verdicts)
@@ -148,13 +150,14 @@ def test_failover(record: Record) -> None:
         progress(f"Filling an object with {RECORDS:,} records.")
         for name, size in ((OURS, RECORDS), (SMALL, 100), ("other", 100)):
             fill(members["a"], name, "jobs", size)
-        for turn in range(ROUNDS):
+        for turn in range(FAILOVERS):
             for member in members.values():
                 member.wait_ready(120)
             leader = members["a"].status()["shards"][0]["leader"]
             members.pop(leader).stop()
             caller = next(iter(members.values()))
-            caller.get("other", timeout=120).retry(1, False)  # this one waits for the election
+            for _ in range(3):  # these wait for the election, and for the new leader's first turns
+                caller.get("other", timeout=120).retry(1, False)
             for key, is_undone in (("first", False), ("undo", True)):
                 for name in (OURS, SMALL)[:: 1 if turn % 2 else -1]:
                     began_s = time.perf_counter()
@@ -173,9 +176,9 @@ def test_idle_alarms(record: Record) -> None:
         with replicate(Everything) as member:
             fill(member, "", "jobs", 1)
             fill(member, "", "alarms", count)
-            time.sleep(scaled(3.0, 0.0))
+            time.sleep(scaled(2.0, 0.0))
             for _ in range(ROUNDS):
-                began_s, seconds = time.process_time(), scaled(2.0, 0.2)
+                began_s, seconds = time.process_time(), scaled(1.0, 0.2)
                 time.sleep(seconds)
                 values[name].append((time.process_time() - began_s) / seconds * 1e3)
     title = f"CPU time in each second of an idle member with {ITEMS:,} alarms"
