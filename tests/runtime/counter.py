@@ -73,6 +73,8 @@ class CounterMachine(ReplicaMachine):
 class CounterCommands:
     """The counter's `CommandTable`. Its shard is never split, so no command is divided."""
 
+    REQUEST_RULES = None
+
     def find(self, name: bytes, /) -> Any:
         return SimpleNamespace(is_write=name == b"ADD") if name in (b"ADD", b"VALUE") else None
 

@@ -172,13 +172,14 @@ class Member(Generic[T]):
                 "the other members, or run this one on Linux or macOS, in WSL or in a container"
             )
         self.name = settings.name
-        self._service = ObjectService(catalog, self._on_fatal)
+        self._service = ObjectService(
+            catalog, self._on_fatal, asks_for_replicas=lambda: self._node.asks_for_replicas()
+        )
         self._calls = self._service.calls
         self._backups = BackupService()
         self._gateway = BackupGateway(self._service, self._backups)
         restore = partial(backups.restore, settings.restore, catalog) if settings.restore else None
-        self._node = EmbeddedNode(settings, self._make_services, restore)
-        self._service.asks_for_replicas = self._node.asks_for_replicas
+        self._node: EmbeddedNode = EmbeddedNode(settings, self._make_services, restore)
         self._was_started = False
         self._is_serving = False
         self._is_forked = False

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from ringleader.consensus.log import Entries
     from ringleader.consensus.ready import SnapshotSource
     from ringleader.runtime.groups.holds import Holds
+    from ringleader.runtime.groups.request_ids import RequestRules
 
 #: The `last_batch` of a machine in which no chain of batches has begun.
 NO_BATCH: Final = bytes(16)
@@ -34,10 +35,12 @@ class RoutedCommand(Protocol):
 
 
 class CommandTable(Protocol):
-    """Tells the router about the commands that a service accepts. A module can be such a table.
+    """Tells the router about the commands that a service accepts. A module can be such a table."""
 
-    A table whose machine knows request ids also has `REQUEST_RULES` (`request_ids.RequestRules`).
-    """
+    @property
+    def REQUEST_RULES(self) -> RequestRules | None:
+        """The rules of request ids, or None if the machine knows none."""
+        ...
 
     def find(self, name: bytes, /) -> Any:
         """Return the `RoutedCommand` with this name, or None if there is none."""

@@ -151,7 +151,7 @@ class Router:
         self.nearest = nearest.NearestReads(leaders, commands, self.relay.pack)
         self.leader_calls = LeaderCalls(leaders)
         self._refresher = freshness.Refresher(leaders)
-        rules: Any = getattr(commands, "REQUEST_RULES", None)
+        rules: Any = commands.REQUEST_RULES
         self.requests = Requests(self, rules, wake)
         self.shared_gets = SharedGets(self, wake)
         #: The commands and the shards whose writes get a request id.

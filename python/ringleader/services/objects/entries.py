@@ -147,6 +147,9 @@ _decode_outcome: Final = decoder(int | bool | None)
 
 # --- the command table -------------------------------------------------------------------------
 
+#: Calls have sessions of their own, so the router gives them no request ids.
+REQUEST_RULES: Final = None
+
 
 def find(name: bytes, /) -> Verb | None:
     """Return the verb with this name, or None."""

@@ -92,6 +92,7 @@ class ObjectMachine(ReplicaMachine):
         has_level_7: Callable[[], bool] = bool,
         timer: Callable[[], float] | None = None,
         sessions: SessionTable[bytes] | None = None,
+        on_applied: Callable[[Collection[str] | None], None] | None = None,
     ) -> None:
         self.catalog = catalog
         self.rows: Rows | None = None
@@ -110,7 +111,7 @@ class ObjectMachine(ReplicaMachine):
         self.diverged: int | None = None
         self.disputed: int | None = None
         self.counters = {name: MethodCounters() for name in catalog.method_names()}
-        self.on_applied: Callable[[Collection[str] | None], None] | None = None
+        self.on_applied = on_applied
         self.timer: Callable[[], float] = timer or float
         self.touched: dict[str, None] = {}
         self.touches_all = False

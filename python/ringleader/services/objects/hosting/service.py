@@ -52,12 +52,12 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
     Args:
         on_fatal: is called on the loop with an error that must stop the member.
         make_workers: takes the arguments of `Workers`. The simulator's start no threads.
+        asks_for_replicas: the owner's test of whether this new member still asks for replicas.
 
     Attributes:
         ready: is set while the member has caught up, reaches all leaders and has not diverged.
         is_done: the owner sets this once its program makes no more calls.
         is_leaving: the owner sets this before it stops the node for good.
-        asks_for_replicas: the owner's test of whether this new member still asks for replicas.
     """
 
     name = "objects"
@@ -72,6 +72,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         catalog: Catalog,
         on_fatal: Callable[[Exception], None] = lambda error: None,
         make_workers: Callable[..., Workers] = Workers,
+        asks_for_replicas: Callable[[], bool] = lambda: False,
     ) -> None:
         self._make_workers = make_workers
         self.catalog = catalog
@@ -81,7 +82,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         self.watchdog: Watchdog | None = None
         self.ready = threading.Event()
         self.is_done = self.is_leaving = False
-        self.asks_for_replicas: Callable[[], bool] = lambda: False
+        self.asks_for_replicas = asks_for_replicas
         self.clock_offset_ms = 0
         self._alarm_timers: dict[int, asyncio.TimerHandle] = {}
         self._on_fatal = on_fatal
@@ -110,6 +111,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             may_switch=lambda: level.active >= entries.CHANGES_LEVEL,
             has_level_7=lambda: level.active >= entries.INDEXES_LEVEL,
             timer=self.runtime.host.budget_s,
+            on_applied=self.calls.notify,
         )
 
     def after_loss(self, group: int, now_ms: int) -> list[bytes]:
@@ -122,7 +124,6 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         assert isinstance(machine, ObjectMachine)
         assert isinstance(replica, ObjectReplica)
         replica.clock_offset_ms = self.clock_offset_ms
-        machine.on_applied = self.calls.notify
         self.calls.machines[replica.number] = machine
 
     def replica_dropped(self, group: int) -> None:
