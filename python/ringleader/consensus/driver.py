@@ -15,9 +15,11 @@ and the disk calls the callback of `Storage.write`. For large states, see `conse
 from __future__ import annotations
 
 import heapq
+from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Protocol
+from operator import attrgetter
+from typing import Any, Protocol, cast
 
 from ringleader.consensus.core import CoreBase
 from ringleader.consensus.interface import Core as Core
@@ -26,7 +28,7 @@ from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.interface import check_recovered
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
 from ringleader.consensus.membership import ConfChange, NodeId
-from ringleader.consensus.pacing import CutFeed, Pacer
+from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, paced
 from ringleader.consensus.ready import (
     BytesSource,
     HardState,
@@ -145,13 +147,81 @@ class _Proposal:
 
     __slots__ = ("asked", "count", "done", "first", "results", "term")
 
-    def __init__(self, count: int, done: Done, asked: int) -> None:
-        self.count = count
-        self.done = done
-        self.asked = asked
-        self.first = 0
-        self.term = 0
-        self.results: list[Any] = []
+    count: int
+    done: Done
+    #: The tick at which they were proposed.
+    asked: int
+    #: The index and the term of the first entry, or 0 until the leader has named them.
+    first: int
+    term: int
+    results: list[Any]
+
+
+class _Proposals:
+    """The proposals whose entries are in the log, ordered by their first index.
+
+    The oldest is kept outside the queue, so that a lone proposal costs no call of a `deque`.
+    """
+
+    __slots__ = ("count", "later", "oldest")
+
+    def __init__(self, ordered: Sequence[_Proposal] = ()) -> None:
+        self.count = 0
+        self.oldest: _Proposal | None = None
+        self.later: deque[_Proposal] = deque()
+        for proposal in ordered:
+            self.add(proposal)
+
+    def all(self) -> list[_Proposal]:
+        """Return the proposals in order."""
+        return [] if self.oldest is None else [self.oldest, *self.later]
+
+    def add(self, proposal: _Proposal) -> None:
+        """Add a proposal. Its index may be lower than others after the log was truncated, or if the
+        leader's answers to forwarded proposals have overtaken each other."""
+        self.count += 1
+        if self.oldest is None:
+            self.oldest = proposal
+        elif proposal.first < self.oldest.first:
+            self.later.appendleft(self.oldest)
+            self.oldest = proposal
+        elif self.count == 2 or self.later[-1].first <= proposal.first:
+            self.later.append(proposal)
+        else:
+            insort(self.later, proposal, key=attrgetter("first"))
+
+    def reached_by(self, index: int) -> _Proposal | None:
+        """Return the oldest proposal if it begins at `index` or earlier."""
+        return self.oldest if self.oldest is not None and self.oldest.first <= index else None
+
+    def drop_oldest(self) -> None:
+        """Remove the oldest proposal."""
+        self.count -= 1
+        self.oldest = self.later.popleft() if self.count else None
+
+
+def _new_proposal(count: int, done: Done, asked: int) -> _Proposal:
+    """Build a `_Proposal`. Compiled, this is a C call."""
+    proposal = _Proposal.__new__(_Proposal)
+    proposal.count = count
+    proposal.done = done
+    proposal.asked = asked
+    proposal.first = proposal.term = 0
+    proposal.results = []
+    return proposal
+
+
+def _applied_outcome(results: list[Any]) -> Outcome:
+    """Build `Outcome("applied", results)`. Compiled, this is a C call."""
+    outcome = Outcome.__new__(Outcome)
+    outcome.kind = "applied"
+    outcome.results = results
+    outcome.leader = None
+    return outcome
+
+
+def _ignore(ready: Ready) -> None:
+    """Take the report of a durable write for a driver that has stopped."""
 
 
 def _is_core_base(core: Any) -> bool:
@@ -195,6 +265,7 @@ class Driver:
         self.storage = storage
         self.transport = transport
         self.machine = machine
+        self._paced_for, self._paced_machine = machine, paced(machine)
         self.forward = forward
         self.snapshot_bytes = snapshot_bytes
         self.keep_entries = keep_entries
@@ -204,9 +275,11 @@ class Driver:
         self.on_wake: Callable[[], None] | None = None
         self._pumping = False
         self._unwritten = 0
+        #: `_durable`, bound once. `_fail` ends this cycle of references.
+        self._on_durable: Callable[[Ready], None] = self._durable
         self._saving = False
         self._sequence = 0
-        self._proposals: list[tuple[int, int, _Proposal]] = []
+        self._proposals = _Proposals()
         self._tickets: dict[int, _Proposal] = {}
         self._reads: dict[bytes, tuple[int, Done]] = {}
         #: (index to wait for, number, asked at, done), a heap.
@@ -226,13 +299,13 @@ class Driver:
         self._steps: Any = None
         self._after_steps: list[Callable[[], None]] = []
         #: Durable writes that the core learns of after that restore, in order.
-        self._held: deque[Ready] = deque()
+        self._held: list[Ready] = []
         #: Costly messages that came when the turn had no time.
         self._postponed: deque[Any] = deque()
         #: The reply to the last durable chunk of a snapshot, and the tick at which to repeat it.
         self._receipts: list[Any] = []
         self._receipts_due = 0
-        snapshot: Snapshot | None = getattr(core, "snapshot", None)
+        snapshot = self._snapshot()
         if snapshot is not None and machine is not None:
             for _ in self._restore(snapshot) or ():
                 pass
@@ -245,7 +318,7 @@ class Driver:
     @property
     def is_idle(self) -> bool:
         """Whether no request, write or slice of work is pending."""
-        asked = self._proposals or self._tickets or self._reads or self._reads_ready
+        asked = self._proposals.count or self._tickets or self._reads or self._reads_ready
         return not (asked or self._unwritten or self._resumes)
 
     def close(self) -> None:
@@ -311,9 +384,14 @@ class Driver:
         if self.failed is not None:
             done(Outcome("refused"))
             return
-        proposal = _Proposal(len(commands), done, self.core.now)
+        is_typed = self.core is self._typed
+        proposal = _new_proposal(
+            len(commands), done, self._typed.now if is_typed else self.core.now
+        )
         try:
-            proposal.first = self.core.propose(commands)
+            proposal.first = (
+                self._typed.propose(commands) if is_typed else self.core.propose(commands)
+            )
             proposal.term = self._log()._c_last_term()
         except NotLeader as error:
             if not self.forward or error.leader is None or len(self._tickets) >= DRIVER_PENDING_MAX:
@@ -388,8 +466,9 @@ class Driver:
                 self.take_snapshot()
 
     def _has_ready(self) -> bool:
-        is_typed = self.core is self._typed
-        return bool(self._typed._has_ready() if is_typed else self.core.has_ready)
+        if self.core is self._typed:
+            return self._typed._has_ready()  # type: ignore[no-any-return]
+        return bool(self.core.has_ready)
 
     def _log(self) -> Log:
         return self._typed.log if self.core is self._typed else self.core.log
@@ -409,9 +488,9 @@ class Driver:
             self.transport.send(messages[: ready.early])
         if ready._writes() or (self._unwritten and ready.early < len(messages)):
             self._unwritten += 1
-            self.storage.write(ready, self._durable)
-        elif ready.early < len(messages):
-            self.transport.send(messages[ready.early :])
+            self.storage.write(ready, self._on_durable)
+        else:
+            self._send_late(ready)
         if ready.placed is not None:
             for placed in ready.placed:
                 self._place(placed)
@@ -422,6 +501,12 @@ class Driver:
         if ready.reads is not None:
             for read in ready.reads:
                 self._answer(read)
+
+    def _send_late(self, ready: Ready) -> None:
+        """Send the messages of `ready` that had to wait for the disk."""
+        messages = ready.messages
+        if ready.early < len(messages):
+            self.transport.send(messages[ready.early :] if ready.early else messages)
 
     def _durable(self, ready: Ready) -> None:
         if self.failed is not None:
@@ -443,9 +528,11 @@ class Driver:
             # Only Raft has such replies. A Multi-Paxos replica fetches the log while it restores.
             replies = [it for it in ready.messages if not getattr(it, "installed", True)]
             self._receipts = replies[-1:]
-        self.core.persisted(ready)
-        if ready.early < len(ready.messages):
-            self.transport.send(ready.messages[ready.early :])
+        if self.core is self._typed:
+            self._typed.persisted(ready)
+        else:
+            self.core.persisted(ready)
+        self._send_late(ready)
         if snapshot is not None:
             self._skip_to(snapshot.index)
         self.pump()
@@ -455,9 +542,11 @@ class Driver:
 
     def _applied(self, entries: Entries, results: Sequence[Any]) -> None:
         last = entries.last
-        self.core.applied(last)
-        proposals = self._proposals
-        if proposals and proposals[0][0] <= last:
+        if self.core is self._typed:
+            self._typed.applied(last)
+        else:
+            self.core.applied(last)
+        if self._proposals.reached_by(last) is not None:
             if self.machine is None:
                 self._skip_to(last)  # a witness has no results to give
             else:
@@ -465,7 +554,7 @@ class Driver:
         term = entries._c_term(last)
         if term > self._applied_term:
             self._applied_term = term
-            if proposals and self._terms_stay:
+            if self._proposals.count and self._terms_stay:
                 self._settle_lost(term)
         while self._reads_ready and self._reads_ready[0][0] <= last:
             heapq.heappop(self._reads_ready)[3](Outcome("applied"))
@@ -475,65 +564,65 @@ class Driver:
     def _settle(self, entries: Entries, results: Sequence[Any]) -> None:
         """Report the outcome of each proposal that `entries` decides."""
         first, last = entries.first, entries.last
-        proposals = self._proposals
         # Maps an index to its position in `results`. Control entries have no result.
         places: dict[int, int] | None = None
-        if len(results) != len(entries):
+        if len(results) != last - first + 1:
             commands = [index for index in range(first, last + 1) if not entries.is_control(index)]
             if len(results) != len(commands):
                 raise MisuseError(
                     f"apply() returned {len(results)} results for {len(commands)} commands"
                 )
             places = {index: place for place, index in enumerate(commands)}
-        while proposals and proposals[0][0] <= last:
-            proposal = proposals[0][2]
+        while (proposal := self._proposals.reached_by(last)) is not None:
             begin = proposal.first + len(proposal.results)
             if begin < first:
                 # The leader reported its index after that entry was applied here.
-                heapq.heappop(proposals)
+                self._proposals.drop_oldest()
                 proposal.done(Outcome("unknown"))
                 continue
             end = min(proposal.first + proposal.count - 1, last)
             term = entries._c_term(end)
             if term != proposal.term and not self._terms_stay:
                 # A later leader proposed this command again, or another. The term does not tell.
-                heapq.heappop(proposals)
+                self._proposals.drop_oldest()
                 proposal.done(Outcome("unknown", leader=self.core.leader))
                 continue
             if term != proposal.term:
                 # One of its entries was overwritten, but earlier ones may have taken effect.
                 # Checking `end` is enough, because terms never decrease along the log.
-                heapq.heappop(proposals)
+                self._proposals.drop_oldest()
                 own = proposal.results or entries.term(begin) == proposal.term
                 proposal.done(Outcome("unknown" if own else "refused", leader=self.core.leader))
                 continue
             start = begin - first if places is None else places[begin]
-            proposal.results.extend(results[start : start + end - begin + 1])
+            if begin == end:
+                proposal.results.append(results[start])
+            else:
+                proposal.results.extend(results[start : start + end - begin + 1])
             if len(proposal.results) < proposal.count:
                 break  # the rest comes with the next entries
-            heapq.heappop(proposals)
-            proposal.done(Outcome("applied", proposal.results))
+            self._proposals.drop_oldest()
+            proposal.done(_applied_outcome(proposal.results))
 
     def _settle_lost(self, term: int) -> None:
         """An entry of `term` is committed, so pending proposals of earlier terms never will be."""
-        lost = [item for item in self._proposals if item[2].term < term]
+        lost = [each for each in self._proposals.all() if each.term < term]
         if not lost:
             return
-        self._proposals = [item for item in self._proposals if item[2].term >= term]
-        heapq.heapify(self._proposals)
-        for _, _, proposal in lost:
+        self._proposals = _Proposals([it for it in self._proposals.all() if it.term >= term])
+        for proposal in lost:
             kind = "unknown" if proposal.results else "refused"
             proposal.done(Outcome(kind, leader=self.core.leader))
 
     def _fail(self, error: BaseException) -> None:
         """Stop for good, and end all pending proposals and reads."""
-        self.failed = error
+        self.failed, self._on_durable = error, _ignore
         if self._feed is not None:
             self._feed.end()
-        waiting = [item[2] for item in self._proposals] + list(self._tickets.values())
+        waiting = [*self._proposals.all(), *self._tickets.values()]
         readers = [done for _, done in self._reads.values()]
         readers += [item[3] for item in self._reads_ready]
-        self._proposals, self._tickets, self._reads, self._reads_ready = [], {}, {}, []
+        self._proposals, self._tickets, self._reads, self._reads_ready = _Proposals(), {}, {}, []
         for proposal in waiting:
             proposal.done(Outcome("unknown"))
         for done in readers:
@@ -541,17 +630,17 @@ class Driver:
 
     def _skip_to(self, index: int) -> None:
         """End the requests up to `index`, whose entries a snapshot has replaced."""
-        while self._proposals and self._proposals[0][0] <= index:
-            heapq.heappop(self._proposals)[2].done(Outcome("unknown"))
+        while (proposal := self._proposals.reached_by(index)) is not None:
+            self._proposals.drop_oldest()
+            proposal.done(Outcome("unknown"))
         while self._reads_ready and self._reads_ready[0][0] <= index:
             heapq.heappop(self._reads_ready)[3](Outcome("applied"))
 
     def _expect(self, proposal: _Proposal) -> None:
-        if not proposal.count:
+        if proposal.count:
+            self._proposals.add(proposal)
+        else:
             proposal.done(Outcome("applied"))
-            return
-        self._sequence += 1
-        heapq.heappush(self._proposals, (proposal.first, self._sequence, proposal))
 
     def _place(self, placed: Placed) -> None:
         proposal = self._tickets.pop(placed.ticket, None)
@@ -586,10 +675,9 @@ class Driver:
         self._refuse_behind(old)
         for ticket in [key for key, asked in self._tickets.items() if asked.asked <= old]:
             self._tickets.pop(ticket).done(Outcome("unknown", leader=self.core.leader))
-        late = [item[2] for item in self._proposals if item[2].asked <= old]
+        late = [each for each in self._proposals.all() if each.asked <= old]
         if late:
-            self._proposals = [item for item in self._proposals if item[2].asked > old]
-            heapq.heapify(self._proposals)
+            self._proposals = _Proposals([it for it in self._proposals.all() if it.asked > old])
             for proposal in late:
                 proposal.done(Outcome("unknown", leader=self.core.leader))
 
@@ -642,29 +730,32 @@ class Driver:
         first = self._last_applied() + 1
         log = self._log()
         if self._steps is None:
-            machine: Any = self.machine
+            machine = self._paced()
             end = min(first + APPLY_SLICE_ENTRIES, self._apply_until + 1)
-            if not getattr(machine, "has_costly_entries", False) and not (
-                hasattr(machine, "applying")
-                and log._c_payload_size(first, first + 1) > APPLY_SLICE_BYTES
-            ):
-                self._apply(log._c_entries(first, end, APPLY_SLICE_BYTES))
-                return
-            for index, payload in log.entries(first, first + 1):
-                self._steps = machine.applying(index, payload)
-            if self._steps is None:
+            is_large = log._c_payload_size(first, first + 1) > APPLY_SLICE_BYTES
+            if is_large or machine.has_costly_entries:
                 # Control entries go together: a change of members in Multi-Paxos has a thousand.
-                # Iteration skips them, so the run ends at the first entry that it yields.
-                for index, _ in log.entries(first, end, APPLY_SLICE_BYTES):
-                    end = index
+                # Iteration skips them, so their run ends at the first entry that it yields.
+                for index, payload in log._c_entries(first, end, APPLY_SLICE_BYTES):
+                    if index == first:
+                        self._steps = machine.applying(index, payload)
+                    else:
+                        end = index
                     break
-                self._apply(log.entries(first, end, APPLY_SLICE_BYTES))
+            if self._steps is None:
+                self._apply(log._c_entries(first, end, APPLY_SLICE_BYTES))
                 return
         try:
             next(self._steps)
         except StopIteration as stop:
             self._steps = None
-            self._applied(log.entries(first, first + 1), [stop.value])
+            self._applied(log._c_entries(first, first + 1, APPLY_SLICE_BYTES), [stop.value])
+
+    def _paced(self) -> PacedMachine:
+        """Return the optional members of the machine, which the caller may have replaced."""
+        if self._paced_for is not self.machine:
+            self._paced_for, self._paced_machine = self.machine, paced(self.machine)
+        return self._paced_machine
 
     def _resume_soon(self) -> None:
         if not self._resumes:
@@ -695,13 +786,10 @@ class Driver:
 
     def _restore(self, snapshot: Snapshot) -> Iterator[None] | None:
         """Restore the machine, or return the slices that will."""
-        machine: Any = self.machine
-        if self._pacer is not None and hasattr(machine, "restoring"):
-            slices: Iterator[None] = machine.restoring(snapshot.source)
-            return slices
-        if machine is not None:
-            machine.restore(snapshot.source)
-        return None
+        slices = self._paced().restoring(snapshot.source) if self._pacer is not None else None
+        if slices is None and self.machine is not None:
+            self.machine.restore(snapshot.source)
+        return slices
 
     def _begin_restore(self, snapshot: Snapshot) -> bool:
         """Returns whether slices are left."""
@@ -725,10 +813,10 @@ class Driver:
             self._slices = None
         elif held[0].snapshot is not None and self._begin_restore(held[0].snapshot):
             return
-        self._report(held.popleft())
+        self._report(held.pop(0))
         for _ in range(APPLY_SLICE_ENTRIES):
             if held and held[0].snapshot is None:
-                self._report(held.popleft())
+                self._report(held.pop(0))
 
     def _repeat_receipts(self) -> None:
         """Show the snapshot's sender that this replica lives, so that it keeps the log after the
@@ -753,16 +841,15 @@ class Driver:
         if self.defers(self.take_snapshot) or index <= max(core.log.base, self._snapshot_index()):
             return
         membership = core.membership_at(index)
-        machine: Any = self.machine
-        if not membership.voters or not getattr(machine, "takes_snapshots", True):
+        if not membership.voters or not self._paced().takes_snapshots:
             return  # without voters, a joining node has no configuration to record yet
-        save_pieces: Any = getattr(self.storage, "save_pieces", None)
+        has_pieces = self._pacer is not None and hasattr(self.storage, "save_pieces")
         data = b""
         try:
-            if self._pacer is not None and save_pieces is not None and hasattr(machine, "cut"):
-                self._feed = CutFeed(machine.cut(), self._pacer, self._on_cut_error)
-            elif machine is not None:
-                data = machine.snapshot()
+            if has_pieces and (cut := self._paced().cut()) is not None:
+                self._feed = CutFeed(cut, self._pacer, self._on_cut_error)
+            elif self.machine is not None:
+                data = self.machine.snapshot()
         except SnapshotRefused:
             return
         except BaseException as error:
@@ -784,7 +871,8 @@ class Driver:
 
         try:
             if self._feed is not None:
-                save_pieces(snapshot, self._feed.pull, keep_from, done)
+                storage = cast("PacedStorage", self.storage)
+                storage.save_pieces(snapshot, self._feed.pull, keep_from, done)
             else:
                 self.storage.save_snapshot(snapshot, keep_from, done)
         except BaseException as error:
@@ -799,5 +887,10 @@ class Driver:
             self._fail(error)
 
     def _snapshot_index(self) -> int:
-        snapshot: Snapshot | None = getattr(self.core, "snapshot", None)
+        snapshot = self._snapshot()
         return snapshot.index if snapshot is not None else 0
+
+    def _snapshot(self) -> Snapshot | None:
+        """Return the core's newest snapshot. A core of another package need not have any."""
+        is_typed = self.core is self._typed
+        return self._typed.snapshot if is_typed else getattr(self.core, "snapshot", None)

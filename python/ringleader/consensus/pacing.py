@@ -1,18 +1,7 @@
 """What a `Driver` needs to do long work in pieces, so that its event loop stays responsive.
 
 All of this is optional. Without a `Pacer`, a driver does each job at once. With one, it applies a
-backlog in slices, and uses these methods where they exist:
-
-    machine.cut() -> Cut            the state as of now, in place of `snapshot()`
-    machine.restoring(source)       `restore()` as an iterator: each step does one slice
-    machine.applying(index, payload)
-                                    `apply()` of one large entry as a generator, which returns the
-                                    entry's result. It is closed early if a snapshot replaces it.
-    machine.has_costly_entries      if true, a small entry can take long too, so `applying` gets
-                                    every entry.
-    storage.save_pieces(snapshot, pull, keep_from, done)
-                                    `save_snapshot()` for bytes that come from a `Pull`. It sets
-                                    `snapshot.checksum`. A cut is used only if this exists.
+backlog in slices, and uses the members that `PacedMachine` and `PacedStorage` declare.
 
 With or without a pacer, a machine can decline snapshots, and the driver then keeps the log and goes
 on. No snapshot is begun while `machine.takes_snapshots` is false. One that has begun is abandoned
@@ -23,9 +12,10 @@ should also set `takes_snapshots` to false.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Callable, Generator, Iterator
+from typing import TYPE_CHECKING, Any, Protocol
 
+from ringleader.consensus.ready import Snapshot, SnapshotSource
 from ringleader.errors import SnapshotRefused
 
 #: Takes the next pieces of a snapshot: an empty list at the end, None if it is abandoned.
@@ -42,6 +32,78 @@ class Cut(Protocol):
         ...
 
     def close(self) -> None: ...
+
+
+class PacedMachine:
+    """The optional members of a state machine, with defaults that do each job at once.
+
+    A machine need not derive from this class. Its members are then looked up by their names.
+    """
+
+    if not TYPE_CHECKING:
+        __slots__ = ()
+
+    @property
+    def has_costly_entries(self) -> bool:
+        """Whether a small entry can take long too, so that `applying` gets every entry."""
+        return False
+
+    @property
+    def takes_snapshots(self) -> bool:
+        """Whether a snapshot may be begun now."""
+        return True
+
+    def applying(self, index: int, payload: bytes) -> Generator[None, None, Any] | None:
+        """Return the steps that apply one large entry and return its result, or None to have
+        `apply` called. The generator is closed early if a snapshot replaces the entry."""
+        return None
+
+    def cut(self) -> Cut | None:
+        """Return the state as of now, or None to have `snapshot` called."""
+        return None
+
+    def restoring(self, source: SnapshotSource) -> Iterator[None] | None:
+        """Return the steps that restore a snapshot, or None to have `restore` called."""
+        return None
+
+
+class _ByName(PacedMachine):
+    """Stands for a machine that is no `PacedMachine`, but may have some of its members."""
+
+    def __init__(self, machine: Any) -> None:
+        self._machine = machine
+
+    @property
+    def has_costly_entries(self) -> bool:
+        return bool(getattr(self._machine, "has_costly_entries", False))
+
+    @property
+    def takes_snapshots(self) -> bool:
+        return bool(getattr(self._machine, "takes_snapshots", True))
+
+    def applying(self, index: int, payload: bytes) -> Generator[None, None, Any] | None:
+        return getattr(self._machine, "applying", super().applying)(index, payload)
+
+    def cut(self) -> Cut | None:
+        return getattr(self._machine, "cut", super().cut)()
+
+    def restoring(self, source: SnapshotSource) -> Iterator[None] | None:
+        return getattr(self._machine, "restoring", super().restoring)(source)
+
+
+def paced(machine: object) -> PacedMachine:
+    """Return the optional members of any state machine."""
+    return machine if isinstance(machine, PacedMachine) else _ByName(machine)
+
+
+class PacedStorage(Protocol):
+    """The optional method of a storage. A machine's cut is used only if the storage has it."""
+
+    def save_pieces(
+        self, snapshot: Snapshot, pull: Pull, keep_from: int, done: Callable[[], None]
+    ) -> None:
+        """Act as `save_snapshot` for bytes that come from `pull`, and set `snapshot.checksum`."""
+        ...
 
 
 class Pacer(Protocol):

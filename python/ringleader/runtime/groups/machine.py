@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence, Sized
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
+from ringleader.consensus.pacing import PacedMachine
 from ringleader.errors import MisuseError
 
 if TYPE_CHECKING:
@@ -96,7 +97,7 @@ class ChainView(Protocol):
         ...
 
 
-class ReplicaMachine(ABC):
+class ReplicaMachine(PacedMachine, ABC):
     """The base class of the state machines that a `Replica` replicates.
 
     A subclass implements `encode`, `apply`, `snapshot` and `restore`, and `read` if clients read
@@ -218,7 +219,7 @@ class ReplicaMachine(ABC):
         """
         return None
 
-    def drop_trial(self) -> None:  # noqa: B027
+    def drop_trial(self) -> None:
         """Forget the batches that `rewrite` has seen. They have ended, or may not take effect."""
 
     # --- expiry --------------------------------------------------------------------------------
