@@ -71,7 +71,7 @@ class Turn:
         self._is_due = self.is_stopped = False
         self.count = 0
         self.timer = NodeTimer(loop, clock, self._on_timer)
-        self.proposer = Proposer(loop, clock.now_s, self.wake, self._report)
+        self.proposer = Proposer(loop, clock.now_s, self.wake, self._report, self._on_overdue)
 
     def connect(
         self,
@@ -126,6 +126,11 @@ class Turn:
         self._catch_up()
         self._registry.receive(messages)
         self.wake()
+
+    def _on_overdue(self) -> None:
+        """Stop holding entries back from followers, because those of the quorum are slow."""
+        if not self.is_stopped:
+            self.attempt(self._registry.peers.flush_delayed)
 
     def _on_timer(self) -> None:
         """Advance the clocks of all groups, retry the commands that wait for a leader, and do the

@@ -482,6 +482,9 @@ def test_delayed_messages_leave_after_the_longest_delay_or_once_they_are_large(
             await until(lambda: len(arrived) == 4)
             eu.send(0, [small], delay_s=0.002)
             await until(lambda: len(arrived) == 5)
+            eu.send(0, [small], delay_s=60.0)
+            eu.flush_delayed()
+            await until(lambda: len(arrived) == 6)
 
     run(test)
 

@@ -28,7 +28,7 @@ from ringleader.runtime.host import Host
 from ringleader.runtime.peers.peers import Peers
 
 #: The messages with which a leader sends entries and its commit index.
-_APPENDS = (AppendEntries, Accept)
+APPENDS = (AppendEntries, Accept)
 
 
 class ShardTransport:
@@ -51,7 +51,7 @@ class PiggybackTransport(ShardTransport):
 
     A follower that has yet to acknowledge a committed entry was not needed for the quorum. Its new
     entries are collected, so that it writes and acknowledges several at once. If a follower of the
-    quorum stops, this delays the next commit by about `PEER_LAGGING_SECONDS`.
+    quorum is slow, the `Proposer` has them sent after about `SHARD_GATHER_S`.
 
     Args:
         replica: returns the group's replica on this node. With None, no entry waits.
@@ -70,7 +70,7 @@ class PiggybackTransport(ShardTransport):
         not_needed = None
         for message in messages:
             delay_s = 0.0
-            if type(message) in _APPENDS:
+            if type(message) in APPENDS:
                 if message.block is None:
                     delay_s = 0.0 if message.round else PEER_PIGGYBACK_SECONDS
                 else:

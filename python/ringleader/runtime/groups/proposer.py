@@ -24,6 +24,7 @@ class Proposer:
         now_s: a monotonic clock. That of the event loop counts only whole milliseconds.
         wake: schedules a turn, which must call `flush`. A turn must also follow each commit.
         report: is called with the exception of a replica. The other replicas go on.
+        on_overdue: is called when a round is still in flight after `SHARD_GATHER_S`.
 
     Attributes:
         queues: `flush` has nothing to do while all of these are empty.
@@ -35,10 +36,12 @@ class Proposer:
         now_s: Callable[[], float],
         wake: Callable[[], None],
         report: Callable[[Exception], None],
+        on_overdue: Callable[[], None] = lambda: None,
     ) -> None:
         self._now_s = now_s
         self._wake = wake
         self._report = report
+        self._on_overdue = on_overdue
         #: The replicas with new work, and those whose commands wait for the next round.
         self._dirty: list[Replica] = []
         self._waiting: dict[Replica, None] = {}
@@ -112,6 +115,8 @@ class Proposer:
 
     def _end_round(self) -> None:
         """Let the next round begin, although the last one is in flight or its callers are late."""
+        if self._round:
+            self._on_overdue()
         self._round.clear()
         self._delay.until_s = 0.0
         if self._waiting:

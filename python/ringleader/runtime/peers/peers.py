@@ -446,6 +446,12 @@ class Peers:
             peer.is_dirty = False
             self._flush(peer)
 
+    def flush_delayed(self) -> None:
+        """Write the messages now that `send` has queued with a delay."""
+        for peer in self.dialer.peers.values():
+            if peer.flush_delay_s:
+                self._flush(peer)
+
     def _flush_after(self, peer: Peer, delay_s: float) -> None:
         """Write one peer's queue after `delay_s` seconds, unless it is written before."""
         if peer.flush_deadline is None:

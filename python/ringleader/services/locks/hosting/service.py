@@ -17,13 +17,11 @@ from typing import Any
 
 from ringleader._internal import descriptors
 from ringleader.consensus.driver import Transport
-from ringleader.consensus.message import Message
-from ringleader.consensus.paxos.messages import Accept
-from ringleader.consensus.raft.messages import AppendEntries
 from ringleader.errors import FormatError
 from ringleader.limits import CELL_GROUP, CELL_HEARTBEAT_S
 from ringleader.runtime.config.cluster import ClusterConfig, Locks, NodeConfig
 from ringleader.runtime.datadir.replica_ids import node_of
+from ringleader.runtime.groups.factory import APPENDS, PiggybackTransport
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.monitor.health import LocalNodeStatus, LocksStatus
@@ -41,13 +39,6 @@ from ringleader.services.locks.hosting.port import LockListener
 _POLLS_PER_CHECK = 10
 #: The status of a node that holds the lock service, while it runs no replica of it.
 NOT_STARTED = "its replica has not started"
-
-
-def _is_commit_notice(message: Message) -> bool:
-    """Return whether a consensus message does nothing but announce a commit."""
-    if not isinstance(message, (AppendEntries, Accept)):
-        return False
-    return message.block is None and not message.round
 
 
 def _config_text(nodes: Sequence[NodeConfig], host_of: Callable[[NodeConfig], str]) -> bytes:
@@ -176,7 +167,8 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
 
     def transport(self, group: int) -> Transport:
         """Return the transport for the lock service's consensus messages. That is this object,
-        which leaves out commit notices to nodes without clients."""
+        which spares the nodes without clients some work."""
+        self._to_idle = PiggybackTransport(self.peers, group, lambda: self.replica)
         return self
 
     def after_loss(self, group: int, now_ms: int) -> list[bytes]:
@@ -293,16 +285,21 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         if is_connected:
             self._reconfigure()
 
-    def send(self, messages: Sequence[Message]) -> None:
-        """Send the group's consensus messages, except commit notices to nodes without clients.
+    def send(self, messages: Sequence[Any]) -> None:
+        """Send the group's consensus messages. A node with clients gets each at once.
 
-        Such a node learns of a commit from the next batch or heartbeat.
+        A node without clients learns of a commit from the next batch or heartbeat. While the quorum
+        does not need it, it gets several entries together, as the follower of a shard does.
         """
-        if self.cell is not None and (idle := self.cell.nodes_without_clients):
-            messages = [
-                it for it in messages if not (_is_commit_notice(it) and node_of(it.to) in idle)
-            ]
-        self.peers.send(CELL_GROUP, messages)
+        idle = () if self.cell is None else self.cell.nodes_without_clients
+        may_wait = []
+        for message in messages:
+            if type(message) not in APPENDS or node_of(message.to) not in idle:
+                self.peers.send(CELL_GROUP, (message,))
+            elif message.block is not None or message.round:
+                may_wait.append(message)
+        if may_wait:
+            self._to_idle.send(may_wait)
 
     def _send_data(self, peer: str, data: bytes) -> None:
         """Send a message of the ZooKeeper server to the server on another node."""
