@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -201,9 +202,12 @@ def test_writes_go_on_while_a_cut_is_saved(group: Group) -> None:
     read = third.calls.popleft()
     group.write(3)
     assert (len(third.commands), third.core.snapshot) == (5, None)
-    before = third.disk.appended_bytes
-    read()
-    assert third.disk.appended_bytes - before == limits.SNAPSHOT_PIECE_BYTES
+    before, synced, sync = third.disk.appended_bytes, [], third.disk.sync
+    with patch.object(third.disk, "sync") as noting:
+        noting.side_effect = lambda *it: (synced.append(third.disk.appended_bytes), sync(*it))
+        read()
+    step = limits.SNAPSHOT_SYNC_BYTES
+    assert synced == [*range(before + step, before + limits.SNAPSHOT_PIECE_BYTES + 1, step)]
     group.settle()
     found = GroupStorage(third.disk, third.storage.identity).load().snapshot
     assert found.source.read(0, 2**30) == b",".join([*third.commands[:2], b""])

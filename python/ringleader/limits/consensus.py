@@ -61,10 +61,13 @@ WAL_RECYCLE_FREE_SEGMENTS: Final = 64
 WAL_GROUP_MAX: Final = 2**24 - 1
 #: Snapshots that a node takes and writes to one disk at a time. Further ones wait.
 SNAPSHOTS_SAVED_MAX: Final = 2
-#: A snapshot is written and synced in pieces of this size, so that the disk's queue stays short.
+#: The most bytes of a snapshot that wait for the disk at a time.
 SNAPSHOT_PIECE_BYTES: Final = 2**22
-#: A deleted file of this size is closed by another thread, because that frees all its blocks.
-FILE_LARGE_BYTES: Final = 2**22
+#: A local snapshot is synced after this many bytes, because a sync of the log waits for them too.
+SNAPSHOT_SYNC_BYTES: Final = 2**18
+#: A deleted file of this size is freed by another thread, in steps of twice this size. A sync of
+#: the log waits for the step in progress.
+FILE_LARGE_BYTES: Final = 2**19
 #: The records of a batch are joined into one buffer only up to this size.
 WAL_JOIN_BYTES_MAX: Final = 2**20
 #: Time in each turn for all replicas to apply entries, and to send and restore snapshots.

@@ -139,6 +139,8 @@ SHARD_HOLD_MARGIN_S: Final = 0.5
 #: store's bytes. So snapshots write about DIVISOR times the bytes of the log.
 SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
+#: The replicas of a large shard spread their limits evenly over a range of this relative width.
+SHARD_SNAPSHOT_SPREAD: Final = 0.25
 #: Time after a shard has moved during which Redis Cluster clients are redirected.
 MOVED_SECONDS: Final = 600.0
 #: The nodes that `ringleader init` puts on one machine.

@@ -17,6 +17,7 @@ from ringleader.consensus.ready import HardState, Ready, Snapshot, SnapshotChunk
 from ringleader.errors import MisuseError, StorageError
 from ringleader.limits import (
     SNAPSHOT_PIECE_BYTES,
+    SNAPSHOT_SYNC_BYTES,
     SNAPSHOTS_SAVED_MAX,
 )
 from ringleader.storage import layout, record
@@ -486,6 +487,7 @@ class _Saving:
         "pull",
         "received",
         "snapshot",
+        "syncs",
         "wal",
     )
 
@@ -503,6 +505,8 @@ class _Saving:
         self.pull = pull
         #: Pulled, and not yet in the file. More are pulled only when these are durable.
         self.pieces: deque[memoryview] = deque()
+        #: The syncs of pieces that have not ended.
+        self.syncs = 0
         self.keep_from = keep_from
         self.done = done
         self.number = self.wal._take_file()
@@ -536,16 +540,28 @@ class _Saving:
             self._end_file()
 
     def _write_pieces(self) -> None:
+        """Give the disk the next pieces with all their syncs, so that it never waits for a busy
+        event loop."""
         name, room = layout.part_name(self.number), SNAPSHOT_PIECE_BYTES
+        self.syncs = 1  # the last one, so that no earlier one can seem to be the last
         while self.pieces and room:
             piece = self.pieces.popleft()
-            if len(piece) > room:
-                self.pieces.appendleft(piece[room:])
-                piece = piece[:room]
+            most = (room - 1) % SNAPSHOT_SYNC_BYTES + 1
+            if len(piece) > most:
+                self.pieces.appendleft(piece[most:])
+                piece = piece[:most]
             room -= len(piece)
             self.received.add(piece)
             self.wal.disk.append(name, piece)
-        self.wal.disk.sync(name, self._synced)
+            if len(piece) == most and self.pieces and room:
+                self.syncs += 1
+                self.wal.disk.sync(name, self._piece_synced)
+        self.wal.disk.sync(name, self._piece_synced)
+
+    def _piece_synced(self, error: StorageError | None) -> None:
+        self.syncs -= 1
+        if error is not None or not self.syncs:
+            self._synced(error)
 
     def _copy_source(self) -> None:
         source, received, disk = self.snapshot.source, self.received, self.wal.disk

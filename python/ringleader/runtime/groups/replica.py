@@ -57,7 +57,9 @@ from ringleader.limits import (
     SHARD_KEEP_BYTES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
+    SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_SNAPSHOT_DIVISOR,
+    SHARD_SNAPSHOT_SPREAD,
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.replica_ids import node_of
@@ -949,12 +951,17 @@ class Replica:
         """Adjust how often snapshots are taken and how many entries are kept after one.
 
         This keeps the log in proportion to the state machine's size. Call it several times a
-        second.
+        second. All replicas have the same log, so each gets its own limit for a large state.
+        Otherwise their snapshots would slow all their disks at the same time.
         """
         driver, log = self.driver, self.core.log
-        driver.snapshot_bytes = max(
-            sizes.snapshot_bytes_min, self.machine.size // SHARD_SNAPSHOT_DIVISOR
-        )
+        log_bytes = self.machine.size // SHARD_SNAPSHOT_DIVISOR
+        if log_bytes > SHARD_SNAPSHOT_BYTES_MIN:
+            members = self.core.membership.members
+            rank = sum(str(it) < str(self.core.id) for it in members)
+            place = (rank + 0.5) / max(len(members), rank + 1) - 0.5
+            log_bytes = int(log_bytes * (1 + SHARD_SNAPSHOT_SPREAD * place))
+        driver.snapshot_bytes = max(sizes.snapshot_bytes_min, log_bytes)
         entry_bytes = log.nbytes // (len(log) or 1) + 1
         driver.keep_entries = min(sizes.keep_entries_max, SHARD_KEEP_BYTES // entry_bytes)
 
