@@ -38,6 +38,7 @@ LACKING = {
     "clients": lambda: None if shutil.which("memcached") else "memcached is not installed",
     "cluster": no_load,
     "production": no_load,
+    "writes": no_load,
     "locks": no_load,
     "databases": no_load,
     "transactions": no_load,

@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import os
 import socket
+import struct
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -28,6 +30,8 @@ KEYS = scaled(10_000, 200)
 PAUSE_SECONDS_MAX = 10.0
 #: How long it is written to before.
 WARM_SECONDS = 0.5
+#: A steady load opens a connection whenever all others wait for an answer, up to this number.
+STEADY_CONNECTIONS_MAX = 64
 
 Operation = Literal["put", "get", "local", "fill"]
 
@@ -120,15 +124,47 @@ def run_load(
     return _run(protocol, endpoints, work, f"{seconds:f}s", KEYS, place)
 
 
-def fill(protocol: str, *endpoints: str, keys: int = KEYS, place: Place = HERE) -> None:
+def fill(
+    protocol: str,
+    *endpoints: str,
+    keys: int = KEYS,
+    place: Place = HERE,
+    value_bytes: int = VALUE_BYTES,
+) -> None:
     """Write each key once, so that reads find their values."""
-    _run(protocol, endpoints, Work("fill", 9, 64), str(keys), keys, place)
+    _run(protocol, endpoints, Work("fill", 9, 64), str(keys), keys, place, value_bytes)
+
+
+def steady_waits(
+    protocol: str, endpoint: str, rate: int, value_bytes: int, seconds: float
+) -> list[float]:
+    """Write at a fixed rate, and return the seconds from when each write was due to its answer.
+
+    Raises:
+        RuntimeError: the generator broke off, or a write failed.
+    """
+    words = (STEADY_CONNECTIONS_MAX, rate, "steady-put", value_bytes, KEYS, 1)
+    command = [str(load_program()), protocol, endpoint, *map(str, words)]
+    with tempfile.TemporaryFile() as output:  # a full pipe would stop the load
+        with HERE.popen(command, stdin=subprocess.PIPE, stdout=output) as process:
+            time.sleep(seconds)
+        output.seek(0)
+        rows = list(struct.iter_unpack("3d", output.read()))
+    if process.returncode or any(has_failed for _, _, has_failed in rows):
+        raise RuntimeError("a steady load broke off, or one of its writes failed")
+    return [wait_s for _, wait_s, _ in rows]
 
 
 def _run(
-    protocol: str, endpoints: Sequence[str], work: Work, amount: str, keys: int, place: Place
+    protocol: str,
+    endpoints: Sequence[str],
+    work: Work,
+    amount: str,
+    keys: int,
+    place: Place,
+    value_bytes: int = VALUE_BYTES,
 ) -> Sample:
-    words = (work.connections, amount, work.operation, VALUE_BYTES, keys, work.depth)
+    words = (work.connections, amount, work.operation, value_bytes, keys, work.depth)
     program = load_program("tls" in protocol.split(","))
     command = [str(program), protocol, ",".join(endpoints), *map(str, words)]
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "encoding": "utf-8"}

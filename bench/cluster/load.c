@@ -3,6 +3,7 @@
  *   load PROTOCOL ENDPOINTS CONNECTIONS COUNT OPERATION VALUE_BYTES KEYS [DEPTH]
  *   load PROTOCOL ENDPOINTS CONNECTIONS 0     probe     VALUE_BYTES KEYS
  *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady    VALUE_BYTES KEYS RANGES
+ *   load PROTOCOL ENDPOINTS CONNECTIONS RATE  steady-put VALUE_BYTES KEYS RANGES
  *
  * PROTOCOL   grpc, zookeeper, resp, readonly (resp after a READONLY), wait (resp with a WAIT 1
  *            after each pipeline of puts, which count only when a replica has them), or multi (resp
@@ -35,7 +36,7 @@
  * for one.  It follows MOVED and ASK.  The slots move in RANGES equal parts, and one MOVED counts for
  * a whole part, as for a client that then reads CLUSTER SLOTS.  For each request it writes three
  * doubles: when it was due, the seconds from then to its answer, and 1 if it failed.  A request fails
- * on a wrong answer, and if it could not be sent for LATE_S.
+ * on a wrong answer, and if it could not be sent for LATE_S.  steady-put is the same without gets.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -786,7 +787,7 @@ static void send_waiting(int endpoint, int connections) {
     }
 }
 
-static void steady(int connections, uint64_t rate) {
+static void steady(int connections, uint64_t rate, int only_puts) {
     if (!rate || connections > POOL_MAX || (protocol != RESP && protocol != GRPC)) die("arguments");
     if (!ranges || ranges > SLOTS) die("arguments");
     for (uint32_t at = 0; at < ranges; at++)
@@ -799,7 +800,7 @@ static void steady(int connections, uint64_t rate) {
         if (ended && at - ended > 6 * LATE_S * 1000000000ull) die("no answers");
         if (!ended && read(0, &byte, 1) == 0) ended = at;
         for (; !ended && (due_ns = began + count * 1000000000ull / rate) <= at; count++) {
-            due_t due = {due_ns, (uint32_t)(next_random() % key_count), count % 2, 0};
+            due_t due = {due_ns, (uint32_t)(next_random() % key_count), only_puts || count % 2, 0};
             enqueue(endpoint_of_range[range_of(slot_of(key_of(due.key)))], due);
         }
         for (int i = 0; i < endpoint_count; i++) send_waiting(i, connections);
@@ -846,7 +847,7 @@ int main(int argc, char **argv) {
                 : !strcmp(argv[5], "get")   ? GET
                 : !strcmp(argv[5], "local") ? LOCAL
                 : !strcmp(argv[5], "fill")  ? FILL
-                : !strcmp(argv[5], "steady") ? STEADY
+                : !strncmp(argv[5], "steady", 6) ? STEADY
                                             : PROBE;
     value_size = (uint32_t)atoi(argv[6]);
     if (argc > 8) *(operation == STEADY ? &ranges : &depth) = (uint32_t)atoi(argv[8]);
@@ -857,7 +858,7 @@ int main(int argc, char **argv) {
     memset(value, 'x', sizeof value);
     epoll_fd = epoll_create1(0);
     if (operation == STEADY) {
-        steady(connections, strtoull(argv[4], NULL, 10));
+        steady(connections, strtoull(argv[4], NULL, 10), !strcmp(argv[5], "steady-put"));
         return 0;
     }
     connection_t *all = calloc((size_t)connections, sizeof *all);

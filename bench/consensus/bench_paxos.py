@@ -14,11 +14,10 @@ from __future__ import annotations
 import pytest
 
 from bench.consensus.bench_raft import ours
-from bench.consensus.raft_loop import DriverGroup
 from bench.support.cases import scaled
 from bench.support.harness import Case, Compare, Contestant, Kind, Within
 from ringleader.sim.comparison.algorithms import Algorithm, paxos, raft
-from ringleader.sim.comparison.loop import Columns, Lap, LoopGroup
+from ringleader.sim.comparison.loop import Columns, DriverGroup, Lap, LoopGroup
 
 RAFT = "our Raft"
 #: Multi-Paxos takes at most so many times what Raft does.

@@ -1,17 +1,19 @@
 """A Raft group in one process: from a proposal to its command applied on every node.
 
-Commands have 64 bytes, and are proposed singly or in batches. Each batch waits until every node has
-applied the previous one. Every node's CRC32C of the applied bytes must match the input.
+Commands have 64 bytes, and are proposed singly or in batches. Each batch waits until the leader has
+applied the previous one, and a lap ends when every node has applied all. Every node's CRC32C of the
+applied bytes must match the input.
 
     ringleader                          the bare core; the state machine reads columns
     ..., as a bytes object              the state machine takes commands one by one
     ..., with Driver                    as in a node: with a storage, and outcomes reported
-    ..., commit with the next entries   eager_commit=False: followers apply one proposal later
+    ..., announcing each commit         eager_commit=True: one more message to each follower
     ..., plain Python                   RINGLEADER_PURE=1, in a process of its own
 
-All contestants keep their storage and their messages in memory. libraft also sends the commit index
-with the next entries, and etcd sends it at once. PySyncObj works only over TCP, so bench/objects
-compares it with our replicated objects.
+All contestants keep their storage and their messages in memory, and the loops around them are
+compiled. Like libraft, and like a node's shards, ringleader sends the commit index with the next
+entries. etcd sends it at once. PySyncObj works only over TCP, so bench/objects compares it with our
+replicated objects.
 
 The state machine that reads columns computes its checksum in C, as the one around libraft does. A
 state machine in Python pays more for each call, as the row with bytes objects shows.
@@ -27,19 +29,27 @@ from dataclasses import replace
 import pytest
 
 from bench.consensus import raft_peers
-from bench.consensus.raft_loop import DriverGroup
 from bench.consensus.raft_peers import ENV, Built, Program
 from bench.support.cases import HEADLINES, scaled
 from bench.support.harness import Absent, AtMost, Case, Compare, Contestant, Goal, Kind, Within
 from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import raft
-from ringleader.sim.comparison.loop import Columns, Commands, Lap, LoopGroup, Machine, payloads
+from ringleader.sim.comparison.loop import (
+    Columns,
+    Commands,
+    DriverGroup,
+    Lap,
+    LoopGroup,
+    Machine,
+    payloads,
+)
 
 BYTES_OBJECTS = "ringleader, applying each command as a `bytes` object"
 ONLY_BYTES = "only making a `bytes` object of each command"
+DRIVER = "ringleader, with `Driver`"
 LIBRAFT = "libraft"
 #: One proposal takes at most so many times the time of libraft.
-LIBRAFT_TIMES_MAX = 3.5
+LIBRAFT_TIMES_MAX = 2.5
 #: Proposals in a lap.
 COUNT = {1: scaled(1_000, 20), 10: scaled(5_000, 40), 100: scaled(20_000, 200), 1024: 20 * 1024}
 if scaled(0, 1):
@@ -106,7 +116,7 @@ def test_propose_to_applied(
         make: type[LoopGroup] | type[DriverGroup],
         machine: type[Machine],
         kind: Kind = "ours",
-        eager: bool = True,
+        eager: bool = False,
     ) -> Contestant:
         lap = Lap(make(nodes, machine, raft(), eager_commit=eager), batch, count)
         return ours(name, lap, count, kind, settle=not eager)
@@ -126,14 +136,9 @@ def test_propose_to_applied(
         group("ringleader", LoopGroup, Columns),
         group(BYTES_OBJECTS, LoopGroup, Commands),
         *([only_bytes(nodes, batch, count)] if batch > 1 else []),
-        group("ringleader, with `Driver`", DriverGroup, Columns),
+        group(DRIVER, DriverGroup, Columns),
         group("ringleader, with `Driver` and `bytes` objects", DriverGroup, Commands),
-        group(
-            "ringleader, commit with the next entries",
-            LoopGroup,
-            Columns,
-            eager=False,
-        ),
+        group("ringleader, announcing each commit", LoopGroup, Columns, eager=True),
         peer(LIBRAFT, raft_peers.libraft(), count),
         peer("etcd raft", raft_peers.etcd(), count),
         *raft_peers.UNBUILT,
@@ -146,7 +151,7 @@ def test_propose_to_applied(
     if batch in GOALS and nodes == 3:
         goals = [AtMost(GOALS[batch]), AtMost(GOALS[batch], BYTES_OBJECTS)]
     if (nodes, batch) == (3, 1):
-        goals.insert(0, Within(LIBRAFT_TIMES_MAX, LIBRAFT))
+        goals[:0] = [Within(LIBRAFT_TIMES_MAX, LIBRAFT, of) for of in ("ringleader", DRIVER)]
     compare(
         Case(
             f"Raft: {nodes} nodes, "

@@ -47,6 +47,7 @@ TITLES = {
 #: Suites of services that run in processes of their own.
 SERVICES = {
     "cluster": "Whole clusters",
+    "writes": "Writes with shards and snapshots",
     "locks": "The lock service",
     "objects": "Replicated objects",
     "sizes": "Large replicated objects",

@@ -4,6 +4,7 @@ from libc.stdint cimport uint32_t
 
 cimport ringleader._native.log as kernel
 from ringleader.consensus.core cimport CoreBase
+from ringleader.consensus.driver cimport Driver, Outcome
 from ringleader.consensus.message cimport Message
 from ringleader.consensus.ready cimport Ready
 
@@ -40,4 +41,19 @@ cdef class LoopGroup:
         busy=bint,
     )
     cpdef work(self)
+    cpdef propose(self, commands)
+
+
+cdef class DriverGroup:
+    cdef readonly list machines
+    cdef readonly list drivers
+    cdef readonly Driver leader
+    cdef list _sent
+    cdef list _outcomes
+    cdef object _done
+
+    cpdef send(self, messages)
+    @cython.locals(driver=Driver, message=Message, to=Py_ssize_t)
+    cpdef work(self)
+    @cython.locals(outcome=Outcome)
     cpdef propose(self, commands)

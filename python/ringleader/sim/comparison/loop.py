@@ -1,7 +1,8 @@
 """Runs a consensus group in one thread with no I/O, to measure the cost of the cores alone.
 
-A loop handles each `Ready`. The core's log is the only storage, and messages are not encoded. The
-state machine counts the commands and computes their CRC32C.
+In a `LoopGroup`, a loop handles each `Ready`, and the core's log is the only storage. In a
+`DriverGroup`, each core has a `Driver` and a `MemoryStorage`. Messages are not encoded. The state
+machine counts the commands and computes their CRC32C.
 
 The module is compiled, so that the interpreter's time is not measured. The loops around libraft and
 etcd's raft are compiled too (bench/consensus/peer_*).
@@ -15,11 +16,12 @@ from statistics import median, quantiles
 from time import perf_counter_ns
 from typing import Any
 
-from ringleader.consensus.driver import Recovered
+from ringleader.consensus.driver import Driver, Outcome, Recovered
 from ringleader.consensus.log import Entries
 from ringleader.consensus.ready import BytesSource, Snapshot, SnapshotSource
 from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import Algorithm
+from ringleader.storage.memory import MemoryStorage
 
 PAYLOAD_BYTES = 64
 #: The target duration of one timing of one algorithm.
@@ -132,6 +134,73 @@ class LoopGroup:
             index = core.last_applied
             membership = core.membership_at(index)
             core.compact(Snapshot(index, core.log.term(index), membership, BytesSource(b""), 0))
+
+
+class DriverGroup:
+    """A group like `LoopGroup`, whose cores run as in a node: each entry is stored once more, and
+    the proposer is told its outcome. The group is also the transport of its drivers."""
+
+    def __init__(
+        self,
+        count: int,
+        machine: type[Machine],
+        algorithm: Algorithm,
+        **settings: Any,
+    ) -> None:
+        voters = range(1, count + 1)
+        config = algorithm.config(**settings)
+        self.machines = [machine() for _ in voters]
+        self.drivers = [
+            Driver(
+                algorithm.make(number, voters, recovered=Recovered(), config=config, seed=number),
+                MemoryStorage(),
+                self,
+                self.machines[number - 1],
+                keep_entries=0,
+            )
+            for number in voters
+        ]
+        #: The messages that were sent since the group was last idle, in order.
+        self._sent: list[Any] = []
+        self._outcomes: list[Outcome] = []
+        self._done = self._outcomes.append
+        self.leader = self.drivers[0]
+        core: Any = self.leader.core
+        core.campaign()
+        self.leader.pump()
+        self.work()
+        assert core.role == "leader"
+
+    def send(self, messages: Sequence[Any]) -> None:
+        """Queue messages for `work`."""
+        for message in messages:
+            self._sent.append(message)
+
+    def work(self) -> None:
+        """Deliver the messages one by one, until none is left."""
+        for message in self._sent:  # the list grows meanwhile
+            to = message.to
+            driver = self.drivers[to - 1]
+            driver.receive(message)
+        del self._sent[:]
+
+    def propose(self, commands: list[bytes]) -> None:
+        """Propose commands on the leader, and run the group until it is idle."""
+        self.leader.propose(commands, self._done)
+        self.work()
+        outcome = self._outcomes.pop()
+        assert outcome.kind == "applied"
+
+    def settle(self) -> None:
+        """Send a heartbeat, so that every node learns the commit index."""
+        core: Any = self.leader.core
+        self.leader.tick(core.config.heartbeat_ticks)
+        self.work()
+
+    def forget(self) -> None:
+        """Compact every node's log up to its last applied entry."""
+        for driver in self.drivers:
+            driver.take_snapshot()
 
 
 class Lap:
