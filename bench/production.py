@@ -8,25 +8,18 @@ the method and the results.
 
 from __future__ import annotations
 
-import argparse
 import sys
-import tempfile
-from pathlib import Path
-from typing import Any
 
-from bench import __main__ as bench
-from bench.page import blocks, cells, markers
+from bench.page import blocks, cells, single
 from bench.page.comparisons import comparisons
 from bench.support.harness import duration
-from bench.support.report import ROOT, figure, load
+from bench.support.report import figure
 
-PAGE = ROOT / "docs/performance.md"
 LOAD_HEAD = ("Work", "Store", "Rate", "Median wait", "p99", "p99.9", "CPU", "ringleader is")
-COST_HEAD = ("Work", "ringleader", "Compared with", "Its result", "ringleader is")
 
 
-def text(run: dict[str, Any]) -> str:
-    """Return the two tables of a run, and the sentence that says where it was measured."""
+def text(run: single.Run) -> str:
+    """Return the two tables of a run."""
     machine, loads, costs = run["machine"], [], []
     for case in run["benchmarks"]:
         (row,) = comparisons(case)
@@ -41,39 +34,8 @@ def text(run: dict[str, Any]) -> str:
             loads.append(
                 [row.title, name, f"{rate}/s", *waits, duration(1e3 * score["cpu_us"]), verdict]
             )
-    return blocks.paragraphs(
-        blocks.table(LOAD_HEAD, loads),
-        blocks.table(COST_HEAD, costs),
-        f"These figures are from commit {run['commit']} on {run['began'][:10]}, on "
-        f"{machine['cpus']} cores ({machine['cpu']}) with {machine['python']}.",
-    )
-
-
-def lacking(run: dict[str, Any]) -> list[str]:
-    """Return the cases and the peers that a run has not measured."""
-    rows = [row for case in run["benchmarks"] for row in comparisons(case)]
-    return sorted({*run["skipped"], *(name for row in rows for name in row.absent)})
-
-
-def main() -> int:
-    summary = __doc__.split("\n")[0]
-    parser = argparse.ArgumentParser("python -m bench.production", description=summary)
-    parser.add_argument("--write", action="store_true", help=f"write the tables into {PAGE.name}")
-    options = parser.parse_args()
-    if options.write and (not (commit := bench.commit()) or commit.endswith("-dirty")):
-        sys.exit("--write publishes only a commit of a Git repository. Commit your changes first.")
-    with tempfile.TemporaryDirectory() as folder:
-        if status := bench.main(["--only", "production", "--output", folder]):
-            return status
-        (run,) = map(load, Path(folder).glob("raw-*.json"))
-    print(tables := text(run))
-    if options.write:
-        if names := lacking(run):
-            sys.exit(f"Nothing was written, because the run lacks {', '.join(names)}.")
-        page = markers.rewrite(PAGE.read_text("utf-8"), {"Production": tables}, "bench.production")
-        PAGE.write_text(page, "utf-8")
-    return 0
+    return blocks.paragraphs(blocks.table(LOAD_HEAD, loads), blocks.table(single.COST_HEAD, costs))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(single.main("production", __doc__.split("\n")[0], ["--only", "production"], text))
