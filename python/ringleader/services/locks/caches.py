@@ -56,7 +56,7 @@ class Caches:
         #: The highest zxid that each session has acknowledged.
         self._acked: dict[int, int] = {}
         #: The acknowledgements of this node's clients that have not been sent to the replicas yet.
-        self._unsent_acks: dict[int, int] = {}
+        self.unsent_acks: dict[int, int] = {}
         #: The replies that are held back, each under the function to call when its hold is over.
         self.waiting: dict[Callable[[], None], ReplyHold] = {}
 
@@ -105,8 +105,8 @@ class Caches:
     def confirm(self, session: int, zxid: int) -> None:
         """Record that a client of this node has dropped from its cache all that changed up to this
         zxid. All replicas are told in the next iteration of the event loop."""
-        self._unsent_acks[session] = max(
-            self._unsent_acks.get(session, 0), min(zxid, self.machine.tree.zxid)
+        self.unsent_acks[session] = max(
+            self.unsent_acks.get(session, 0), min(zxid, self.machine.tree.zxid)
         )
 
     def on_ack(self, message: InvalidationAck) -> None:
@@ -117,8 +117,8 @@ class Caches:
     def turn(self) -> None:
         """Tell all replicas which cache invalidations this node's clients have acknowledged, and
         release the replies to writes that need wait no longer."""
-        if self._unsent_acks:
-            message, self._unsent_acks = InvalidationAck(self._unsent_acks), {}
+        if self.unsent_acks:
+            message, self.unsent_acks = InvalidationAck(self.unsent_acks), {}
             for node in self.settings.replicas:
                 self.group.send(node, message)
         if self.waiting:

@@ -144,7 +144,8 @@ class Cell(CellObserver):
             self._leadership = leadership
             self.tracker.propose_lead()
             self.forwarder.resend_all()
-        self.forwarder.complete_rounds()
+        if self.forwarder.confirmations:
+            self.forwarder.complete_rounds()
         if self.shared.busy:
             self._serve(now_s + CELL_TURN_S)
         if now_s >= self._poll_due_s:
@@ -152,9 +153,12 @@ class Cell(CellObserver):
             self._poll(now_s)
         self.group.admit()
         self.forwarder.send()
-        self.forwarder.complete_rounds()  # a leader has just confirmed its own heartbeat
-        self.caches.turn()
-        self.watches.sweep()
+        if self.forwarder.confirmations:  # a leader has just confirmed its own heartbeat
+            self.forwarder.complete_rounds()
+        if self.caches.unsent_acks or self.caches.waiting:
+            self.caches.turn()
+        if self.watches.closed_watchers:
+            self.watches.sweep()
 
     def request_poll(self) -> None:
         """Do the periodic work in the next turn, and from now on only at such a request.

@@ -80,7 +80,7 @@ class Forwarder:
         self.next_round = int.from_bytes(settings.random(7))
         self._rounds: dict[int, _Round] = {}
         #: Confirmations whose zxid this replica has not reached yet.
-        self._confirmed: list[c.HeartbeatAck] = []
+        self.confirmations: list[c.HeartbeatAck] = []
         #: The clients with unconfirmed activity, and those with a `sync`, each with the first round
         #: that can confirm it.
         self._touched: dict[ForwardingClient, int] = {}
@@ -230,19 +230,17 @@ class Forwarder:
     def on_confirmed(self, answer: c.HeartbeatAck) -> None:
         """Keep the leader's confirmation of this node's session heartbeat, until this replica has
         applied all that the leader had when it confirmed."""
-        self._confirmed.append(answer)
+        self.confirmations.append(answer)
 
     def complete_rounds(self) -> None:
         """Notify the clients that wait for a session heartbeat, if the leader has confirmed it and
         this replica has applied all that the leader had then."""
-        if not self._confirmed:
-            return
-        answers, self._confirmed = self._confirmed, []
+        answers, self.confirmations = self.confirmations, []
         for answer in answers:
             if answer.round not in self._rounds:
                 continue
             if answer.zxid > self.machine.tree.zxid:
-                self._confirmed.append(answer)
+                self.confirmations.append(answer)
             else:
                 self._complete(answer, self._rounds.pop(answer.round))
 
