@@ -14,7 +14,7 @@ from bench.page import blocks, single
 from bench.page.comparisons import comparisons
 
 CASES = ("writes/shards", "writes/snapshots", "locks/set_data[1]", "raft/propose_to_applied[3-1]")
-PEERS = ("one shard", "etcd", "ZooKeeper", "libraft", "with `Driver`")
+PEERS = ("etcd", "ZooKeeper", "libraft", "ringleader, one shard", "ringleader, with `Driver`")
 
 
 def text(run: single.Run) -> str:
