@@ -311,7 +311,7 @@ class Disks:
         if self._bootstrapped_with(peers):
             return []
         members: set[str] = set()
-        new, silent, away = {self.name}, set(), []
+        new, silent, away = {self.name}, set[str](), []
         for name in self._other_nodes:
             about, report = peers.get(name), self._reports.get(name)
             if about is None and not tried(name):

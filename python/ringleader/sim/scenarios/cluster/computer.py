@@ -165,7 +165,7 @@ class Computer:
         self.leap_ms = 0
         faults = None if site.is_healed else replace(site.faults.disk, flip_synced_rate=0.0)
         self.disk = _Disk(site.clock, random, sync=site.profile.sync, faults=faults)
-        self.directory = SimPath({}, self.disk, "/data")
+        self.directory: Any = SimPath({}, self.disk, "/data")
         self.disk_id = name
         self.wiped_epoch = 0
         site.network.add(name, dc)
@@ -235,8 +235,8 @@ class Computer:
         config = self.site.config
         own, keys = config.node(self.id), ("tick_ms", "heartbeat_ms", "election_ms", "settle_ms")
         values = {f"timing.{key}": getattr(config, key) for key in keys}
-        keys = ("name", "dc", "zone", "port", "http_port")
-        values |= {f"nodes.{key}": getattr(own, key) for key in keys}
+        own_keys = ("name", "dc", "zone", "port", "http_port")
+        values |= {f"nodes.{key}": getattr(own, key) for key in own_keys}
         values |= {key: getattr(config, key) for key in ("name", "consensus", "shards", "replicas")}
         values |= {
             "nodes.bind": own.host,
