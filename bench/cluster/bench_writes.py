@@ -24,7 +24,7 @@ CPU_ROUNDS, CPU_SECONDS = scaled((7, 0.5), (2, 0.1))
 
 #: At this rate, ringleader takes a snapshot of all keys about every 8 s, so each turn has one.
 STEADY_RATE, STEADY_BYTES = 300, 4096
-STEADY_ROUNDS, STEADY_SECONDS = scaled((3, 12.0), (2, 0.3))
+STEADY_ROUNDS, STEADY_SECONDS = scaled((3, 10.0), (2, 0.3))
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_snapshots(record: Record, lineup: Lineup) -> None:
         if store in entered.present:
             fill(*_leader(store), value_bytes=STEADY_BYTES)
     result = loads.compare_times(
-        f"p99.9 of {STEADY_RATE} writes a second, to {KEYS:,} values of 4 KiB, with snapshots",
+        f"the p99.9 of {STEADY_RATE} writes a second, to {KEYS:,} values of 4 KiB, with snapshots",
         "ms",
         loads.take_times(entered.present, tail_ms, STEADY_ROUNDS),
         entered.absent,

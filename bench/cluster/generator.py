@@ -147,6 +147,8 @@ def steady_waits(
     command = [str(load_program()), protocol, endpoint, *map(str, words)]
     with tempfile.TemporaryFile() as output:  # a full pipe would stop the load
         with HERE.popen(command, stdin=subprocess.PIPE, stdout=output) as process:
+            while process.poll() is None and not os.fstat(output.fileno()).st_size:
+                time.sleep(0.02)  # the time counts once the load is under way
             time.sleep(seconds)
         output.seek(0)
         rows = list(struct.iter_unpack("3d", output.read()))

@@ -8,7 +8,8 @@ import pytest
 from replicated.members import running
 from runtime.counter import wait_for
 
-from ringleader.runtime.groups import factory, proposer
+from ringleader.runtime.groups import factory
+from ringleader.runtime.peers.peers import Peers
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
@@ -16,7 +17,7 @@ def test_a_lagging_follower_writes_in_batches_and_takes_over_when_the_other_stop
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(factory, "PEER_LAGGING_SECONDS", 0.2)  # many commands on any machine
-    monkeypatch.setattr(proposer, "SHARD_GATHER_S", 0.2)  # and none is overdue
+    monkeypatch.setattr(Peers, "flush_delayed", lambda self: None)  # even if they are slow
     with running(tmp_path, consensus=consensus) as cluster:
         counter, followers = cluster[cluster.leader()].get(), cluster.followers()
         logs = {name: cluster[name]._node.runtime.wal for name in followers}
