@@ -142,7 +142,8 @@ local function call(run, ...)
     if kind == "string" then
       bytes = bytes + #args[at]
     elseif kind == "number" then
-      args[at] = format("%.17g", args[at])
+      local number = args[at] -- A small integer is much quicker to format as one.
+      args[at] = format(number > 0 and number < 2 ^ 31 and number % 1 == 0 and "%d" or "%.17g", number)
     else
       problem = "ERR Lua redis lib command arguments must be strings or integers"
     end
@@ -206,6 +207,16 @@ function driver.proceed(id, result, failed)
     guard.watch(run.innermost)
   end
   return answer(run, result, failed)
+end
+
+-- These two save the most common replies a call of `line` or `extend`. A nil stands for false.
+
+function driver.proceed_with_status(id, text) return driver.proceed(id, { ok = text }) end
+
+function driver.proceed_with_list(id, ...)
+  local list = { ... }
+  for at = 1, select("#", ...) do list[at] = list[at] or false end
+  return driver.proceed(id, list)
 end
 
 -- Appends values to a table of `count` elements, or to a new table.

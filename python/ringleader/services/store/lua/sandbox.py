@@ -55,6 +55,7 @@ _SLACK_BYTES: Final = 2**20
 #: Lua 5.1 hashes only 32 bytes of a string, so taking in one of many similar strings is slow. The
 #: pieces of an array therefore begin with this many items, and grow only while they are quick.
 _FIRST_PIECE_ITEMS: Final = 32
+_FLAT: Final = frozenset((bytes, type(None)))
 #: A longer step may have waited for a core, so it counts by CPU time, which is slower to read.
 _EXACT_SECONDS: Final = 0.0002
 _REASONS: Final = {
@@ -148,6 +149,11 @@ class Sandbox:
                     out = usage.step(lua.proceed, 0, number, reply)
                 elif kind is bytes:
                     out = usage.step(lua.proceed, len(reply), number, reply)
+                elif kind is str:
+                    line = reply.encode(errors="surrogateescape")
+                    out = usage.step(lua.proceed_with_status, len(line), number, line)
+                elif kind is list and (size := _size_if_short(reply)) >= 0:
+                    out = usage.step(lua.proceed_with_list, size, number, *reply)
                 else:
                     reply = yield from usage.to_lua(reply)
                     out = usage.step(lua.proceed, 0, number, reply, kind is ReplyError)
@@ -302,6 +308,8 @@ class _Lua:
         self.compile, self.start = driver[b"compile"], driver[b"start"]
         self.proceed, self.close = driver[b"proceed"], driver[b"close"]
         self.extend, self.line = driver[b"extend"], driver[b"line"]
+        self.proceed_with_status = driver[b"proceed_with_status"]
+        self.proceed_with_list = driver[b"proceed_with_list"]
         self.collect = driver[b"collect"]
         self.used: Callable[[], int] = runtime.get_memory_used
         self.limit: Callable[[int], None] = runtime.set_max_memory
@@ -401,6 +409,14 @@ class _Usage:
             self.pause()
             yield None
         return table
+
+
+def _size_if_short(items: list[Reply]) -> int:
+    """Return the bytes in a list of a few short strings and nulls, or -1 for any other list."""
+    if len(items) > _FIRST_PIECE_ITEMS or not _FLAT.issuperset(map(type, items)):
+        return -1
+    size = sum(map(len, filter(None, items)))
+    return size if size <= limits.LUA_STRING_BYTES_MAX else -1
 
 
 def _stopped(reason: bytes) -> ScriptLimitError:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 import msgspec
@@ -110,6 +111,9 @@ class _Options:
     creates: bool = True
 
 
+_NO_OPTIONS: Final = _Options()
+
+
 def _options(args: list[bytes], adds: bool) -> _Options:
     """Parse the options of XTRIM, or of XADD up to its id, which is checked too."""
     found, at, is_rough, has_limit, trims = _Options(), 2, False, False, False
@@ -149,6 +153,20 @@ def _options(args: list[bytes], adds: bool) -> _Options:
     return found
 
 
+def _xadd_options(args: list[bytes]) -> _Options:
+    """Return the options of XADD. Those of queues, `*` and `MAXLEN ~ count *`, are parsed once."""
+    if args[2] == b"*":
+        return _NO_OPTIONS
+    if args[5:6] == [b"*"] and args[2:4] == [b"MAXLEN", b"~"] and len(args[4]) <= 20:
+        return _rough_length(args[4])
+    return _options(args, True)
+
+
+@lru_cache(64)
+def _rough_length(count: bytes) -> _Options:
+    return _options([b"XADD", b"", b"MAXLEN", b"~", count, b"*"], True)
+
+
 def _not_negative(text: bytes, option: str) -> int:
     number = integer(text)
     if number < 0:
@@ -177,7 +195,7 @@ def uses_time(args: list[bytes]) -> bool:
 def xadd(store: Keys, args: list[bytes]) -> Reply:
     """Run `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value
     ...`: add an entry, and return its id. The id `*` uses the time of the log entry."""
-    key, options = args[1], _options(args, True)
+    key, options = args[1], _xadd_options(args)
     if len(args) - options.end - 1 > 2 * STORE_ENTRY_FIELDS_MAX:
         raise CommandError(
             f"ERR an entry may have at most {STORE_ENTRY_FIELDS_MAX} fields: "
@@ -202,7 +220,8 @@ def xadd(store: Keys, args: list[bytes]) -> Reply:
     if text != b"*" and (new != wanted if is_given else new >> 64 != wanted >> 64):
         raise CommandError(_ID_TOO_LOW)
     store.append(key, new.to_bytes(ID_BYTES), _pack(fields))
-    return _trim(store, key, _excess(store.stream_at(key), options), format_id(new))
+    count = 0 if options is _NO_OPTIONS else _excess(store.stream_at(key), options)
+    return _trim(store, key, count, format_id(new)) if count else format_id(new)
 
 
 def _trim(store: Keys, key: bytes, count: int, reply: Reply) -> Reply:
