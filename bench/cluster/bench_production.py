@@ -38,7 +38,7 @@ from bench.support.harness import Record
 from ringleader.limits import LUA_CODEC_BYTES_MAX
 
 ROUNDS, TURN_SECONDS = scaled((7, 0.4), (2, 0.1))
-SCRIPT_ROUNDS = scaled(5, 2)
+SCRIPT_ROUNDS = scaled(4, 2)
 JOBS = scaled(5000, 50)
 
 PLAIN = SecuredRingleader("ringleader, a limited user", has_tls=False)
@@ -115,7 +115,8 @@ class OneNode(Service):
     name, kind = "ringleader", "ours"
 
     def start(self, directory: Path) -> None:
-        self._cluster = Cluster(directory, {"eu": 1}, {"shards": 1})
+        settings = {"shards": 1, "limits": {"patience_ms": 60_000}}  # the machine may be busy
+        self._cluster = Cluster(directory, {"eu": 1}, settings)
         self._cluster.start()
         self._cluster.healthy("eu-1")
         first_use_s(self._cluster, "eu-1", 1)
