@@ -641,10 +641,12 @@ class Replica:
                 if not self._commands or self._last_admitted != self.sequence:
                     return not (self._commands or self.holds.is_due)
             time_ms = chain.time_ms = self.time_ms()
-            count, payload = self._encoded(chain.encode, time_ms)
             if self._last_attached > self.sequence - len(self._commands):
-                chain.rewriting = self.machine.rewrite(chain, time_ms, self._commands[:count])
-        if chain.rewriting is not None:
+                queued = self._commands[:SHARD_BATCH_COMMANDS_MAX]
+                chain.rewriting = self.machine.rewrite(chain, time_ms, queued)
+        if chain.rewriting is None:
+            count, payload = self._encoded(chain.encode, chain.time_ms)
+        else:
             commands = chain.rewritten(self._has_time)
             if commands is None:
                 return False

@@ -12,7 +12,7 @@ from support.scale import seeds
 
 from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, ReplyError
 from ringleader.runtime.groups.routing import Origin
-from ringleader.services.store.machine import scripts, store
+from ringleader.services.store.machine import scripts, store, trial
 from ringleader.services.store.machine.batches import encode_batch
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.overlay import Overlay
@@ -80,6 +80,24 @@ def test_a_script_reads_batches_in_flight_and_is_answered_after_them(consensus: 
     assert (group["a"].shards[0].inflight, group.runs, answers) == (5, ["a"] * 3, [[]] * 5)
     assert (group.values(), answers) == ({b"5"}, [[1], [2], [3], [4], [5]])
     assert group.runs == ["a"] * 3
+
+
+def test_only_what_enters_the_log_is_encoded_and_limits_a_batch(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    group, entries = Group(), []
+
+    def encoding(time_ms: int, commands: list[list[bytes]]) -> bytes:
+        entries.append(encode_batch(time_ms, commands))
+        return entries[-1]
+
+    monkeypatch.setattr(store, "encode_batch", encoding)
+    monkeypatch.setattr(trial, "BATCH_BYTES", 1000)
+    some, more = ([b"SET", b"k", b"x" * size] for size in (600, 2000))
+    answers = [ask(group, "a", args) for args in (INCR, some, INCR, some, more, INCR)]
+    assert (group.values(), answers) == ({b"3"}, [[1], ["OK"], [2], ["OK"], ["OK"], [3]])
+    assert not any(TEXT in entry for entry in entries)
+    assert [entry.count(b"x" * 600) for entry in entries] == [1, 1, 3, 0]
 
 
 def test_a_stopped_script_keeps_the_writes_before_it_in_its_batch() -> None:

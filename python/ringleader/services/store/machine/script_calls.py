@@ -80,7 +80,7 @@ TOO_LARGE: Final = (
 #: A script proves that this level is active, even if its leader has not learnt that yet.
 _SCRIPTS_LEVEL: Final = INTERNAL[scripts.RUN].level
 #: What each argument adds to a log entry besides its own bytes.
-_ARGUMENT_BYTES: Final = 5
+ARGUMENT_BYTES: Final = 5
 
 
 @final
@@ -196,7 +196,7 @@ class ScriptCalls:
         if command.is_write:
             # A write that fails is logged too, because it may have removed an expired key.
             self.writes.append(args)
-            self._count(size + _ARGUMENT_BYTES * len(args))
+            self._count(size + ARGUMENT_BYTES * len(args))
             if self.refusal is None:
                 self.refusal = self._refusal_of(command, args)
         return self._begin_call(args)
@@ -235,7 +235,7 @@ class ScriptCalls:
         if len(self._messages) == 2 * SCRIPT_MESSAGES_MAX:
             raise stopped(f"it published more than {SCRIPT_MESSAGES_MAX} messages")
         self._messages += args[1:]
-        self._count(len(args[1]) + len(args[2]) + 2 * _ARGUMENT_BYTES)
+        self._count(len(args[1]) + len(args[2]) + 2 * ARGUMENT_BYTES)
         return 0
 
     def _count(self, size: int) -> None:

@@ -35,6 +35,7 @@ from ringleader.services.store.machine.internal import (
 from ringleader.services.store.machine.keys import HIDE_NONE, Expiries
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.script_calls import (
+    ARGUMENT_BYTES,
     TOO_LARGE,
     OnDenied,
     Refusal,
@@ -133,7 +134,12 @@ class Trial:
         before: _Savepoint | None = None
         for args in commands:
             if args[-1] is not ATTACHED:
+                size += sum(map(len, args)) + ARGUMENT_BYTES * len(args)
+                if size > BATCH_BYTES and logged:
+                    break
                 logged.append(args)
+                if size > BATCH_BYTES:
+                    break
                 continue
             if len(logged) > tried_count:
                 before = None
