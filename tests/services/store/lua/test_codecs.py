@@ -46,6 +46,11 @@ def default_settings(redis: Redis) -> None:
     redis(b"SCRIPT", b"FLUSH")
 
 
+@pytest.fixture(autouse=True)
+def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ringleader.services.store.lua.sandbox.LUA_SECONDS_MAX", 60)
+
+
 def some_value(rng: random.Random, depth: int, keys: tuple[Any, ...] = ()) -> Any:
     kind = rng.randrange(8 if depth else 5)
     if kind == 0:
@@ -167,6 +172,7 @@ def test_deep_and_many_values_survive_interruptions(redis: Redis, text: str) -> 
     assert encoded(evaluate(Sandbox(), text, data), 2) == redis(b"EVAL", text.encode(), b"0", data)
 
 
+@compiled
 @pytest.mark.parametrize(
     ("text", "error"),
     [
