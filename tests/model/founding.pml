@@ -81,11 +81,15 @@ inline note_quorums(node) {
 #define records(node) (phase[node] != NEW)
 #endif
 
+/* A complete list of the founders shows that any other disk is not the first of its name. */
+#define may_be_first(list, node, its_disk) (!is_full(list) || disk_in(list, node) == its_disk)
+
 /* `your_disk` is the first disk that the peer has recorded of this node, or 0. */
 inline hear(node, peer, its_disk, its_phase, its_list, your_disk) {
     printf("node %d hears node %d\n", node, peer);
     if
-    :: records(node) && !disk_in(seen[node], peer) && its_phase != LOST ->
+    :: records(node) && !disk_in(seen[node], peer) && its_phase != LOST &&
+       (its_phase != NEW || phase[node] == NEW || may_be_first(initial[node], peer, its_disk)) ->
         seen[node] = seen[node] | entry(peer, its_disk)
     :: else
     fi;
@@ -153,7 +157,14 @@ inline admit(node) {
     :: else -> founders = (all_agree(node) || !members[node] -> initial[node] : 0)
     fi;
     initial[node] = founders;
-    seen[node] = entry(node, disk[node]) | met[node];
+    seen[node] = entry(node, disk[node]);
+    for (i : 0 .. IDS - 1) {
+        if
+        :: has(members[node], i) || may_be_first(founders, i, disk_in(met[node], i)) ->
+            seen[node] = seen[node] | entry(i, disk_in(met[node], i))
+        :: else
+        fi
+    }
     phase[node] = MEMBER;
     restart(node);
     admitted = admitted | only(node);

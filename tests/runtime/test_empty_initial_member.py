@@ -8,19 +8,23 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from unittest.mock import Mock
 
+import pytest
 from msgspec.structs import replace
 
+from ringleader.limits import CELL_GROUP
 from ringleader.node.node import Node
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir import disks, identity, level, prior_cluster
-from ringleader.runtime.membership.map import bootstrap
+from ringleader.runtime.datadir.refetch import record_lost_directory
+from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
+from ringleader.runtime.membership.map.effective import config_at_start
 
 
-def file(count: int, replicas: int = 1) -> ClusterConfig:
+def file(count: int, replicas: int = 1, **more: object) -> ClusterConfig:
     nodes = [{"name": f"n{n}", "host": f"127.0.0.{n}"} for n in range(1, count + 1)]
-    return parse_config({"name": "c", "shards": count, "replicas": replicas, "nodes": nodes})
+    return parse_config({"name": "c", "shards": count, "replicas": replicas, "nodes": nodes} | more)
 
 
 def map_of(config: ClusterConfig, disk: bytes, epoch: int) -> ClusterMap:
@@ -72,6 +76,46 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
             assert identity.STATE not in identity.read(tmp_path)
 
     asyncio.run(test())
+
+
+def make_member(config: ClusterConfig, directory: Path) -> None:
+    config.check_identity(directory, "n1")
+    identity.update(directory, {identity.STATE: None})
+    identity.level(directory).raise_to(level.NEWEST)
+
+
+def test_a_rejoin_goes_on_although_the_level_has_risen(tmp_path: Path) -> None:
+    config = file(3, replicas=3)
+    make_member(config, tmp_path)
+    record_lost_directory(tmp_path, [0])
+
+    async def test() -> None:
+        async with life(config, tmp_path) as node:
+            (rejoin,) = node.agent_host._rejoins
+            rejoin.on_left(0)
+            assert 0 in node.registry.running
+
+    asyncio.run(test())
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_a_new_lock_service_has_no_replica_on_a_later_disk(tmp_path: Path, is_known: bool) -> None:
+    """The disk that the last map names may have voted in it."""
+    config = file(3, replicas=3, locks={})
+    make_member(config, tmp_path)
+
+    async def test() -> None:
+        async with life(config, tmp_path) as node:
+            old = map_of(config, node.admission.disks.id if is_known else b"o" * 16, 1)
+            new = replace(old, epoch=2).with_reserved_group(config.cell.replicas)
+            for each in (old, new):
+                node.agent_host.agent.adopt(each)
+                await settle(node)
+            assert (CELL_GROUP in node.registry.running) == is_known
+
+    asyncio.run(test())
+    (tmp_path / map_file.FILE_NAME).write_bytes(b"damaged")
+    assert config_at_start(config, "n1", tmp_path, refetch=True).cell == config.cell
 
 
 def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path) -> None:

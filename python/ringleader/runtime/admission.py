@@ -113,7 +113,7 @@ class Admission:
         if self.refetch.incarnation:
             # The data comes from other nodes: a new directory does not mean a new cluster.
             self.level.made_at, self.level.is_known = level.FIRST, True
-        cell = config.cell or (None if written.is_local else written.cell)
+        cell = config.cell or written.file_cell
         self.disks = Disks(
             directory,
             name,
@@ -233,7 +233,8 @@ class Admission:
     @property
     def awaits_first_map(self) -> bool:
         """True if the node's replicas wait until it has saved the first map of a new cluster."""
-        return not (self.saved_epoch or self.level.is_old) and self.level.active >= level.MAPPED
+        has_begun = self.saved_epoch or self.level.is_old or self.refetch.incarnation
+        return not has_begun and self.level.active >= level.MAPPED
 
     @property
     def waiting(self) -> str | None:
@@ -418,7 +419,7 @@ class Admission:
         if self.disks.state != disks.LOST or not self.can_refetch or self.restart.is_set():
             return
         awaits_map = self.level.active >= level.MAPPED and not self.saved_epoch
-        if awaits_map and not self._blocks_first_map:
+        if awaits_map and not self.blocks_first_map:
             return  # the cluster file may name other replicas
         has_data = self._peers.has_data
         lacking = rejoin.groups_without_quorum(self.name, self._shared_groups(), has_data)
@@ -433,13 +434,14 @@ class Admission:
         return refetch_check.obstacle(self._peers, groups, self._map, led, has_log=has_log)
 
     @property
-    def _blocks_first_map(self) -> bool:
-        """True if no node has a cluster map, and the first one needs this node's vote."""
+    def blocks_first_map(self) -> bool:
+        """True if no node has a cluster map, and the first one needs a vote that this node lost."""
         voters = bootstrap.initial_members(self.config.identity())
         abouts = self._peers.abouts().values()
         # An older release may have a map without saying so.
         has_none = all(it and it.knows >= level.RECOVERY and not it.map for it in abouts)
-        return has_none and len(voters) == 2 and self.name in voters
+        is_needed = len(voters) == 2 and self.name in voters
+        return has_none and is_needed and self.disks.state == disks.LOST
 
     def _begin_refetch(self) -> None:
         """Record that this node must fetch all its groups from their other replicas."""

@@ -116,6 +116,8 @@ class AgentHost:
         self._has_file = found is not None
         #: The replicas of a damaged log. They stay on record, because the right disk may return.
         self._unusable: dict[int, LocalReplica] = {}
+        #: What `identity.json` is known to say of the saved map.
+        self._recorded: dict[str, object] = {}
         if found and admission.disks.damage:
             self._unusable, found = found.held, AgentState(found.map)
         #: The addresses that the map had, if all nodes have new addresses at this start.
@@ -150,11 +152,11 @@ class AgentHost:
 
     def start(self) -> None:
         """Start this node's replicas, and bring the files that follow from the map up to date."""
-        admission, map = self._admission, self.agent.map
+        map = self.agent.map
         self.agent.start()
         self.begin()
         if self._has_file:
-            identity.update(admission.directory, {identity.MAPPED: True})
+            self._record(map)
             self._write_key(map)
             self._write_marker(map)
 
@@ -196,6 +198,8 @@ class AgentHost:
         self.enter()
         self._begin_file()
         if not (self._has_file and self._is_admitted):
+            if not self._admission.can_refetch and self._admission.blocks_first_map:
+                self._report_lost_founder()  # without a refetch, only a map admits this node
             return
         if not (map := self.agent.map).epoch:
             self._report_lost_founder()
@@ -308,13 +312,14 @@ class AgentHost:
     def _join_reserved_group(self, old: ClusterMap, new: ClusterMap) -> None:
         """Start this node's replica of a lock service that the new map is the first to have.
 
-        An earlier disk of this node cannot have voted in it, if the old map knew this disk. A node
-        that has a draft must be the first disk of its name. Any other replica counts as lost.
+        An earlier disk of this node cannot have voted in it, if the old map knew this disk. If that
+        map knew none, this must be the first disk of its name. Any other replica counts as lost.
         """
         admission = self._admission
         if old.reserved_groups or admission.disks.state != disks.MEMBER:
             return
-        is_first = old.nodes[self.name].disk == self._disk or not admission.has_lost_disk
+        known = old.nodes[self.name].disk
+        is_first = known == self._disk if known else not admission.has_lost_disk
         for group in new.reserved_groups:
             if is_first and ReplicaDescriptor(self.name) in group.replicas:
                 self.agent.replicas.hold(group.number, 0, new.head.cell_initial_members)
@@ -393,8 +398,8 @@ class AgentHost:
         }
         moved = relocation.new_values(self._overrides, map, self.name)
         edits = {key: value for key, value in edits.items() if key not in moved}
-        cell = founding.proposed_cell(admission, self._peers.abouts())
-        disk = self._disk
+        disk, abouts = self._disk, self._peers.abouts()
+        cell = founding.proposed_cell(admission, abouts) if node.disk in ("", disk) else None
         differs = (
             edits or moved or cell is not None or (node.disk, node.knows) != (disk, level.NEWEST)
         )
@@ -563,17 +568,25 @@ class AgentHost:
                 self._admission.log_once("cannot save the cluster map", self.name, str(error))
                 await asyncio.sleep(RETRY_S)
             else:
-                self._note_saved(state.map)
+                if state.map:
+                    self._admission.saved_epoch = state.map.epoch
+                    with contextlib.suppress(OSError, RingleaderError):  # the next save tries again
+                        self._record(state.map)
                 self._peers.loop.call_soon(self._saved, state, done)
                 return
 
-    def _note_saved(self, map: ClusterMap | None) -> None:
-        """Note the epoch on disk. With the first one, record that the directory has a map."""
-        admission = self._admission
-        if map and not admission.saved_epoch:
-            with contextlib.suppress(OSError, RingleaderError):  # each start records it too
-                identity.update(admission.directory, {identity.MAPPED: True})
-        admission.saved_epoch = map.epoch if map else 0
+    def _record(self, map: ClusterMap) -> None:
+        """Record in `identity.json` what a refetch or a salvage must know if `map.json` is lost.
+
+        A release up to 0.4.0 refuses a record of the lock service that differs from its file.
+        """
+        fields: dict[str, object] = {identity.MAPPED: True}
+        names, cell = sorted(map.head.cell_initial_members), self._admission.written.file_cell
+        if cell and sorted(cell.replicas) == names:
+            fields[identity.CELL] = names
+        if fields != self._recorded:
+            identity.update(self._admission.directory, fields)
+            self._recorded = fields
 
     def _saved(self, state: AgentState, done: Callable[[], None]) -> None:
         """Call `done` now that the cluster map is durable, and notice if this node was removed."""
@@ -588,21 +601,20 @@ class AgentHost:
 
         This blocks, and raises OSError.
         """
-        self._write_marker(state.map)
-        map_file.write(
-            self._admission.directory, AgentState(state.map, self._unusable | state.held)
-        )
-        if state.map and self._overrides:
-            self._overrides = relocation.active_overrides(self._overrides, state.map)
-            addresses.update(self._admission.directory, overrides=self._overrides)
-        self._write_key(state.map)
+        directory, map = self._admission.directory, state.map or self._admission.draft
+        self._write_marker(map)
+        map_file.write(directory, AgentState(state.map, self._unusable | state.held))
+        if map.epoch and self._overrides:
+            self._overrides = relocation.active_overrides(self._overrides, map)
+            addresses.update(directory, overrides=self._overrides)
+        self._write_key(map)
 
-    def _write_marker(self, map: ClusterMap | None) -> None:
+    def _write_marker(self, map: ClusterMap) -> None:
         """Leave a file beside the data directory if the cluster has outgrown its cluster file.
 
         If the directory is lost, that file keeps the node from bootstrapping a second cluster.
         """
-        if map is not None and map.epoch and differs_from_file(self._admission.written, map):
+        if map.epoch and differs_from_file(self._admission.written, map):
             with contextlib.suppress(OSError):  # the directory may be all that it can write to
                 prior_cluster.write_marker(self._admission.directory, self._identity.cluster_id)
 
@@ -616,9 +628,9 @@ class AgentHost:
         if self._has_file:
             self._write_key(self.agent.map)
 
-    def _write_key(self, map: ClusterMap | None) -> None:
+    def _write_key(self, map: ClusterMap) -> None:
         """Write `admin.key` with the map's admin key and the nodes' addresses, this node first."""
-        if map is not None and map.epoch and admin_key.has_secrets(map):
+        if map.epoch and admin_key.has_secrets(map):
             config = self._registry.config
             nodes = sorted(config.nodes, key=lambda node: node.name != self.name)
             addresses = [(node.host, node.peer_port) for node in nodes if node.name in map.nodes]

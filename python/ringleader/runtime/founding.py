@@ -71,8 +71,8 @@ def cell_delay(admission: Admission, abouts: Abouts) -> str:
     if admission.level.lacks(level.MAPPED):
         active = admission.level.active
         return f"the cluster is at level {active}: run `ringleader cluster upgrade --finish`"
-    ready = (disks.NEW, disks.MEMBER)
-    if away := [name for name, it in abouts.items() if not it or it.state not in ready]:
+    ready = {name for name, it in abouts.items() if it and it.state in (disks.NEW, disks.MEMBER)}
+    if away := sorted(abouts.keys() - ready | admission.disks.mismatched):
         return f"it waits for nodes that are down or have no data: {listed(away)}"
     lacking = [name for name, it in abouts.items() if it and not it.cell]
     if lacking and not admission.has_outgrown_file:
@@ -99,6 +99,7 @@ def proposed_cell(admission: Admission, abouts: Abouts) -> tuple[str, ...] | Non
 
 def about(written: ClusterConfig, config: ClusterConfig) -> dict[str, Any]:
     """Return the fields of a node's HELLO that describe the lock service, as `About` has them."""
-    cell = None if written.is_local else written.cell
+    # A release up to 0.4.0 begins the lock service of its file if a peer claims to have that one.
+    cell = config.cell or written.file_cell
     digest = hashlib.sha256(" ".join(sorted(cell.replicas)).encode()).digest() if cell else b""
     return {"cell": digest[:16], "has_cell": config.cell is not None}

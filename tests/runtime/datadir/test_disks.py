@@ -285,6 +285,40 @@ def test_the_only_disk_that_was_admitted_may_be_replaced(tmp_path: Path, seed: i
     assert len(world.members()) >= 2
 
 
+@pytest.mark.parametrize("is_met_while_new", [False, True])
+def test_late_initial_members_confirm_no_disk_that_the_founders_lacked(
+    tmp_path: Path, is_met_while_new: bool
+) -> None:
+    """They have never met the first disk of that name, which may have voted."""
+    world = World(tmp_path, "abcde")
+    first = first_to_vote(world, random.Random(0))
+    replaced, *late = (name for name in world.names if name != first)
+    founder = About(**world.nodes[first].about(""))
+    for name in world.names:
+        world.kill(name)
+    world.lose(replaced)
+    for name in [*late, replaced] if is_met_while_new else late:
+        world.start(name)
+    assert set(parts(world).values()) == {NEW}
+    for name in late:
+        world.nodes[name].admit({first: founder})
+    if not is_met_while_new:
+        world.start(replaced)
+    assert parts(world) == dict.fromkeys(late, MEMBER) | {replaced: NEW}
+    world.start(first)
+    assert parts(world)[replaced] == LOST
+
+
+@pytest.mark.parametrize("knows", [4, 5, 6])
+def test_a_new_node_confirms_only_a_release_that_waits_for_that(tmp_path: Path, knows: int) -> None:
+    node = World(tmp_path, "abc").start("a")
+    b, c = (About(knows=knows, disk=name * 16, state=NEW) for name in (b"b", b"c"))
+    node.record_hello("b", b)
+    assert not node.about("b")["your_disk"], "a majority founds no cluster"
+    node.record_hello("c", c)
+    assert node.about("b")["your_disk"] == (b.disk if knows < 6 else b"")
+
+
 def test_a_directory_may_be_lost_before_the_founding(tmp_path: Path) -> None:
     world = World(tmp_path, "abc")
     world.start("a")

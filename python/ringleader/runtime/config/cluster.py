@@ -398,6 +398,11 @@ class ClusterConfig:
         (group,) = Layout.of_nodes(placed, 1, count, self.leaders).shards
         return replace(group, number=CELL_GROUP, slots=range(0))
 
+    @property
+    def file_cell(self) -> ShardLayout | None:
+        """Where these settings, as written, would begin the lock service; None without a file."""
+        return None if self.is_local else self.cell
+
     def groups_of(self, name: str) -> tuple[ShardLayout, ...]:
         """Return the consensus groups with a replica on a node: shards and the lock service."""
         cell = (self.cell,) if self.cell and name in self.cell.replicas else ()

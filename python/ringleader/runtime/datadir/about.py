@@ -31,7 +31,7 @@ class About(msgspec.Struct, frozen=True, omit_defaults=True):
         new_together: is sent only by releases up to 0.4.0, and is ignored.
         initial_disks: the disk ids of the members with which the sender bootstrapped the cluster,
             or is ready to.
-        cell: a hash of the lock service's nodes in the sender's cluster file, or b"".
+        cell: a hash of the lock service's nodes in the sender's map, or else in its file, or b"".
         has_cell: whether the sender's cluster map has a lock service.
         no_room: whether the sender's disk is nearly full, or has failed.
         ahead_ms: how far the sender's system clock is ahead of the cluster's time; None if that is

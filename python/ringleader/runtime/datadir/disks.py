@@ -15,7 +15,8 @@ peers tell it so. A node is in one of these *admission states*:
 
 A peer confirms a new node by reporting that it recorded this disk as the first one of that name. A
 peer cannot confirm if its own records are incomplete: if its directory is older than disk ids, or
-was rebuilt by a refetch. A new node may vote in one of these cases:
+was rebuilt by a refetch. Nor does it confirm a disk that is missing from a complete list of the
+disks with which the cluster was bootstrapped. A new node may vote in one of these cases:
 
   - All initial members have met each other with empty directories, and each lists the same disks
     in its HELLO. So all of them were new at one moment, and no earlier cluster has a member left.
@@ -53,6 +54,8 @@ REFETCHING: Final = "refetching"
 
 #: Stands for the disk of a node whose release has no disk ids.
 UNKNOWN: Final = bytes(DISK_ID_BYTES)
+#: The highest feature levels of the releases 0.2.0 and 0.3.0.
+_CONFIRMED_BY_NEW_NODES: Final = (4, 5)
 OF_ANOTHER_CLUSTER: Final = (
     "belongs to another cluster of the same name, which was bootstrapped with other disks"
 )
@@ -250,9 +253,16 @@ class Disks:
             if is_voting and not self._shares(peer):
                 # They share no shard, so accept the new disk. Report it until the next start.
                 self._record({**self.seen, peer: disk})
-        elif known is not None or is_voting or (about.state == NEW and self.has_all_records):
+        elif known is not None or self._may_record(peer, about, self._initial_disks):
             self._record({**self.seen, peer: disk})
             self.seen[peer] = disk
+
+    def _may_record(self, peer: str, about: About, initial: Sequence[bytes]) -> bool:
+        """Return whether a peer's disk may count as its first, in a cluster of `initial` disks."""
+        if about.state != NEW:
+            return about.state != LOST
+        is_unlisted = peer in self.nodes and about.disk not in initial
+        return self.has_all_records and not (is_unlisted and len(initial) == len(self.nodes))
 
     def _record(self, seen: Mapping[str, bytes]) -> None:
         """Write the ids of the peers' data directories to `identity.json`."""
@@ -266,9 +276,19 @@ class Disks:
             "disk": self.id,
             "state": self.state,
             "refetched": self.refetch.incarnation > 0,
-            "your_disk": self.seen.get(peer, b""),
+            "your_disk": self.seen.get(peer, b"") or self._disk_to_confirm(peer),
             "initial_disks": self.initial_disks,
         }
+
+    def _disk_to_confirm(self, peer: str) -> bytes:
+        """Return the disk of a new peer that needs this new node to confirm it, or b"".
+
+        Releases 0.2.0 and 0.3.0 list no disks while they are new, and wait for that instead.
+        """
+        about = self._met.get(peer) if self.state == NEW else None
+        if about is None or about.state != NEW or about.knows not in _CONFIRMED_BY_NEW_NODES:
+            return b""
+        return about.disk if self._met.keys() >= {*self._other_nodes} else b""
 
     @property
     def initial_disks(self) -> tuple[bytes, ...]:
@@ -398,7 +418,8 @@ class Disks:
             initial = self._new_disks
         seen = self.seen
         if self._state == NEW:
-            seen = {name: it.disk or UNKNOWN for name, it in self._met.items() if it.state != LOST}
+            met = (it for it in self._met.items() if self._may_record(*it, initial))
+            seen = {name: about.disk or UNKNOWN for name, about in met}
         changes = {
             identity.STATE: None,
             identity.INITIAL_DISKS: [id.hex() for id in initial] or None,

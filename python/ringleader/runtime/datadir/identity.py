@@ -44,8 +44,7 @@ DISK = "disk"
 STATE = "part"
 PEERS = "peers"
 INITIAL_DISKS = "founders"
-#: The nodes of a lock service that began before the first map: by a restore, or in a release
-#: up to 0.4.0.
+#: The nodes on which the lock service has begun, if they are those of the cluster file.
 CELL = "cell"
 #: Identifies the restore that the cluster began with (`runtime.backup.restore`).
 RESTORED = "restored"

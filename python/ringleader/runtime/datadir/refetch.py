@@ -138,14 +138,6 @@ class Refetch:
         self._write()
         return kept
 
-    def add(self, number: int) -> None:
-        """Record durably that this node must fetch the data of one more group from its peers.
-
-        Raises StorageError if the record cannot be written.
-        """
-        self.shards.add(number)
-        self._write()
-
     def end(self, number: int) -> None:
         """Record durably that a shard, whose data this node had lost, has been fetched from peers.
 

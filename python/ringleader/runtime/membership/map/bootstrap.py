@@ -81,7 +81,7 @@ def initial_map(
 def draft(config: ClusterConfig, directory: Path) -> ClusterMap:
     """Return the map of a cluster file, with the groups that the data directory has beside it.
 
-    Those come from a restore, or from a lock service that an earlier release began without a map.
+    Those come from a restore, or from the record that the lock service has begun.
     """
     map = initial_map(config, {}, b"")
     if not (directory / identity_file.FILE_NAME).exists():

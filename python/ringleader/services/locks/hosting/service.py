@@ -94,7 +94,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def attach(self, runtime: ServiceContext) -> None:
         """Create the listener for ZooKeeper clients, without opening its port."""
         super().attach(runtime)
-        self._file_cell = None if runtime.loaded.is_local else runtime.loaded.cell
+        self._file_cell = runtime.loaded.file_cell
         self.peers, self.logger, self.wake = runtime.peers, runtime.logger, runtime.wake
         runtime.users.listeners.append(self._follow_users)
         self._locks = runtime.config.locks or Locks()
