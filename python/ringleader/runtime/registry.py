@@ -15,9 +15,10 @@ from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
 from ringleader.consensus.repair import LossNotice
 from ringleader.errors import RingleaderError
-from ringleader.limits import CELL_GROUP, DRAIN_SECONDS_MAX
+from ringleader.limits import DRAIN_SECONDS_MAX
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.clock import NodeClock
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir.level import MAPPED
@@ -274,7 +275,7 @@ class ReplicaRegistry:
 
     def shard_bytes(self) -> int:
         """Return the size of this node's shards, which counts towards `memory_bytes_max`."""
-        return sum(self.sizes.values()) - self.sizes.get(CELL_GROUP, 0)
+        return sum(self.sizes.values()) - sum(self.sizes.get(it, 0) for it in RESERVED_GROUPS)
 
     def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
         """Deliver a peer's consensus messages to their replicas, in one batch for each group.

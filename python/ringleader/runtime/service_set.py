@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 
 from ringleader.errors import MisuseError, SettingError
-from ringleader.limits import CELL_GROUP
+from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, title
@@ -73,8 +73,8 @@ class ServiceSet:
             )
         if config.locks and self.reserved_owner is None:
             raise SettingError(
-                f"the cluster {config.name!r} has {title(CELL_GROUP)}, which this program "
-                "does not run: remove [locks] from the cluster file"
+                f"the cluster {config.name!r} has {title(min(RESERVED_GROUPS))}, which this "
+                "program does not run: remove [locks] from the cluster file"
             )
 
     def owner(self, group: int) -> GroupOwner | None:
