@@ -90,7 +90,7 @@ class Target:
     wheels: tuple[str, ...] = tuple(
         f"manylinux{each}_x86_64" for each in ("2014", "_2_27", "_2_28", "_2_34")
     )
-    libraries = (*LIBRARIES, "uvloop")
+    libraries = (*LIBRARIES, "uvloop", "aiofastnet")
     #: What the libraries need only on this platform. pip would decide that by this machine.
     implied: tuple[str, ...] = ()
     #: Whether this machine can run its modules, and whether the platform can run nodes.

@@ -22,6 +22,7 @@ EXTRAS = ("cli", "arrow", "xlsx", "plot", "node", "demo")
 #: The packages that a node needs, beyond those of the extra `cli`.
 NODE_PACKAGES = (
     "uvloop",
+    "aiofastnet",
     "hiredis",
     "lupa",
     "msgspec",

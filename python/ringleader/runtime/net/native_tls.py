@@ -21,12 +21,13 @@ from ringleader.runtime.net.handshake import TlsContext
 _RECORD_BYTES: Final = 2**14 + 64
 
 
-def native_accept() -> Callable[..., Awaitable[object]] | None:
-    """Return a function like `loop.connect_accepted_socket`, or None if aiofastnet is missing."""
-    try:
-        from aiofastnet import connect_accepted_socket
-    except ImportError:
-        return None
+def native_accept() -> Callable[..., Awaitable[object]]:
+    """Return a function like `loop.connect_accepted_socket`.
+
+    Raises:
+        ImportError: aiofastnet is missing, or cannot find the OpenSSL of this build of Python.
+    """
+    from aiofastnet import connect_accepted_socket
 
     def accept(
         factory: Callable[[], asyncio.BaseProtocol],

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import redis
@@ -784,10 +785,14 @@ def contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 class TestTls:
     @pytest.fixture(autouse=True, params=["aiofastnet", "the loop's"])
     def transport(self, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-        if request.param == "aiofastnet":
-            pytest.importorskip("aiofastnet")
-        else:
+        if request.param != "aiofastnet":
             monkeypatch.setitem(sys.modules, "aiofastnet", None)
+
+    def test_only_the_slower_transport_is_warned_of(self) -> None:
+        settings = ClientSettings(**with_users({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)}))
+        router, logger = FakeRouter(), Mock()
+        RedisServer(settings, router, router, logger=logger)
+        assert logger.warning.called == (sys.modules["aiofastnet"] is None)
 
     def test_new_connections_get_a_renewed_certificate(self, tmp_path: Path) -> None:
         def made(name: str) -> tuple[TlsContext, ssl.SSLContext]:

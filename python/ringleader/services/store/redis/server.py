@@ -240,7 +240,12 @@ class RedisServer:
         self._leaving: deque[RedisConnection] = deque()
         self._preauth_buffer = memoryview(bytearray(CLIENT_PREAUTH_READ_BYTES))
         #: Its transports read in small pieces by themselves, and cannot use a `_PreAuthReader`.
-        self._accept_tls = None if settings.tls is None else native_accept()
+        self._accept_tls = None
+        if settings.tls is not None:
+            try:
+                self._accept_tls = native_accept()
+            except ImportError as error:
+                self._warn("TLS is slower, because aiofastnet cannot be used", error=str(error))
         self._memory = ClientMemoryLimiter(
             self, settings.clients_bytes_max, settings.command_timeout_s
         )
