@@ -25,7 +25,7 @@ import pytest
 from support.scale import seeds
 
 from ringleader.errors import StateError
-from ringleader.services.objects import copies, fields, keys, pages, rows, tables
+from ringleader.services.objects import copies, fields, jobs, keys, pages, rows, tables
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
@@ -657,6 +657,37 @@ def test_the_keys_of_a_scan_can_be_looked_up_and_changed(has_level_7: bool) -> N
     stored.do(use)
     use(plain)
     assert text(stored.loaded()) == text(plain)
+
+
+@pytest.mark.usefixtures("tiny")
+@pytest.mark.parametrize("is_finished", [True, False])
+def test_a_leader_may_be_lost_between_the_batches_of_an_index(
+    monkeypatch: pytest.MonkeyPatch, is_finished: bool
+) -> None:
+    """The next leader finishes the index, unless its class cannot load the keys."""
+    monkeypatch.setattr(jobs, "OBJECT_INDEX_BATCH_BYTES", 800)
+    old, counts = Stored(has_level_7=False), dict.fromkeys(range(300), 1)
+    old.do(lambda it: it.counts.update(counts))
+    old.has_level_7 = True
+    steps = [*jobs._in_steps(("", ""), old.copy().indexes())]
+    assert len(steps) > 3
+    for step in steps[:-1]:
+        stored = Stored()
+        stored.rows = dict(changed(old.rows, step) or {})
+        assert stored.do(lambda it: (len(it.counts), it.counts[299]), "look") == "(300, 1)"
+        if is_finished:
+            changed(stored.rows, ("", "", False, stored.copy().indexes()))
+            expected = counts.copy()
+        else:
+            stored.do(lambda it: it.counts.clear())
+            expected = {}
+        for first in range(1000, 1090, 9):
+            more = dict.fromkeys(range(first, first + 9), 2)
+            stored.do(lambda it, more=more: it.counts.update(more))
+            expected |= more
+        assert stored.call("all_counts") == expected
+        found = stored.do(lambda it: [key for key in range(1100) if key in it.counts], "look")
+        assert found == str([*expected])
 
 
 def test_a_listing_follows_any_change_of_the_rows() -> None:
