@@ -88,6 +88,12 @@ def test_what_level_5_stores_and_sends() -> None:
     assert left == [(1, 1), (0, 1), (0, 1), (0, 0)]
 
 
+def test_what_level_7_stores() -> None:
+    stored = b"\x93\x0a\xc4\x02/q\x09"
+    assert c.encode(c.Advance(b"/q", 9)) == stored
+    assert msgspec.msgpack.decode(stored, type=c.Operation) == c.Advance(b"/q", 9)
+
+
 def torn(random: Random, data: bytes) -> bytes:
     at = random.randrange(len(data))
     new = random.choice([random.randbytes(1), b"/", b"\0", f.pack(-1), f.pack(2**31 - 1)])
