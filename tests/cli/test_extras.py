@@ -253,6 +253,7 @@ def test_without_posix_the_node_needs_linux_and_placement_works(restricted) -> N
     working = ["--help", "up --help", "serve -h", "completion bash", *PLACEMENT]
     of_nodes = [line for line, extra in NEEDS.items() if extra in ("node", "demo")]
     of_nodes.remove("simulate --machine=store")
+    of_nodes.append("init x eu=10.0.1.1")
     hidden = ["fcntl", "resource", "termios", "pwd", "grp", "uvloop"]
     results = restricted("node", [*working, *of_nodes], hidden=hidden, windows=True)
     assert {line: results[line][0] for line in working} == dict.fromkeys(working, 0)

@@ -246,3 +246,33 @@ def test_a_wrong_edit_is_not_passed_on(refused, folder, name, text, error):
 def test_the_key_of_another_authority_signs_nothing(refused, folder):
     (folder / "ca.key").write_bytes((folder / "eu-1/node.key").read_bytes())
     assert "no authority in ca.pem" in refused("init", "orders", "--renew")
+
+
+def test_the_authoritys_key_reaches_no_machine(refused, folder):
+    key, cert = ((folder / name).read_bytes() for name in ("ca.key", "ca.pem"))
+    for content in (cert + key, b""):
+        (folder / "ca.pem").write_bytes(content)
+        assert "and no key" in refused("init", "orders")
+    (folder / "ca.pem").write_bytes(cert)
+    (folder / "extra").mkdir()
+    (folder / "extra/ca.key.old").write_bytes(key)
+    assert "has the authority's key" in refused("init", "orders")
+
+
+def test_backups_do_not_end_unnoticed(run, refused, folder):
+    text = (folder / "cluster.toml").read_text("utf-8") + '[backup]\nnodes = ["eu-1"]\n'
+    (folder / "cluster.toml").write_text(text + 'dir = "/var/tmp/backups"\n', "utf-8")
+    assert "outside /tmp" in refused("init", "orders")
+    (folder / "cluster.toml").write_text(text + 'dir = "/srv/backups"\n', "utf-8")
+    assert run("init", "orders").stderr == ""
+    assert "takes no backups" in run("init", "orders", "--remove", "eu-1").stderr
+
+
+def test_a_restore_may_have_other_datacenters_than_the_first_start(run, refused, folder):
+    run("init", "orders", "--add", "sa=10.0.4.1")
+    assert "round_trips.eu.sa" in refused("init", "orders", "--for-restore")
+    file, table = folder / "cluster.toml", "[round_trips]\n"
+    trips = "sa = { eu = 190, us = 120, ap = 300 }\n"
+    file.write_text(file.read_text("utf-8").replace(table, table + trips), "utf-8")
+    assert run("init", "orders", "--for-restore").exit_code == 0
+    assert load_config(folder / "sa-1/cluster.toml").node("sa-1").dc == "sa"

@@ -112,3 +112,9 @@ def test_an_added_node_must_join_on_its_own_machine(run, refused, machine):
     run("init", "orders", "--add", "eu=127.0.0.1", "--add", "eu=192.0.2.1")
     assert "eu-5 must join" in refused("install", "orders/eu-5")
     assert "Is this its machine?" in refused("install", "orders/eu-6")
+
+
+def test_a_key_is_not_installed_in_a_public_file(refused, machine):
+    with open("orders/eu-1/node.pem", "ab") as file:
+        file.write(Path("orders/eu-1/node.key").read_bytes())
+    assert "has a private key" in refused("install", "orders/eu-1")

@@ -35,7 +35,7 @@ NODE_PACKAGES = (
 #: late, and in a process of its own.
 _START_NODES = {"demo", "install", "join", "serve", "up"}
 #: The commands that run nodes, or work with their directories.
-_NEED_POSIX = _START_NODES | {"backup", "cluster", "fork", "readdress", "restore", "status"}
+_NEED_POSIX = _START_NODES | {"backup", "cluster", "fork", "init", "readdress", "restore", "status"}
 _POSIX_MODULES = {"fcntl", "grp", "pwd", "resource", "termios"}
 
 _WORKBOOK = re.compile(r"\.xlsx(\.(gz|zstd?|bz2|xz))?$", re.IGNORECASE)
@@ -119,7 +119,7 @@ def extra_for(words: Sequence[str]) -> str:
         return "cli" if "--hosts" in flags else "node"
     if command == "simulate":  # all other machines are parts of the node
         return "cli" if _values(words, "--machine") <= {"map"} else "node"
-    clients = {"bench", "export", "import", "init", "token"}
+    clients = {"bench", "export", "import", "token"}
     return "node" if command in (_NEED_POSIX | clients) - {"demo"} else "cli"
 
 

@@ -146,6 +146,17 @@ class Sources:
         extra = files_in(self.folder / EXTRA) if (self.folder / EXTRA).exists() else {}
         if taken := extra.keys() & {*PUBLIC, PASSWORD, KEY, CA_KEY, RECORD}:
             raise RefusedError(f"{self.folder / EXTRA / min(taken)}: give this file another name")
+        if b"PRIVATE KEY" in self.files[CA] or b"BEGIN CERTIFICATE" not in self.files[CA]:
+            raise RefusedError(
+                f"{self.folder / CA} goes to all machines and clients, so it must have the "
+                "authority's certificate, and no key"
+            )
+        for name, content in extra.items():
+            if (key := self.files.get(CA_KEY)) and key in content:
+                raise RefusedError(
+                    f"{self.folder / EXTRA / name} has the authority's key, which no machine may "
+                    "get: move the file away"
+                )
         found: dict[str, bytes] = {}
         for machine in inventory.machines:
             unit = self._unit(machine)
@@ -171,6 +182,11 @@ class Sources:
                     f"{self.folder / CLUSTER_FILE}: {key}: the systemd unit needs an absolute path "
                     "of letters, digits, '.', '_' and '-'"
                 )
+        if re.match(r"(/var)?/tmp(/|$)", paths[BACKUPS][1]):
+            raise ClusterFileError(
+                f"{self.folder / CLUSTER_FILE}: backup.dir: choose a directory outside /tmp and "
+                "/var/tmp, where systemd deletes a node's files when the node stops"
+            )
         unit = re.sub("|".join(paths), lambda found: str(paths[found[0]][1]), packaged(UNIT))
         return unit.replace(f"={MEMORY_PERCENT}%", f"={node_percent(machine)}%")
 

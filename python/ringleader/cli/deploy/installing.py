@@ -71,6 +71,12 @@ class Installation:
         self._files = {installed.SETTINGS / name: it for name, it in files if name != UNIT}
         unit = (folder / UNIT).read_text("utf-8").replace(_PROGRAM, shlex.join(self._program))
         self._files[UNITS / UNIT] = unit.encode()
+        for path, content in self._files.items():
+            if path.name in PUBLIC and b"PRIVATE KEY" in content:
+                raise RefusedError(
+                    f"{folder / path.name} has a private key, but every user may read that file: "
+                    f"keep the machine's key only in {KEY}"
+                )
 
     @staticmethod
     def _with(config: ClusterConfig, node: NodeConfig) -> ClusterConfig:

@@ -14,6 +14,7 @@ from typing import TypeVar
 import click
 
 from ringleader.cli.as_json import print_json
+from ringleader.cli.cluster.installed import CLUSTER_FILE
 from ringleader.cli.cluster.screens import counted
 from ringleader.cli.deploy import certificates, folders, forecast
 from ringleader.cli.deploy.folders import Sources
@@ -109,14 +110,30 @@ def change(
 ) -> None:
     """Change the operator's folder, derive its files anew, and print the next steps."""
     sources = Sources.read(folder)
-    before, initial = sources.inventory, {node.name for node in sources.config().nodes}
+    before, settings = sources.inventory, sources.settings
+    # For a restore, the settings need to fit only the present machines, whose datacenters may be
+    # others than those with which the cluster began.
+    initial = (
+        {node["name"] for node in before.nodes}
+        if for_restore
+        else {node.name for node in sources.config().nodes}
+    )
     inventory, commands, successors = _with_changes(before, initial, add, replace, remove)
     sources.inventory = inventory = _with_names(inventory, tls_names)
-    settings = sources.settings
-    if backup := settings.get("backup"):
-        backup["nodes"] = [successors.get(name, name) for name in backup["nodes"]]
     if for_restore:
-        settings |= {"nodes": list(inventory.nodes), "shards": shards or settings["shards"]}
+        settings |= {"nodes": list(inventory.nodes)} | ({"shards": shards} if shards else {})
+    config = sources.config()
+    warnings = config.warnings() if for_restore else []
+    if config.backup:
+        backup = settings["backup"]
+        backup["nodes"] = [successors.get(name, name) for name in backup["nodes"]]
+        present = {node["name"] for node in inventory.nodes}
+        warnings += [
+            f"{name} is no node of the cluster, so it takes no backups: name another in "
+            f"backup.nodes of {folder / CLUSTER_FILE}"
+            for name in backup["nodes"]
+            if name not in present
+        ]
     renew |= inventory.tls_names != before.tls_names
     files = sources.derive(days, renew=renew)
     old, now = ({it.name: it for it in each.machines} for each in (before, inventory))
@@ -127,7 +144,7 @@ def change(
     ]
     if not dry_run:
         folders.update(folder, files, [name for name in old if name not in now])
-    _warn(sources.config().warnings() if for_restore else [])
+    _warn(warnings)
     for name in now:
         if cert := files.get(f"{name}/{folders.CERT}"):
             click.echo(f"{folder / name} has a certificate until {certificates.expiry(cert):%F}.")
@@ -140,7 +157,8 @@ def change(
     if commands and not for_restore:
         for name in (it for it in now if it not in old):
             click.echo(f"Copy the new folder:\n  {_copy(folder / name, now[name].host)}")
-        click.echo("Then run this on a machine of the cluster, and follow what it prints:")
+        first = "Then run" if add or replace else "Unless you have done so, run"
+        click.echo(f"{first} this on a machine of the cluster, and follow what it prints:")
         click.echo("\n".join(f"  {line}" for line in commands))
         click.echo(f"{folder}/clients and {folder}/monitoring have the new addresses.")
     elif not (changed or for_restore):
