@@ -308,7 +308,7 @@ def level(directory: Path) -> Level:
 
     made_at = fields.get(_MADE_AT, FIRST)
     is_old = made_at == FIRST or _OLD in fields
-    is_known = _LEVEL in fields or fields.get(STATE) != NEW
+    is_known = is_old or _LEVEL in fields or fields.get(STATE) != NEW
     return Level(fields.get(_LEVEL, FIRST), made_at, save, is_old=is_old, is_known=is_known)
 
 
