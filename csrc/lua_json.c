@@ -5,8 +5,12 @@
 
 #include "lua_job.h"
 
-/* The letters that may follow a backslash, and what they stand for. */
-static const char LETTERS[] = "\"\\/bfnrt", MEANINGS[] = "\"\\/\b\f\n\r\t";
+/* The letter that follows a backslash for each byte that has one, and the byte for each letter.
+ * A job cannot be interrupted within a string, so even megabytes of escapes must be quick. */
+static const char LETTERS[256] = {['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['\b'] = 'b',
+                                  ['\f'] = 'f', ['\n'] = 'n',  ['\r'] = 'r', ['\t'] = 't'};
+static const char MEANINGS[256] = {['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['b'] = '\b',
+                                   ['f'] = '\f', ['n'] = '\n',  ['r'] = '\r', ['t'] = '\t'};
 
 /* --- encoding -------------------------------------------------------------------------------- */
 
@@ -14,24 +18,32 @@ enum { PRECISION, ENCODE_DEPTH, SPARSE_RATIO, SPARSE_SAFE, CONVERTS_SPARSE, ENCO
 enum { REFUSES_INVALID, WRITES_INVALID, WRITES_NULL };
 enum { PUT_VALUE, COUNT_KEYS, PUT_NEXT };
 
+static int is_control(uint8_t byte) { return byte < ' ' || byte == 127; }
+
 static void put_string(lua_State *L, rl_lua_job *job, int index) {
-    size_t size, done = 0;
+    size_t size, at = 0;
     const uint8_t *text = (const uint8_t *)LUA(tolstring, index, &size);
     if (size > job->shared->bytes_max) rl_lua_grow(L, job, size); /* it fails */
     rl_lua_charge(job, size);
+    while (!is_control(text[at]) && !LETTERS[text[at]]) at++; /* a zero byte follows the text */
     rl_lua_put_byte(L, job, '"');
-    for (size_t at = 0; at < size; at++) {
-        uint8_t byte = text[at];
-        if (RL_LIKELY(byte >= ' ' && byte != '"' && byte != '\\' && byte != '/' && byte != 127)) continue;
-        if (at > done) rl_lua_put(L, job, text + done, at - done);
-        done = at + 1;
-        int known = 0;
-        while (MEANINGS[known] && MEANINGS[known] != byte) known++;
-        const char *digits = "0123456789abcdef";
-        if (MEANINGS[known]) rl_lua_put(L, job, (char[]){'\\', LETTERS[known]}, 2);
-        else rl_lua_put(L, job, (char[]){'\\', 'u', '0', '0', digits[byte >> 4], digits[byte & 15]}, 6);
+    rl_lua_put(L, job, text, at);
+    while (at < size) {
+        char piece[512], *end = piece;
+        for (; at < size && end <= piece + sizeof piece - 6; at++) {
+            uint8_t byte = text[at];
+            if (LETTERS[byte]) {
+                *end++ = '\\';
+                *end++ = LETTERS[byte];
+            } else if (is_control(byte)) {
+                const char *digits = "0123456789abcdef";
+                const char code[] = {'\\', 'u', '0', '0', digits[byte >> 4], digits[byte & 15]};
+                memcpy(end, code, sizeof code);
+                end += sizeof code;
+            } else *end++ = (char)byte;
+        }
+        rl_lua_put(L, job, piece, (size_t)(end - piece));
     }
-    rl_lua_put(L, job, text + done, size - done);
     rl_lua_put_byte(L, job, '"');
 }
 
@@ -207,10 +219,9 @@ static token get_string(lua_State *L, rl_lua_job *job, size_t first) {
             at += length;
             continue;
         }
-        int known = 0;
-        while (LETTERS[known] && LETTERS[known] != text[at + 1]) known++;
-        if (!LETTERS[known]) return (token){BAD_ESCAPE, at};
-        rl_lua_put_byte(L, job, MEANINGS[known]);
+        char meaning = MEANINGS[(uint8_t)text[at + 1]];
+        if (!meaning) return (token){BAD_ESCAPE, at};
+        rl_lua_put_byte(L, job, meaning);
         at += 2;
     }
 }

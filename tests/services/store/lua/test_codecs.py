@@ -120,6 +120,18 @@ def test_random_json(sandbox: Sandbox, redis: Redis) -> None:
         compare(sandbox, redis, text, damaged(rng, data, b'[]{},:"\\u01dex.-+ \0\xff'), rng)
 
 
+def test_every_byte_is_escaped_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
+    text = """
+    local all = {}
+    for at = 1, #ARGV[1] do
+      local byte = ARGV[1]:sub(at, at)
+      all[at] = {cjson.encode(byte), (pcall(cjson.decode, '"a\\' .. byte .. '"'))}
+    end
+    return {all, cjson.encode(ARGV[1]:rep(9)), cjson.decode(cjson.encode(ARGV[1]))}
+    """
+    compare(sandbox, redis, text, bytes(range(256)), random.Random(1))
+
+
 def test_random_msgpack(sandbox: Sandbox, redis: Redis) -> None:
     text, rng = f"{BOTH} {SETTINGS} return both(pcall(cmsgpack.unpack, ARGV[1]))", random.Random(1)
     marks = bytes((0, 1, 0x80, 0x81, 0x90, 0x91, 0xA1, 0xC0, 0xC1, 0xC3, *range(0xCA, 0xE1)))
