@@ -20,7 +20,7 @@ from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
 from ringleader.runtime.admission import Admission
-from ringleader.runtime.datadir.disks import Disks
+from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.datadir.level import FIRST, NEWEST
 from ringleader.runtime.groups import rejoin
 from ringleader.runtime.groups.replica import Replica
@@ -206,6 +206,11 @@ class Unmounted(ClusterScenario):
         for each in (node, *others[: self.random.randrange(3)]):
             each.crash(self.random.randrange(6 * site.election_us))
         node.wipe(keeps_directory=False)
+        for _ in range(32):
+            self.clock.run(self.clock.now_us + site.election_us // 4)
+            own = node.process.runtime.admission.disks if node.is_serving else None
+            if own and own.state == MEMBER and not own.refetch.incarnation:
+                self.checker.violate(5, f"{node.id} is admitted with an empty disk")
         self.finish()
 
 
@@ -413,11 +418,11 @@ MUTANTS = {
     "a-new-node-records-disks": Mutant(
         "10", Disks.record_hello, "if self.state == NEW:\n", "self._see(peer, about)\n"
         "        if self.state == NEW:\n", "none", Founding()),
-    "discovery-does-without-an-absent-node": Mutant(
-        "12 14 20", ClusterWait._round, "        if absent:\n", "        if False:\n", "none",
+    "discovery-loses-the-places-of-peers": Mutant(
+        "20", ClusterWait._bootstrap, "nodes[peer.name] = next(", "next(", "none",
         Founding(is_from_environment=True)),
     "the-end-of-an-upgrade-forgets-the-replicas": Mutant(
-        "12", LocalReplicas.hold_first, "{**replicas, **self.held}", "{**replicas}", "none",
+        "12 14", LocalReplicas.hold_first, "{**replicas, **self.held}", "{**replicas}", "none",
         Upgrade(FIRST)),
     "the-map-stays-at-its-level": Mutant(
         "12", coordinator.Coordinator._reconcile, "> old.head.level", "< 0", "none", Upgrade(5)),

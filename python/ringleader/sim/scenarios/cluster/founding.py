@@ -67,15 +67,15 @@ class _FoundingScenario(ClusterScenario):
         self.clock.run(self.clock.now_us + self.random.randrange(most_us))
 
     def _check(self, first: ClusterMap, nodes: list[Computer]) -> None:
-        """Check that the first map has the level, the admin key, the locks and no wrong disk."""
-        disks = {it.id: identity.read(it.directory)[identity.DISK] for it in nodes}
-        is_complete = first.head.level == level.NEWEST and first.head.admin_key
-        has_disks = all(it.disk in ("", disks[name]) for name, it in first.nodes.items())
-        if (
-            not (is_complete and has_disks)
-            or bool(first.reserved_groups) != self.operator.has_locks
-        ):
+        """Check the first map's level, admin key and locks, and the place and disk of each node."""
+        has_locks = bool(first.reserved_groups) == self.operator.has_locks
+        if first.head.level != level.NEWEST or not first.head.admin_key or not has_locks:
             self.checker.violate(20, f"the first map is not complete: {first}")
+        for node in nodes:
+            own, listed = self.site.config.node(node.id), first.nodes[node.id]
+            has_disk = listed.disk in ("", identity.read(node.directory)[identity.DISK])
+            if not has_disk or (listed.dc, listed.zone) != (own.dc, own.zone):
+                self.checker.violate(20, f"the first map is wrong about {listed}")
 
 
 @dataclass(frozen=True)
