@@ -427,8 +427,11 @@ def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
         ]
         browser.sees("Requests 0 per second", ".chart")
         browser.sees("c started")
-        assert [row[-1] for row in browser.rows("Addresses")] == [*map(str, ports[3:]), DASH]
-        assert [row[2] for row in browser.rows("Addresses")] == [DASH, DASH, str(client_port)]
+        shown = [(DASH, str(ports[3])), (DASH, str(ports[4])), (str(client_port), DASH)]
+        wait_until(
+            lambda: [(row[2], row[-1]) for row in browser.rows("Addresses")] == shown,
+            "each member has put its ports into the map",
+        )
         picture(browser, MORE / "objects.png", 3)
         browser.leave()
 
