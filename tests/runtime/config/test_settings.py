@@ -83,6 +83,8 @@ VALUES: dict[str, Any] = {
     "locks.super_file": "secret",
     "backup.nodes": ["eu-2"],
     "backup.dir": "elsewhere",
+    "backup.command": ["cp", "{file}", "copy"],
+    "backup.command_timeout_s": 60,
     **dict.fromkeys(("backup.interval_s", "backup.offset_s", "backup.keep"), 60),
     **dict.fromkeys(("backup.with_locks", "backup.freeze"), False),
 }

@@ -46,7 +46,7 @@ def test_a_loss_is_logged_once_and_announced_if_all_can_read_that(family: Any, l
     group.run(3)
     assert leader.said() == [(LOST, "c", "0,1")]
     assert leader.said() == []
-    assert "c" in Inspector("a").look({0: group.drivers["a"]}, None, (), 0).behind[0]
+    assert "c" in Inspector("a").look({0: group.drivers["a"]}, cluster_map.EMPTY, (), 0).behind[0]
     assert bool(group.kinds()[LossNotice]) == (level == 5)
 
 
@@ -55,6 +55,7 @@ def faults_of_target(driver: Any) -> dict[int, state.Fault]:
     a, b, c = map(cluster_map.ReplicaDescriptor, "abc")
     moving = replace(
         cluster_map.EMPTY,
+        epoch=1,
         groups={0: cluster_map.GroupDescriptor(0, (a, b), move=cluster_map.Move(a, c))},
     )
     return Inspector("c").look({0: driver}, moving, (), 0).faults

@@ -60,7 +60,7 @@ def test_a_lost_replica_is_a_problem_until_its_new_copy_votes(world):
     world.loses = lambda to, group, it: False
     world.until(lambda: world.up[name].drivers[0].core.leader)
     agent = world.up[name].agent
-    assert agent.replica_states(agent.replicas.drivers).faults[0].kind == "missing"
+    assert agent.replica_states().faults[0].kind == "missing"
     world.settle()
     world.run(1.5)
     assert world.ask().problems == ()

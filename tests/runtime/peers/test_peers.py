@@ -1043,6 +1043,7 @@ def test_a_node_of_another_cluster_raises_no_level(
             disks = Disks(
                 tmp_path, "eu-1", [("eu-1", "us-1")], Refetch(tmp_path), has_all_records=True
             )
+            disks.admit({})
             disks.record_hello("us-1", About(disk=b"o" * 16))
             eu = await made.start("eu-1", disks=disks)
             async with ByHand.to(made.addresses["eu-1"]) as other:
