@@ -511,7 +511,10 @@ def test_lupa_is_imported_by_the_first_script() -> None:
 
 def test_pieces_shrink_when_lua_is_slow_to_take_strings(monkeypatch: pytest.MonkeyPatch) -> None:
     """The clock is simulated: each string costs more than the one before, as in a hash chain."""
-    sandbox, costs = Sandbox(), [0.0]
+    costs = [0.0]
+    monkeypatch.setattr(module, "perf_counter", lambda: sum(costs))
+    monkeypatch.setattr(module, "thread_time", lambda: sum(costs))
+    sandbox = Sandbox()
     extend = sandbox._lua.extend
 
     def slowly(table: Any, done: int, *piece: bytes) -> Any:
@@ -519,7 +522,5 @@ def test_pieces_shrink_when_lua_is_slow_to_take_strings(monkeypatch: pytest.Monk
         return extend(table, done, *piece)
 
     monkeypatch.setattr(sandbox._lua, "extend", slowly)
-    monkeypatch.setattr(module, "perf_counter", lambda: sum(costs))
-    monkeypatch.setattr(module, "thread_time", lambda: sum(costs))
     assert evaluate(sandbox, "return redis.call('many')") == REPLIES[b"many"]
     assert max(costs) < 0.02
