@@ -81,7 +81,7 @@ def test_a_command_may_change_a_private_cache() -> None:
     @dataclass
     class Squares:
         total: int = 0
-        _recent = deque[int](maxlen=2)
+        _recent = deque[int](maxlen=2)  # noqa: RUF012 (an annotation would make it a field)
 
         @command
         def add(self, number: int) -> int:
