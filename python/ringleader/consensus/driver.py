@@ -467,7 +467,7 @@ class Driver:
 
     def _has_ready(self) -> bool:
         if self.core is self._typed:
-            return self._typed._has_ready()  # type: ignore[no-any-return]
+            return self._typed._has_ready()  # type: ignore[attr-defined, no-any-return]
         return bool(self.core.has_ready)
 
     def _log(self) -> Log:
