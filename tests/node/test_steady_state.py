@@ -1,7 +1,7 @@
 """One SET and one GET cost a bounded number of turns and interpreted calls.
 
 Three nodes run on one event loop. Ticks and periodic jobs add to some commands, so the test takes
-the cheapest of many. That count hardly depends on the machine's speed.
+the cheapest of many. The ticks are long, so that even on a slow disk most commands meet none.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ async def measure(directory):
         | {kind: next(ports) for kind in ("port", "peer_port", "http_port")}
         for name in ("n1", "n2", "n3")
     ]
-    config = parse_config({"name": "steady", "shards": 1, "replicas": 3, "nodes": listed})
+    timing = {"tick_ms": 100, "heartbeat_ms": 200, "election_ms": 1500}
+    config = parse_config(
+        {"name": "steady", "shards": 1, "replicas": 3, "nodes": listed, "timing": timing}
+    )
     async with AsyncExitStack() as stops, asyncio.timeout(120):
         nodes, host, logger = [], Host(), get_logger("node")
         host.has_signals = False
