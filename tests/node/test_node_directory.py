@@ -422,7 +422,9 @@ def test_a_damaged_node_restarts_only_if_it_can_then_refetch(
 ) -> None:
     def look(node: Node) -> None:
         admission, peers, troubles = node.admission, node.peers, {trouble}
-        map = bootstrap.initial_map(config(nodes), {"n1": admission.disks.id}, b"key")
+        map = bootstrap.completed(
+            bootstrap.initial_map(config(nodes)), {"n1": admission.disks.id}, b"key"
+        )
         admission.use(map, node.config)
         admission.saved_epoch, admission.disks.damage = 1, "its log is damaged"
         (tmp_path / "n1/log/0.log").touch()

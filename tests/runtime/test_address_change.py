@@ -80,7 +80,9 @@ class Grown:
         joined = cluster_map.NodeDescriptor(
             "n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16
         )
-        self.map = replace(bootstrap.initial_map(self.config, {"n1": disk}, KEY), epoch=1)
+        self.map = replace(
+            bootstrap.completed(bootstrap.initial_map(self.config), {"n1": disk}, KEY), epoch=1
+        )
         self.map = self.map.with_nodes(joined)
         map_file.write(directory, AgentState(self.map))
         node_file.copy(directory, self.config, "n1")

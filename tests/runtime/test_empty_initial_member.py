@@ -28,7 +28,9 @@ def file(count: int, replicas: int = 1, **more: object) -> ClusterConfig:
 
 
 def map_of(config: ClusterConfig, disk: bytes, epoch: int) -> ClusterMap:
-    return replace(bootstrap.initial_map(config, {"n1": disk}, b"key"), epoch=epoch)
+    return replace(
+        bootstrap.completed(bootstrap.initial_map(config), {"n1": disk}, b"key"), epoch=epoch
+    )
 
 
 @asynccontextmanager

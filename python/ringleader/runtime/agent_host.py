@@ -12,7 +12,7 @@ import contextlib
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from ringleader import __version__
 from ringleader.errors import FormatError, RingleaderError
@@ -30,6 +30,7 @@ from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
     ClusterMap,
     GroupDescriptor,
+    NodeDescriptor,
     ReplicaDescriptor,
 )
 from ringleader.runtime.membership.map.effective import (
@@ -388,16 +389,9 @@ class AgentHost:
 
     def _describe(self, map: ClusterMap) -> None:
         """Ask to have the cluster map corrected where it differs from this node's settings."""
-        admission, node, own = (
-            self._admission,
-            map.nodes[self.name],
-            self._registry.config.node(self.name),
-        )
-        edits = {
-            k: getattr(own, k) for k in node.file_fields if getattr(own, k) != getattr(node, k)
-        }
+        admission, node = self._admission, map.nodes[self.name]
         moved = relocation.new_values(self._overrides, map, self.name)
-        edits = {key: value for key, value in edits.items() if key not in moved}
+        edits = {key: value for key, value in self._edits(node).items() if key not in moved}
         disk, abouts = self._disk, self._peers.abouts()
         cell = founding.proposed_cell(admission, abouts) if node.disk in ("", disk) else None
         differs = (
@@ -413,6 +407,11 @@ class AgentHost:
             self.agent.submit(request, self._on_described)
             if moved:
                 self.agent.submit(SetNode(self.name, **moved), self._on_described)
+
+    def _edits(self, node: NodeDescriptor) -> dict[str, Any]:
+        """Return the fields of a node that follow the cluster file, where the map differs."""
+        now = self._registry.config.node(node.name)
+        return {k: getattr(now, k) for k in node.file_fields if getattr(now, k) != getattr(node, k)}
 
     def _absent_at_former_addresses(self, map: ClusterMap) -> list[Describe]:
         """Return requests that put the new addresses of absent nodes into the cluster map.
@@ -430,10 +429,7 @@ class AgentHost:
         if report is None or report.epoch > map.epoch:
             return requests  # an older map may have other disk ids
         for name in sorted(self._former.keys() - {self.name}):
-            node, now = map.nodes[name], self._registry.config.node(name)
-            edits = {
-                k: getattr(now, k) for k in node.file_fields if getattr(now, k) != getattr(node, k)
-            }
+            edits = self._edits(node := map.nodes[name])
             if edits and name not in self._overrides and not self._peers.connected(name):
                 requests.append(Describe(name, node.disk, node.knows, edits))
         return requests

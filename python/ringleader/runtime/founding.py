@@ -44,12 +44,9 @@ def first_replicas(draft: ClusterMap, name: str) -> dict[int, LocalReplica]:
 
 def first_map(admission: Admission, abouts: Abouts, admin_key: bytes) -> ClusterMap:
     """Return the map that a node proposes as the first, given the last HELLO of each peer."""
-    map, active, own = admission.draft, admission.level.active, admission.disks
+    active, own = admission.level.active, admission.disks
     ids = {name: id for name, id in own.seen.items() if id != disks.UNKNOWN} | {own.name: own.id}
-    nodes = [
-        replace(it, disk=ids.get(name, b"").hex(), knows=active) for name, it in map.nodes.items()
-    ]
-    map = replace(map, head=replace(map.head, level=active, admin_key=admin_key)).with_nodes(*nodes)
+    map = bootstrap.completed(admission.draft, ids, admin_key, active)
     cell = admission.written.cell
     met = {name: it for name, it in abouts.items() if it or admission.level.is_old}
     if cell and not map.reserved_groups and not cell_delay(admission, met):

@@ -107,7 +107,7 @@ class ReplicaRegistry:
         shards, cell = self.config.layout.shards, self.config.cell
         if 0 <= number < len(shards):
             return shards[number]
-        return cell if cell and number == cell.number else ShardLayout(number, range(0), (), {})
+        return cell if cell and number == cell.number else ShardLayout(number, range(0), ())
 
     def start(
         self,

@@ -33,7 +33,9 @@ FIRST, SECOND = b"1" * 32, b"2" * 32
 CONFIG = parse_config(
     {"name": "c", "shards": 1, "replicas": 1, "nodes": [{"name": "n1", "host": "127.0.0.1"}]}
 )
-BEFORE = replace(bootstrap.initial_map(CONFIG, {}, FIRST, admin_key.LEVEL), epoch=1).with_nodes(
+BEFORE = replace(
+    bootstrap.completed(bootstrap.initial_map(CONFIG), {}, FIRST, admin_key.LEVEL), epoch=1
+).with_nodes(
     cluster_map.NodeDescriptor("n2", disk="02"), cluster_map.NodeDescriptor("gone", disk="03")
 )
 AFTER = admin_key.after_removals(

@@ -41,7 +41,10 @@ def granted(map: cluster_map.ClusterMap, request: AdminRequest) -> cluster_map.C
     return finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
 
 
-MAP = granted(replace(bootstrap.initial_map(CONFIG, {}, b"key"), epoch=1), Add("n2", b"secret"))
+MAP = granted(
+    replace(bootstrap.completed(bootstrap.initial_map(CONFIG), {}, b"key"), epoch=1),
+    Add("n2", b"secret"),
+)
 
 
 def damaged(data: bytes) -> Iterator[bytes]:

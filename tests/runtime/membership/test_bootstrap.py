@@ -56,7 +56,10 @@ def file(count: int = 3, port: int = 7000, **more: Any) -> ClusterConfig:
 
 
 def founded(config: ClusterConfig, *then: AdminRequest) -> ClusterMap:
-    map = replace(bootstrap.initial_map(config, {"n1": bytes(range(16))}, b"key"), epoch=1)
+    map = replace(
+        bootstrap.completed(bootstrap.initial_map(config), {"n1": bytes(range(16))}, b"key"),
+        epoch=1,
+    )
     for request in then:
         map = finish(decide.decide(map, request, goal.Observations(0, {}, {}))).map
     return map

@@ -7,7 +7,7 @@ import pytest
 from ringleader.limits import CELL_GROUP
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.membership.map.bootstrap import initial_map
+from ringleader.runtime.membership.map.bootstrap import completed, initial_map
 from ringleader.runtime.membership.map.cluster_map import GroupDescriptor, ReplicaDescriptor
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.reconcile import reconcile
@@ -30,7 +30,9 @@ def test_the_order_of_leaders(leaders: list[str], order: tuple[str, ...]) -> Non
     )
     cell = GroupDescriptor(CELL_GROUP, tuple(map(ReplicaDescriptor, dcs)))
     observed = Observations(round_trips=config.round_trips)
-    found = finish(reconcile(initial_map(config, {}, bytes(32)).with_groups(cell), observed))
+    found = finish(
+        reconcile(completed(initial_map(config), {}, bytes(32)).with_groups(cell), observed)
+    )
     assert found.groups[CELL_GROUP].nodes == order
     assert not found.groups[CELL_GROUP].goal
     assert finish(reconcile(found, observed)) == found

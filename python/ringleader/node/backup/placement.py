@@ -11,7 +11,7 @@ from ringleader.errors import SettingError
 from ringleader.runtime.backup.policies import LockPolicy, Policies
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir.level import NEWEST
-from ringleader.runtime.membership.map.bootstrap import initial_map
+from ringleader.runtime.membership.map.bootstrap import completed, initial_map
 from ringleader.runtime.membership.map.cluster_map import (
     ClusterMap,
     Database,
@@ -34,7 +34,7 @@ def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
     Raises:
         SettingError: the nodes of the cluster file cannot meet a policy.
     """
-    map, observed = initial_map(config, {}, b"", NEWEST), goal.Observations()
+    map, observed = completed(initial_map(config), {}, b"", NEWEST), goal.Observations()
     locks = policies.locks if config.locks else None
     if locks == LockPolicy(follows=True) and isinstance(config.replicas, int):
         locks = None  # there are no datacenters to follow, so the cluster file places it

@@ -21,7 +21,6 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
-from types import MappingProxyType
 
 from ringleader import limits
 from ringleader.errors import PolicyError
@@ -40,7 +39,6 @@ class ShardLayout:
         number: 0 ... shards - 1; also the number of its consensus group.
         slots: its hash slots.
         replicas: the names of its nodes, preferred leaders first.
-        priorities: the priority of each node as leader; higher is better.
         generation: rises with each split.
         database: the Redis database that it holds. Only the shards of database 0 have slots.
         is_open: whether it takes commands, which a new database does not do at once.
@@ -50,11 +48,15 @@ class ShardLayout:
     number: int
     slots: range
     replicas: tuple[str, ...]
-    priorities: Mapping[str, int]
     generation: int = 0
     database: int = 0
     is_open: bool = True
     memory_bytes: int = 0
+
+    @property
+    def priorities(self) -> dict[str, int]:
+        """The priority of each node as leader; higher is better."""
+        return {name: len(self.replicas) - at for at, name in enumerate(self.replicas)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +98,7 @@ class Layout:
         held = _placed(live, shards, replicas)
         orders = _by_preference(live, held, leaders)
         made = tuple(
-            ShardLayout(
-                number,
-                range(first, last + 1),
-                tuple(order),
-                MappingProxyType({name: len(order) - at for at, name in enumerate(order)}),
-            )
+            ShardLayout(number, range(first, last + 1), tuple(order))
             for number, (order, (first, last)) in enumerate(
                 zip(orders, shard_ranges(shards), strict=True)
             )
@@ -128,7 +125,7 @@ class Layout:
 
     def of(self, node: str) -> tuple[ShardLayout, ...]:
         """Return the shards that have a replica on this node."""
-        return tuple(shard for shard in self.shards if node in shard.priorities)
+        return tuple(shard for shard in self.shards if node in shard.replicas)
 
     def sets(self) -> list[list[str]]:
         """Return the sorted names of each shard's nodes, from which the cluster id is derived."""

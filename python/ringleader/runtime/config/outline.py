@@ -33,12 +33,10 @@ class GroupOutline(msgspec.Struct, frozen=True):
 
     def spec(self, number: int) -> ShardLayout:
         """Return this placement as the `ShardLayout` of the group with this number."""
-        ranks = {name: len(self.replicas) - at for at, name in enumerate(self.replicas)}
         return ShardLayout(
             number,
             range(*self.slots),
             self.replicas,
-            ranks,
             self.generation,
             self.database,
             self.is_open,

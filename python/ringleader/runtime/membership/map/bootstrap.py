@@ -40,15 +40,8 @@ def initial_members(identity: Identity) -> tuple[str, ...]:
     return names if len(names) == 2 else names[: min(5, (len(names) - 1) | 1)]
 
 
-def initial_map(
-    config: ClusterConfig, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
-) -> ClusterMap:
-    """Return the map of the nodes and shards in a cluster file, without a lock service.
-
-    Args:
-        disks: the disk id of each node, as far as it is known.
-        level: the cluster's feature level.
-    """
+def initial_map(config: ClusterConfig) -> ClusterMap:
+    """Return the map of the nodes and shards in a cluster file, without a lock service."""
     identity = config.identity()
     groups = [
         GroupDescriptor(
@@ -62,15 +55,13 @@ def initial_map(
     nodes = [
         NodeDescriptor(
             node.name,
-            disk=disks.get(node.name, b"").hex(),
-            knows=level,
             file_fields=("name", *ADDRESS),
             **{key: getattr(node, key) for key in ADDRESS + PLACE},
         )
         for node in config.nodes
     ]
     replicas = config.replicas if isinstance(config.replicas, int) else dict(config.replicas)
-    head = MapHeader(config.name, identity.cluster_id, config.consensus, level, admin_key)
+    head = MapHeader(config.name, identity.cluster_id, config.consensus)
     return (
         ClusterMap(head, 0, Policy(replicas, config.leaders))
         .with_nodes(*nodes)
@@ -83,13 +74,21 @@ def draft(config: ClusterConfig, directory: Path) -> ClusterMap:
 
     Those come from a restore, or from the record that the lock service has begun.
     """
-    map = initial_map(config, {}, b"")
+    map = initial_map(config)
     if not (directory / identity_file.FILE_NAME).exists():
         return map
     if names := identity_file.read(directory).get(identity_file.CELL):
         in_file = config.cell.replicas if config.cell else ()
         map = with_cell(map, config, in_file if sorted(in_file) == names else tuple(names))
     return restored.read(directory).added_to(map)
+
+
+def completed(
+    map: ClusterMap, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
+) -> ClusterMap:
+    """Return a draft with the disk ids that are known, the admin key and the feature level."""
+    nodes = [replace(it, disk=disks.get(n, b"").hex(), knows=level) for n, it in map.nodes.items()]
+    return replace(map, head=replace(map.head, level=level, admin_key=admin_key)).with_nodes(*nodes)
 
 
 def with_cell(map: ClusterMap, config: ClusterConfig, names: tuple[str, ...]) -> ClusterMap:

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
-from types import MappingProxyType
 
 from ringleader.errors import IdentityError
 from ringleader.limits import SHARDS_MAX
@@ -35,6 +34,9 @@ from ringleader.runtime.membership.map.cluster_map import (
     total_replicas,
 )
 from ringleader.runtime.membership.map.relocation import overridden
+
+#: Few groups differ from one map to the next.
+_spec = lru_cache(maxsize=2 * SHARDS_MAX)(ShardLayout)
 
 
 def effective(
@@ -72,13 +74,6 @@ def layout_of(group: GroupDescriptor) -> ShardLayout:
     return replace(
         spec, database=it.number, is_open=it.is_open, memory_bytes=it.policy.memory_bytes
     )
-
-
-@lru_cache(maxsize=2 * SHARDS_MAX)  # few groups differ from one map to the next
-def _spec(number: int, slots: range, nodes: tuple[str, ...], generation: int) -> ShardLayout:
-    """Return a shard's layout, in which earlier nodes have a higher priority to lead."""
-    priorities = {name: len(nodes) - at for at, name in enumerate(nodes)}
-    return ShardLayout(number, slots, nodes, MappingProxyType(priorities), generation)
 
 
 def _node(node: NodeDescriptor, in_file: NodeConfig | None, is_local: bool) -> NodeConfig:

@@ -74,7 +74,7 @@ class Operator:
             locks=Locks() if self.has_locks else None,
             path="/cluster.toml",
         )
-        site.draft = bootstrap.initial_map(site.config, {}, b"", NEWEST)
+        site.draft = bootstrap.completed(bootstrap.initial_map(site.config), {}, b"", NEWEST)
         for node in nodes:
             computer = Computer(site, node.name, node.dc)
             if site.made_at < NEWEST:
