@@ -723,7 +723,7 @@ def test_a_file_is_replaced_whole(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         raise OSError(errno.ENOSPC, "No space left on device")
 
     monkeypatch.setattr("ringleader._internal.descriptors.sync", fails)
-    with pytest.raises(OSError, match="No space"):
+    with pytest.raises(OSError, match=f"No space left on device: .*{path.name}"):
         durable.replace(path, b"three")
     assert path.read_bytes() == b"two"
 

@@ -34,10 +34,14 @@ def replace(path: Path, data: bytes) -> None:
         OSError: the write failed. The file has either its old or its new content.
     """
     new = path.with_name(f"{path.name}.new")
-    with open(new, "wb", opener=private) as file:
-        file.write(data)
-        file.flush()
-        descriptors.sync(file.fileno())
+    try:
+        with open(new, "wb", opener=private) as file:
+            file.write(data)
+            file.flush()
+            descriptors.sync(file.fileno())
+    except OSError as error:
+        error.filename = error.filename or str(path)  # the error of a write names no file
+        raise
     os.replace(new, path)
     sync_names(path.parent)
 
