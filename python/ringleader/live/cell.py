@@ -247,7 +247,7 @@ class _Roster(_Client, Source):
             if not self._wake.is_set():
                 break
         oldest_first = sorted((czxid, label, data) for label, (czxid, data) in found.items())
-        self.tell([(label, data) for _, label, data in oldest_first])
+        self._tell([(label, data) for _, label, data in oldest_first])
 
     def _read(self, watch: _Watch) -> dict[bytes, tuple[int, bytes]]:
         listing = watch.run(watch.session.read(Op.GET_CHILDREN, self._path))

@@ -22,9 +22,12 @@ _Callback = TypeVar("_Callback", bound=Callable[[HashRing, HashRing], object])
 
 
 class Source(Worker):
-    """Reads the entries in each step, and gives them to `tell`."""
+    """Reads the entries in each step, and passes them on."""
 
-    tell: Callable[[Entries], None]
+    def follow(self, tell: Callable[[Entries], None]) -> None:
+        """Begin to give the entries to `tell`. The first ones are read in the caller's thread."""
+        self._tell = tell
+        self._start()
 
     @abstractmethod
     def is_current(self) -> bool: ...
@@ -69,8 +72,7 @@ class LiveRing(HashRing, _Locator):
         self._entries: Entries | None = None
         self._ignored: dict[str, str] = {}
         self._listeners: list[_Listener] = []
-        source.tell = self._take
-        source._start()
+        source.follow(self._take)
 
     @property
     def version(self) -> str:

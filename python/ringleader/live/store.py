@@ -76,7 +76,7 @@ class _Poller(Source):
                     "the key has vanished, so the last ring stays; write the members again, "
                     "or pass allow_empty=True if all of them may leave"
                 )
-            self.tell(sorted(found.items()))
+            self._tell(sorted(found.items()))
         except BaseException:
             self._current_until = 0.0
             raise

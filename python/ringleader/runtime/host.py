@@ -98,12 +98,12 @@ class Host:
         """Return the object through which the small files of a data directory are accessed."""
         return directory
 
-    def open_log(self, path: Path) -> directory.Directory:
+    def open_log(self, path: Path, observe: Callable[[int, float], None]) -> directory.Directory:
         """Lock and open the directory of the write-ahead log. Raise StorageError on failure.
 
         The result's `fileno()` becomes readable when `poll()` has finished writes to report.
         """
-        return directory.Directory(path)
+        return directory.Directory(path, observe=observe)
 
     def lock_log(self, path: Path) -> AbstractContextManager[None]:
         """Keep other processes from the log without opening it. Raise StorageError on failure."""

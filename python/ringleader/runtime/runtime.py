@@ -232,8 +232,7 @@ class Runtime:
             self.loop, turn.attempt, self.wake, host.budget_s, host.executor("snapshots")
         )
         recorded = identity.log_incarnation(directory)
-        self.disk = host.open_log(directory / "log")
-        self.disk.observe = self._on_sync
+        self.disk = host.open_log(directory / "log", self._on_sync)
         try:
             self.wal = Wal(
                 self.disk,

@@ -163,11 +163,12 @@ class Directory:
         path: the directory. It is created with its parents if it is missing.
         segment_bytes: size to which segments are preallocated; 0 turns that off.
         direct: bypass the page cache for the log, if possible.
+        observe: called by `poll()` for each sync of the log, with its bytes and seconds on disk.
 
     Attributes:
         failed: the error that stopped all writes, or None. A failed sync leaves the files in an
             unknown state. To continue, open a new `Directory` and recover the log.
-        observe: called by `poll()` for each sync of the log, with its bytes and seconds on disk.
+        observe: the argument, which may be replaced.
 
     Raises:
         StorageError: the directory cannot be created or written, or another process uses it.
@@ -179,10 +180,11 @@ class Directory:
         *,
         segment_bytes: int = WAL_FILE_BYTES,
         direct: bool = True,
+        observe: Callable[[int, float], None] | None = None,
     ) -> None:
         self.path = Path(path).absolute()  # the program may change its working directory
         self.failed: StorageError | None = None
-        self.observe: Callable[[int, float], None] | None = None
+        self.observe = observe
         self._segment_bytes = -(-segment_bytes // _BLOCK_BYTES) * _BLOCK_BYTES
         self._files: dict[str, _File] = {}
         #: Syncs in progress, by token.

@@ -58,7 +58,6 @@ class _Log:
 
     def __init__(self, host: SimHost, disk: SimDisk, path: Path) -> None:
         self.path = path
-        self.observe: Callable[[int, float], None] = lambda count, seconds: None
         self._host = host
         self._disk = disk
         self._finished: list[Callable[[], None]] = []
@@ -222,8 +221,8 @@ class SimHost(Host):
         """Return the machine's data directory."""
         return self.machine.directory
 
-    def open_log(self, path: Path) -> Any:
-        """Return the machine's disk."""
+    def open_log(self, path: Path, observe: Callable[[int, float], None]) -> Any:
+        """Return the machine's disk, which does not measure its syncs."""
         return _Log(self, self.machine.disk, path)
 
     def lock_log(self, path: Path) -> contextlib.nullcontext[None]:
