@@ -110,7 +110,7 @@ def default_of(key: str) -> Any:
 
 @contextlib.contextmanager
 def naming_variables(path: str, node: str) -> Iterator[None]:
-    """Rewrite the errors about the file `path`, so that each names a variable instead of a key."""
+    """Rewrite the errors of parsing the file `path`, so that each names a variable, not a key."""
 
     def reworded(line: str) -> str:
         key, _, text = line.removeprefix(f"{path}: ").partition(": ")
@@ -124,8 +124,6 @@ def naming_variables(path: str, node: str) -> Iterator[None]:
     try:
         yield
     except ClusterFileError as error:
-        if not str(error).startswith(f"{path}: "):
-            raise
         raise ClusterFileError("\n".join(map(reworded, str(error).splitlines()))) from None
 
 
