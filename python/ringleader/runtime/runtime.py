@@ -149,15 +149,12 @@ class Runtime:
         self.failed: str | None = None
         self.timing_warning: str | None = None
         self.disk_warning: str | None = None
-        self.sync_count = 0
-        self.sync_seconds = 0.0
         self.loop = asyncio.get_running_loop()
         self.turn = turn = Turn(self.loop, self.clock)
         self.wake, self.note_work = turn.wake, turn.timer.note_work
         self.level = admission.level
         incarnation = admission.refetch.incarnation
         self.metrics = Metrics(self.status, self.services.metrics)
-        self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.health = HealthServer(
             self.status,
             self.metrics.page,
@@ -355,7 +352,6 @@ class Runtime:
         for service in self.services.listeners:
             service.use_map(map)
         self.observer.use(config)
-        self.metrics.set_datacenters({node.name: node.dc for node in config.nodes})
         self.snapshot_sender.use(map)
         self.admin_server.use(map, config)
 
@@ -652,9 +648,7 @@ class Runtime:
     def _on_sync(self, count: int, seconds: float) -> None:
         """Count a sync of the disk and its duration, for the status and the metrics."""
         self.observer.space.note_sync()
-        self.sync_count += 1
-        self.sync_seconds += seconds
-        self.metrics.synced(seconds)
+        self.metrics.syncs.add(seconds)
 
     # --- status ---------------------------------------------------------------------------------
 
@@ -730,8 +724,8 @@ class Runtime:
             wal={
                 "batches": self.wal.batch_count,
                 "bytes": self.wal.written_bytes,
-                "syncs": self.sync_count,
-                "sync_seconds": self.sync_seconds,
+                "syncs": sum(self.metrics.syncs.counts),
+                "sync_seconds": self.metrics.syncs.seconds,
                 "segments": self.wal.segment_count,
             },
             refused=refused,

@@ -240,13 +240,14 @@ def samples(page: bytes) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]
 
 
 def test_what_is_counted_is_on_the_page() -> None:
-    metrics = Metrics(status)
-    metrics.set_datacenters({"eu-1": "eu", "us-1": "us", "us-2": "us", "ap-1": "ap"})
+    peers = status()["peers"] | {"us-2": {}}
+    peers = {name: peer | {"dc": name[:2]} for name, peer in peers.items()}
+    metrics = Metrics(lambda: status(peers=peers))
     metrics.commands("write", "ok", 37, 0.003)
     metrics.commands("write", "ok", 3, 0.003)
     metrics.commands("read", "error", 1)
     metrics.refused("wrong arity")
-    metrics.synced(0.0001)
+    metrics.syncs.add(0.0001)
     page = samples(metrics.page())
     for name, labels, value in (
         ("ringleader_commands_total", {"kind": "write", "outcome": "ok"}, 40),

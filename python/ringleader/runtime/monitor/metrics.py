@@ -143,16 +143,16 @@ class Metrics:
         self.registry = CollectorRegistry(auto_describe=False)
         self._status = status
         self._of_services = of_services
-        self._dc_of: dict[str, str] = {}
         self._latencies = {kind: Latencies() for kind in KINDS}
         # Prometheus misses the first increase of a counter that does not start at 0.
         self._outcomes = Counter({(kind, outcome): 0 for kind in KINDS for outcome in OUTCOMES})
         self._refused: Counter[str] = Counter()
         self.write_counts = self._latencies["write"].counts
-        self._syncs = Latencies()
+        #: How long each fsync of the write-ahead log took.
+        self.syncs = Latencies()
         self._page = b""
         self._page_at = -math.inf
-        self.registry.register(_Collector(self))
+        self.registry.register(self)
         ProcessCollector(registry=self.registry)
         PlatformCollector(registry=self.registry)
 
@@ -173,20 +173,12 @@ class Metrics:
             reason = "other"
         refused[reason] += count
 
-    def synced(self, seconds: float) -> None:
-        """Record how long one fsync of the write-ahead log took."""
-        self._syncs.add(seconds)
-
     # --- the page -------------------------------------------------------------------------------
 
     @property
     def command_count(self) -> int:
         """The number of commands that were counted, of all kinds and outcomes."""
         return self._outcomes.total()
-
-    def set_datacenters(self, datacenters: dict[str, str]) -> None:
-        """Set the datacenter of each node, by name, for the `dc` label of lag and peer metrics."""
-        self._dc_of = dict(datacenters)
 
     def page(self) -> bytes:
         """Return all metrics in Prometheus' text format. The result is reused for
@@ -197,23 +189,16 @@ class Metrics:
             self._page_at = now
         return self._page
 
-
-class _Collector:
-    """Converts a node's status and counters into Prometheus metrics whenever a page is built."""
-
-    def __init__(self, metrics: Metrics) -> None:
-        self._metrics = metrics
-
     def collect(self) -> Iterator[Metric]:
-        """Yield all metrics of the node, computed from one status."""
-        status = self._metrics._status()
+        """Yield all metrics of the node, computed from one status, whenever a page is built."""
+        status = self._status()
         yield from self._node(status)
         yield from self._health(status)
         yield from self._room(status)
         yield from self._commands(status)
         yield from self._shards(status)
         yield from self._databases(status)
-        yield from self._metrics._of_services(status)
+        yield from self._of_services(status)
         yield from self._peers(status)
         yield from self._clients(status)
         yield from self._wal(status)
@@ -295,8 +280,7 @@ class _Collector:
 
     def _commands(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the counts and latencies of client commands, and the counts of invalid input."""
-        metrics = self._metrics
-        outcomes = [(*labels, count) for labels, count in sorted(metrics._outcomes.items())]
+        outcomes = [(*labels, count) for labels, count in sorted(self._outcomes.items())]
         words = f"Commands of clients by kind ({', '.join(KINDS)}) and by outcome "
         words += f"({', '.join(OUTCOMES)})."
         yield counters("commands", words, ["kind", "outcome"], outcomes)
@@ -306,10 +290,10 @@ class _Collector:
             "batch to its replies.",
             labels=["kind"],
         )
-        for kind, each in metrics._latencies.items():
+        for kind, each in self._latencies.items():
             seconds.add_metric([kind], each.buckets(), each.seconds)
         yield seconds
-        reasons = metrics._refused + Counter(status.get("refused", {}))
+        reasons = self._refused + Counter(status.get("refused", {}))
         most = sorted(reasons.most_common(REASONS_MAX))
         yield counters("refused", "Refusals of input, and of or by peers.", ["reason"], most)
 
@@ -334,7 +318,7 @@ class _Collector:
         lags, worst = [], dict[str, int]()
         for shard in led:
             for node, behind in shard.get("lag", {}).items():
-                dc = self._metrics._dc_of.get(node, "")
+                dc = status.get("peers", {}).get(node, {}).get("dc", "")
                 lags.append((_label(shard), node, dc, behind))
                 worst[dc] = max(worst.get(dc, 0), behind)
         words = "Log entries that a replica lacks, according to the leader."
@@ -383,7 +367,7 @@ class _Collector:
         """Yield the state and the counters of the connection to each other node."""
         columns: dict[str, list[Row]] = {"connected": [], "rtt_ms": [], "relays": []}
         for name, peer in sorted(status.get("peers", {}).items()):
-            dc = self._metrics._dc_of.get(name, "")
+            dc = peer.get("dc", "")
             columns["connected"].append((name, dc, bool(peer.get("connected"))))
             columns["relays"].append((name, dc, len(peer.get("relays", ()))))
             if (rtt_ms := peer.get("rtt_ms")) is not None:
@@ -436,7 +420,7 @@ class _Collector:
         syncs = HistogramMetricFamily(
             "ringleader_wal_sync_duration_seconds", "Duration of each sync of the write-ahead log."
         )
-        syncs.add_metric([], self._metrics._syncs.buckets(), self._metrics._syncs.seconds)
+        syncs.add_metric([], self.syncs.buckets(), self.syncs.seconds)
         yield syncs
         yield gauge(
             "clock_ahead_seconds",
