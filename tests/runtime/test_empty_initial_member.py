@@ -94,7 +94,7 @@ def test_a_rejoin_goes_on_although_the_level_has_risen(tmp_path: Path) -> None:
     async def test() -> None:
         async with life(config, tmp_path) as node:
             (rejoin,) = node.agent_host._rejoins
-            rejoin.on_left(0)
+            rejoin.start_replica()
             assert 0 in node.registry.running
 
     asyncio.run(test())

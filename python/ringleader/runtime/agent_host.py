@@ -106,7 +106,7 @@ class AgentHost:
         #: hosts of a cluster that began with it have been checked.
         self._founded: bytes | None = None
         #: The lost replicas that return to their groups without a map, below feature level 4.
-        self._rejoins: list[rejoin.QuorumRejoin | rejoin.TwoReplicaRejoin] = []
+        self._rejoins: list[rejoin.Rejoin] = []
         #: The groups that have caught up since --refetch.
         self._fetched: set[int] = set()
         #: An epoch that a quorum has confirmed since --refetch; 0 if none, None while one is asked.

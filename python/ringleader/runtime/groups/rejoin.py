@@ -27,8 +27,10 @@ could answer from an old configuration.
 from __future__ import annotations
 
 import contextlib
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from ringleader.consensus.driver import Outcome
 from ringleader.consensus.membership import ConfChange
@@ -184,72 +186,86 @@ def begin(
     on_joined: Callable[[int], None],
     *,
     has_log: bool,
-) -> QuorumRejoin | TwoReplicaRejoin:
+) -> Rejoin:
     """Begin to bring this node's lost replica back into a group. Call `step` every `PERIOD_S`.
 
     Args:
         start: starts the replica of a group with these initial members.
         has_log: whether an earlier process has started the new replica already.
     """
-    number, others = group.number, [name for name in group.replicas if name != peers.name]
-    members = group.replicas if len(others) == 1 else ()
-    replica, empty = start(number, members) if has_log else None, lambda n: start(n, members)
-    if members:
-        (other,) = others
-        return TwoReplicaRejoin(
-            number, replica, other, peers.call, peers.has_data, empty, on_joined
-        )
-    action = JOIN if has_log else LEAVE
-    return QuorumRejoin(number, action, others, peers.call, peers.connected, empty, on_joined)
+    others = [name for name in group.replicas if name != peers.name]
+    kind, members = (TwoReplicaRejoin, group.replicas) if len(others) == 1 else (QuorumRejoin, ())
+    rejoin = kind(group.number, others, peers, partial(start, group.number, members), on_joined)
+    if has_log:
+        rejoin.start_replica()
+    return rejoin
 
 
-class QuorumRejoin:
-    """Brings a replica that lost its log back into a group with two or more other replicas.
-
-    It asks the leader to remove the replica, and then to add it as a learner and promote it.
+class Rejoin(ABC):
+    """Brings a replica that lost its log back into its group, with one request at a time.
 
     Args:
         number: the shard's number.
-        action: the first request: LEAVE, or JOIN if the replica was started already.
         others: the nodes of the shard's other replicas.
-        call: sends a request to a node.
-        connected: returns whether a node can be reached.
-        on_left: is called when the removal is committed. It must start the replica as a member of
-            no group.
-        on_joined: is called when the replica is a voter again.
+        start: starts the local replica.
+        on_joined: is called when the replica has caught up, and is a voter again.
     """
 
     def __init__(
         self,
         number: int,
-        action: bytes,
-        others: Iterable[str],
-        call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
-        connected: Callable[[str], bool],
-        on_left: Callable[[int], object],
+        others: Sequence[str],
+        peers: Peers,
+        start: Callable[[], Replica],
         on_joined: Callable[[int], None],
     ) -> None:
-        self.number = number
-        self.action = action
-        self.others = list(others)
-        self.call = call
-        self.connected = connected
-        self.on_left = on_left
-        self.on_joined = on_joined
-        self.is_done = False
+        self._number = number
+        self._others = others
+        self._peers = peers
+        self._start = start
+        self._on_joined = on_joined
+        self._replica: Replica | None = None
+        self._is_done = False
         self._is_asking = False
-        self._target_index = 0
+
+    def start_replica(self) -> None:
+        """Start the local replica that takes the place of the lost one."""
+        self._replica = self._start()
 
     def step(self) -> None:
-        """Ask the presumed leader to remove or re-add this replica, unless a request is pending."""
-        if self.is_done or self._is_asking or not self.others:
-            return
-        target = self.others[self._target_index % len(self.others)]
-        if not self.connected(target):
-            self._target_index += 1
-            return
+        """Send the next request, unless one is pending or the rejoin has ended."""
+        if self._others and not (self._is_done or self._is_asking):
+            self._advance()
+
+    @abstractmethod
+    def _advance(self) -> None:
+        """Send the next request, if its receiver can be reached."""
+
+    def _ask(self, name: str, action: bytes, answered: Callable[[PeerResponse], None]) -> None:
         self._is_asking = True
-        self.call(target, PeerRequest(0, self.number, "write", [self.action], 2000), self._answered)
+        self._peers.call(name, PeerRequest(0, self._number, "write", [action], 2000), answered)
+
+    def _end(self) -> None:
+        self._is_done = True
+        self._on_joined(self._number)
+
+
+class QuorumRejoin(Rejoin):
+    """Brings a replica that lost its log back into a group with two or more other replicas.
+
+    It asks the leader to remove the replica, and then to add it as a learner and promote it. When
+    the removal is committed, the replica starts as a member of no group.
+    """
+
+    _target_index = 0
+
+    def _advance(self) -> None:
+        """Ask the presumed leader to remove this replica, or to add it again once it runs."""
+        target = self._others[self._target_index % len(self._others)]
+        if self._peers.connected(target):
+            self._ask(target, LEAVE if self._replica is None else JOIN, self._answered)
+        else:
+            self._target_index += 1
 
     def _answered(self, response: PeerResponse) -> None:
         """Handle the response to a request to remove this replica from its group, or add it back.
@@ -259,81 +275,49 @@ class QuorumRejoin:
         """
         self._is_asking = False
         if response.status != "done":
-            if response.leader in self.others:
-                self._target_index = self.others.index(response.leader)
+            if response.leader in self._others:
+                self._target_index = self._others.index(response.leader)
             else:
                 self._target_index += 1
         elif response.reply == pack(DONE):
-            if self.action == LEAVE:
-                self.action = JOIN
-                self.on_left(self.number)
+            if self._replica is None:
+                self.start_replica()
             else:
-                self.is_done = True
-                self.on_joined(self.number)
+                self._end()
 
 
-class TwoReplicaRejoin:
+class TwoReplicaRejoin(Rejoin):
     """Brings a replica that lost its log back into a group with only one other replica.
 
     In a group of two, every quorum includes both replicas, so the surviving one has every
     acknowledged entry. The local replica therefore starts as a voter with an empty log, as soon as
     the survivor knows no leader.
-
-    Args:
-        number: the shard's number.
-        replica: the local replica, if it was started already.
-        other: the node with the other replica.
-        call: sends a request to a node.
-        is_whole: returns whether a node is connected and has its data.
-        begin: starts the local replica as a voter.
-        on_joined: is called when the local replica has caught up.
     """
 
-    def __init__(
-        self,
-        number: int,
-        replica: Replica | None,
-        other: str,
-        call: Callable[[str, PeerRequest, Callable[[PeerResponse], None]], Any],
-        is_whole: Callable[[str], bool],
-        begin: Callable[[int], Replica],
-        on_joined: Callable[[int], None],
-    ) -> None:
-        self.number = number
-        self.replica = replica
-        self.other = other
-        self.call = call
-        self.is_whole = is_whole
-        self.begin = begin
-        self.on_joined = on_joined
-        self.is_done = False
-        self._is_asking = False
-
-    def step(self) -> None:
+    def _advance(self) -> None:
         """Advance the rejoin of a replica that lost its log, in a group with one other replica.
 
         Before the local replica runs, this asks the other node whether it knows a leader.
         Afterwards it tries a linearizable read, which shows whether the replica has caught up.
         """
-        if self.is_done or self._is_asking or not self.is_whole(self.other):
+        (other,) = self._others
+        if not self._peers.has_data(other):
             return
-        self._is_asking = True
-        if self.replica is None:
-            request = PeerRequest(0, self.number, "write", [LEAVE], 2000)
-            self.call(self.other, request, self._answered)
+        if self._replica is None:
+            self._ask(other, LEAVE, self._answered)
         else:
-            self.replica.driver.read(self._read)
+            self._is_asking = True
+            self._replica.driver.read(self._read)
 
     def _answered(self, response: PeerResponse) -> None:
         """Start the empty local replica, if the other node answers that it knows no leader."""
         self._is_asking = False
         # A node that still leads assumes that this node has its old log, until it steps down.
-        if self.replica is None and response.status == "refused" and not response.leader:
-            self.replica = self.begin(self.number)
+        if self._replica is None and response.status == "refused" and not response.leader:
+            self.start_replica()
 
     def _read(self, outcome: Outcome) -> None:
         """End the rejoin if a linearizable read succeeded, as the replica has then caught up."""
         self._is_asking = False
-        if outcome.kind == "applied" and not self.is_done:
-            self.is_done = True
-            self.on_joined(self.number)
+        if outcome.kind == "applied" and not self._is_done:
+            self._end()
