@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterable
 from copy import deepcopy
 from typing import Any, Literal, TypeAlias
+from uuid import UUID
 
 import numpy as np
 from numpy.typing import NDArray
@@ -104,7 +105,8 @@ class Owners:
             return KeyTypeError(f"{self.subject} has nulls; {advice}")
         if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
             return wrong_type(self.subject, keys.dtype, has_floats=True)
-        advice = '; pass uuids="text" or uuids="bytes"' if " is UUID," in str(error) else ""
+        has_uuids = self.uuids is None and any(isinstance(key, UUID) for key in keys)
+        advice = '; pass uuids="text" or uuids="bytes"' if has_uuids else ""
         return KeyTypeError(f"{self.subject}: {error}{advice}")
 
 
