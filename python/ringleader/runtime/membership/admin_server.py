@@ -259,14 +259,7 @@ class AdminServer:
         """
         asked, map = decoded(request, InvitationRequest), self._map
         invitation = map.invitations.get(asked.name)
-
-        def done(reply: AdminReply) -> None:
-            if reply.outcome == "refused":
-                self._deny(call, reply.reason)
-            else:  # the next request finds the invitation in this node's map
-                why = reply.reason or "the contacted node lacks the newest map"
-                call.reply(encode(JoinDenied(why, is_transient=True)))
-
+        done = partial(self._turn_away, call)  # the next request finds the invitation in the map
         if why := self._invitation_refusal(call, asked):
             self._deny(call, why)
         elif invitation and hmac.compare_digest(invitation.secret, asked.key):
@@ -327,17 +320,8 @@ class AdminServer:
         """Have a joining node added to the cluster map, and send that node the result."""
 
         def done(reply: AdminReply) -> None:
-            if reply.outcome == "refused":
-                self._deny(call, reply.reason)
-            elif reply.outcome == "later" or self._map.epoch < reply.epoch:
-                call.reply(
-                    encode(
-                        JoinDenied(
-                            reply.reason or "the contacted node lacks the newest map",
-                            is_transient=True,
-                        )
-                    )
-                )
+            if reply.outcome in ("refused", "later") or self._map.epoch < reply.epoch:
+                self._turn_away(call, reply)
             else:
                 call.reply(encode(JoinAccepted(cluster_map.encode(self._map), self._settings())))
 
@@ -347,6 +331,14 @@ class AdminServer:
         self._agent.submit(
             Join(name, call.key, disk, received.host, knows=received.knows, **ports), done
         )
+
+    def _turn_away(self, call: RpcCall, reply: AdminReply) -> None:
+        """Pass the coordinator's refusal on to a joining machine, or else have it ask again."""
+        if reply.outcome == "refused":
+            self._deny(call, reply.reason)
+        else:
+            why = reply.reason or "the contacted node lacks the newest map"
+            call.reply(encode(JoinDenied(why, is_transient=True)))
 
     def _deny(self, call: RpcCall, why: str) -> None:
         """Log why a machine's request to join the cluster is refused, and tell that machine."""
