@@ -31,7 +31,7 @@ from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
 from ringleader.runtime.config.parse import load_config
-from ringleader.runtime.monitor.collect import collect_status, is_serving, merge_statuses
+from ringleader.runtime.monitor.collect import collect_status, merge_statuses
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="processes are run as on POSIX")
 
@@ -62,7 +62,7 @@ def cluster(
     with local.LocalCluster(config, directory) as running:
         running.start()
         for _ in range(200):
-            if is_serving(asyncio.run(collect_status(config))):
+            if asyncio.run(collect_status(config))["serving"]:
                 break
             time.sleep(0.05)
         else:
@@ -355,7 +355,7 @@ def test_nodes_are_restarted_and_the_stubborn_killed(
     running.start_node("us-1")
     config = running.config
     for _ in range(200):
-        if is_serving(asyncio.run(collect_status(config))):
+        if asyncio.run(collect_status(config))["serving"]:
             break
         time.sleep(0.05)
     assert running.stop(5.0) == ["us-1"]
@@ -488,10 +488,10 @@ def test_a_node_whose_disk_hangs_is_not_well(tmp_path: Path) -> None:
         "shards": [{"id": 0, "role": "leader", "leader": "us-1"}],
     }
     answers: Any = dict.fromkeys(("eu-1", "us-1", "ap-1"), well)
-    assert is_serving(merge_statuses(config, answers))
+    assert merge_statuses(config, answers)["serving"]
     answers["eu-1"] = well | {"disk_warning": "the disk has not answered for 7 s: log"}
     seen = merge_statuses(config, answers)
-    assert not is_serving(seen)
+    assert not seen["serving"]
     assert [state_of(node) for node in seen["nodes"]].count("disk hangs") == 1
     assert "the disk has not answered for 7 s: log" in [node["trouble"] for node in seen["nodes"]]
 
@@ -521,7 +521,7 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
 
     answers = {"eu-1": says("eu-1", 1), "us-1": says("us-1"), "ap-1": says("us-1")}
     seen = merge_statuses(config, answers)
-    assert is_serving(seen)
+    assert seen["serving"]
     assert locks_lines(seen["locks"]) == (
         "lock service at 127.0.0.1:7300,127.0.0.1:7301,127.0.0.1:7302: "
         "leader us-1, znodes 1,200, sessions 3"
@@ -533,7 +533,7 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
         ("refused", "no answer"),
     ):
         seen = merge_statuses(config, answers | {"eu-1": answer})
-        assert not is_serving(seen)
+        assert not seen["serving"]
         assert locks_lines(seen["locks"]).endswith(f"eu-1: {words}")
 
 

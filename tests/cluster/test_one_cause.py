@@ -45,9 +45,7 @@ def views(cluster: Cluster) -> list[list[str]]:
 
     return [
         json.loads(get(cluster, "eu-1", "/console/now")).get("problems"),
-        collect.problems(
-            asyncio.run(collect.collect_status(load_config(cluster.config), get=fetch))
-        ),
+        asyncio.run(collect.collect_status(load_config(cluster.config), get=fetch))["problems"],
         cluster.admin("eu-1", "status", codes=(0, 1)).get("problems"),
     ]
 

@@ -50,7 +50,7 @@ def answers(down: str = "", **more: Any) -> dict[str, Any]:
 
 def test_a_database_is_listed_apart_from_the_shards() -> None:
     seen = collect.merge_statuses(outline.decode(outline.encode(CONFIG)).apply_to(FILE), answers())
-    assert (collect.problems(seen), len(seen["shards"]), CONFIG.shards) == ([], 1, 1)
+    assert (seen["problems"], len(seen["shards"]), CONFIG.shards) == ([], 1, 1)
     assert [(it["shards"], it["leads"]) for it in seen["nodes"][:3]] == [(0, 1), (0, 0), (1, 0)]
     (found,) = seen["databases"]
     assert [found[key] for key in ("number", "state", "leader", "keys")] == [7, "ready", "a", 2]
@@ -66,9 +66,9 @@ def test_a_database_without_a_majority_is_named() -> None:
     given = answers("ab", leader=None)
     seen = collect.merge_statuses(CONFIG, given)
     assert seen["group_problems"] == ["database 7 has no majority without a, b"]
-    (problem,) = collect.problems(seen)
+    (problem,) = seen["problems"]
     assert problem.endswith("no majority answers for database 7")
-    assert not collect.is_serving(seen)
+    assert not seen["serving"]
     assert "database 7" in probe(given["c"], Severity.UNHEALTHY)[0]
     shown = finish(overview.summary(CONFIG, given, {}, None))
     assert shown["problems"] == [problem]
@@ -77,12 +77,12 @@ def test_a_database_without_a_majority_is_named() -> None:
 def test_a_full_database_is_a_problem_of_its_leader_that_allows_restarts() -> None:
     given = answers(size=1000)
     seen = collect.merge_statuses(CONFIG, given)
-    (problem,) = collect.problems(seen)
+    (problem,) = seen["problems"]
     assert problem.startswith("a: database 7 ")
-    assert collect.is_serving(seen)
+    assert seen["serving"]
     assert not probe(given["a"], Severity.UNHEALTHY)
     assert probe(given["a"], Severity.CAPACITY)
-    assert not collect.problems(collect.merge_statuses(CONFIG, answers(size=999)))
+    assert not collect.merge_statuses(CONFIG, answers(size=999))["problems"]
 
 
 def test_a_node_that_a_database_needs_is_not_safe_to_stop() -> None:

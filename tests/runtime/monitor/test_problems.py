@@ -12,7 +12,7 @@ from rich.console import Console
 from ringleader.cli.cluster.status import next_steps, show, state_of
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.causes import Down
-from ringleader.runtime.monitor.collect import is_serving, merge_statuses, problems
+from ringleader.runtime.monitor.collect import merge_statuses
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.metrics import Metrics
 
@@ -52,7 +52,7 @@ def first_line(seen: dict[str, Any]) -> str:
 )
 def test_a_problem_comes_first_and_fails_the_check(changes: dict[str, Any], words: str) -> None:
     seen = seen_with(**changes)
-    assert not is_serving(seen)
+    assert not seen["serving"]
     assert first_line(seen).startswith(f"b: {words}")
     assert [state_of(node) == "ready" for node in seen["nodes"]] == [True, False, True]
 
@@ -96,20 +96,20 @@ def test_nodes_that_are_down_share_their_next_step() -> None:
 )
 def test_a_warning_passes_the_check(changes: dict[str, Any], words: str) -> None:
     seen = seen_with(**changes)
-    assert is_serving(seen)
+    assert seen["serving"]
     assert first_line(seen) == f"b: warning: {words}"
 
 
 def test_a_failed_disk_is_one_problem() -> None:
     shards = [{"id": number, "failed": "no space"} for number in range(2)]
-    (problem,) = problems(seen_with(failed="no space", shards=shards, disk_short=True))
+    (problem,) = seen_with(failed="no space", shards=shards, disk_short=True)["problems"]
     assert problem.startswith("b: failed: no space; the disk is nearly full")
 
 
 def test_others_are_not_blamed_for_a_dead_node() -> None:
     left = status(peers={"a": {"connected": False}}, shards=[{"id": 0}, {"id": 1}])
     seen = merge_statuses(CONFIG, {"a": Down("refused"), "b": left, "c": left})
-    assert problems(seen) == ["a is down: refused; there is no leader for shard 0, 1"]
+    assert seen["problems"] == ["a is down: refused; there is no leader for shard 0, 1"]
 
 
 @pytest.mark.parametrize(

@@ -157,14 +157,14 @@ def probes(of) -> list[bool]:
 def test_refused_writes_fail_the_check_but_not_the_probe_of_a_balancer() -> None:
     full = status("b", ReplicaStates(), memory_full=True, memory_bytes_max=1)
     seen = collect.merge_statuses(CONFIG, answers(b=full))
-    assert "-OOM" in collect.problems(seen)[0]
-    assert collect.is_serving(seen)
+    assert "-OOM" in seen["problems"][0]
+    assert seen["serving"]
     assert probes(full) == [True, True, False]
     # The disks of other nodes are full.
     refusing = status("b", ReplicaStates(), no_room=[0], memory_full=False, refuses_writes=True)
     assert (
         "no majority has disk space"
-        in collect.problems(collect.merge_statuses(CONFIG, answers(b=refusing)))[0]
+        in collect.merge_statuses(CONFIG, answers(b=refusing))["problems"][0]
     )
     assert probes(refusing) == [True, True, True]
 
@@ -188,11 +188,11 @@ def test_the_status_tells_of_the_map() -> None:
     config = dataclasses.replace(CONFIG, epoch=1)
     unled = ReplicaStates({SHARDS_MAX: Fault(state.LEADERLESS)})
     seen = collect.merge_statuses(config, answers(b=status("b", unled)))
-    assert collect.problems(seen) == ["no leader for the map"]
+    assert seen["problems"] == ["no leader for the map"]
     # An older release does not say whether it leads the map.
-    assert not collect.problems(
-        collect.merge_statuses(config, answers(b=status("b", unled), c=status("c")))
-    )
+    assert not collect.merge_statuses(config, answers(b=status("b", unled), c=status("c")))[
+        "problems"
+    ]
 
 
 def test_the_status_has_the_client_port_that_a_node_reports() -> None:
@@ -204,13 +204,13 @@ def test_the_status_has_the_client_port_that_a_node_reports() -> None:
 
 def test_an_older_release_is_judged_by_what_it_reports() -> None:
     older = {name: status(name) for name in "abc"}
-    assert collect.problems(collect.merge_statuses(CONFIG, older)) == []
+    assert collect.merge_statuses(CONFIG, older)["problems"] == []
     for changes, words in (
         ({"b": status("b", shard={"failed": ""})}, "b: shard 0 failed"),
         ({"a": status("a", shard={"lag": {"b": 5000}})}, "b: it lags behind the leader of shard 0"),
         ({"b": status("b", refuses_writes=True)}, "b: writes that add data are refused with -OOM"),
     ):
-        (found,) = collect.problems(collect.merge_statuses(CONFIG, older | changes))
+        (found,) = collect.merge_statuses(CONFIG, older | changes)["problems"]
         assert found.startswith(words)
 
 

@@ -39,7 +39,7 @@ from ringleader.errors import LocalClusterError
 from ringleader.hashing import redis_slot
 from ringleader.node import local
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.monitor.collect import collect_status, is_serving
+from ringleader.runtime.monitor.collect import collect_status
 
 DCS = ("eu", "us", "ap")
 HOME = "eu"  #: the leaders' datacenter, which is killed
@@ -210,7 +210,7 @@ def _is_led_from_home(config: ClusterConfig) -> bool:
     """Return whether all nodes serve, and the leader of every shard is in the `HOME` datacenter."""
     seen = asyncio.run(collect_status(config))
     dc_of = {node["name"]: node["dc"] for node in seen["nodes"]}
-    return is_serving(seen) and all(dc_of.get(shard["leader"]) == HOME for shard in seen["shards"])
+    return seen["serving"] and all(dc_of.get(shard["leader"]) == HOME for shard in seen["shards"])
 
 
 # --- the steps ----------------------------------------------------------------------------------

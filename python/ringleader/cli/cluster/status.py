@@ -78,7 +78,7 @@ def status(
 
     from ringleader.cli.cluster.finding import cluster_of, is_waiting_for_cluster, page_fetcher
     from ringleader.node import local
-    from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
+    from ringleader.runtime.monitor.collect import collect_status
 
     directory, file = find_cluster(directory, file)
     end_s = time.monotonic() + (wait_s or 0)
@@ -90,7 +90,7 @@ def status(
     with working("waiting for the cluster", seconds=wait_s or seconds, at_most=True):
         while True:
             seen = asyncio.run(collect_status(config, pids=pids, seconds=seconds, get=get))
-            is_well = not problems(seen) if check else is_serving(seen)
+            is_well = not seen["problems"] if check else seen["serving"]
             if is_well or time.monotonic() >= end_s:
                 break
             time.sleep(ASK_AGAIN_S)
@@ -111,10 +111,9 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
     import msgspec
 
     from ringleader.cli.cluster.database_screens import databases_table
-    from ringleader.runtime.monitor.collect import problems
     from ringleader.runtime.monitor.databases import DatabaseStatus
 
-    lines = [(message, "red") for message in problems(seen)]
+    lines = [(message, "red") for message in seen["problems"]]
     lines += [(step, "yellow") for step in next_steps(seen)]
     if any("refetch=" in message for message, _ in lines):
         # A member's status names the argument of `replicate`, however the member was started.

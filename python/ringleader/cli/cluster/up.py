@@ -201,7 +201,7 @@ class _signals_interrupt(contextlib.ContextDecorator):
 async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json: bool) -> int:
     """Wait until the cluster is ready, then show its status until interrupted."""
     from ringleader.cli.cluster.finding import current_config
-    from ringleader.runtime.monitor.collect import collect_status, is_serving, problems
+    from ringleader.runtime.monitor.collect import collect_status
 
     config = current_config(cluster.config)
     begun = time.monotonic()
@@ -213,17 +213,17 @@ async def _run(out: Console, cluster: LocalCluster, start: StartAttempt, as_json
     with working("starting the nodes"):
         while not (ended := cluster.ended()):
             seen = await collect_status(config, pids=cluster.pids())
-            if is_serving(seen) or time.monotonic() - begun > START_SECONDS:
+            if seen["serving"] or time.monotonic() - begun > START_SECONDS:
                 break
             await asyncio.sleep(0.1)
     for name in ended:
         _show_end(out, cluster, name, ended[name], is_log_kept=start.is_kept)
     if ended:
         return 1
-    start.is_kept |= is_serving(seen)
+    start.is_kept |= seen["serving"]
     if as_json:
         print_json(seen)
-    if reasons := problems(seen):
+    if reasons := seen["problems"]:
         out.print(f"Not all nodes are ready after {START_SECONDS:.0f} s:", style="bold red")
         for message in reasons[:LINES_MAX]:
             out.print(f"    {message}", soft_wrap=True)
@@ -263,10 +263,10 @@ async def _watch(
 
     from ringleader.cli.cluster.finding import current_config
     from ringleader.cli.cluster.read_probes import ReadProbes
-    from ringleader.runtime.monitor.collect import collect_status, is_serving
+    from ringleader.runtime.monitor.collect import collect_status
 
     reported: set[str] = set()
-    was_ready = is_serving(seen)
+    was_ready = seen["serving"]
     async with contextlib.AsyncExitStack() as stack:
         probes = ReadProbes(current_config(cluster.config))
         stack.push_async_callback(probes.close)
@@ -289,7 +289,7 @@ async def _watch(
                 continue
             probes.config = current_config(cluster.config)  # nodes come and go
             seen = await collect_status(probes.config, pids=cluster.pids(), seconds=REFRESH_SECONDS)
-            if not was_ready and is_serving(seen):
+            if not was_ready and seen["serving"]:
                 was_ready = start.is_kept = True
                 out.print("The problems have ended: all nodes serve now.")
             if live is not None:

@@ -95,9 +95,8 @@ def next_to_restart(seen: dict[str, Any], newest: int) -> str | None:
 
     The result is None if all nodes are upgraded, or while some group lacks a leader or a voter.
     """
-    from ringleader.runtime.monitor.collect import is_serving
 
-    if not is_serving(seen):
+    if not seen["serving"]:
         return None
     older = [(node["leads"], node["name"]) for node in seen["nodes"] if node["knows"] < newest]
     return min(older)[1] if older else None

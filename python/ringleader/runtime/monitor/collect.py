@@ -441,13 +441,3 @@ def _locks(
         **{key: numbers.get(key) for key in ("term", "zxid", "znodes", "bytes", "sessions")},
         "troubles": troubles,
     }
-
-
-def problems(status: Mapping[str, Any]) -> list[str]:
-    """Return a message for each cause of problems in a status that `collect_status` returned."""
-    return list(status["problems"])
-
-
-def is_serving(status: Mapping[str, Any]) -> bool:
-    """Return whether a cluster's status has no problem except writes refused for lack of room."""
-    return bool(status["serving"])
