@@ -63,7 +63,6 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.replica_ids import node_of
-from ringleader.runtime.groups import transferee
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.chain import Chain
@@ -872,8 +871,20 @@ class Replica:
         return behind if best_behind <= best_other else None
 
     def best_transferee(self, names: Iterable[str]) -> str | None:
-        """Return which of these nodes should take over the leadership, or None if none can."""
-        return transferee.best(self.core, names)
+        """Return which of these nodes should take over the leadership, or None if none can.
+
+        It is the first voter that has all committed entries, or else the one with the longest log.
+        Replicas that do not answer are left out, because their disk hangs or was lost.
+        """
+        is_voter = self.core.membership.is_voter
+        peers = {node_of(id): each for id, each in self.core.progress.items() if is_voter(id)}
+        matches: dict[str, int] = {
+            name: peers[name].held() for name in names if name in peers and peers[name].active
+        }
+        for name, index in matches.items():
+            if index >= self.core.commit:
+                return name
+        return max(matches, key=matches.__getitem__, default=None)
 
     def transfer(self, target: str) -> None:
         """Transfer leadership to the replica on the node `target`.
