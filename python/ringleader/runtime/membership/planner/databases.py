@@ -46,7 +46,7 @@ def with_new_database(
     group = GroupDescriptor(len(map.shards), (), database=Database(number, policy))
     draft = map.with_groups(group)
     validate.check_group_policy(draft, group.number)
-    names = _first_nodes(draft, group.number, observed)
+    names = placement(draft, group.number, observed)
     if not observed.has_majority(names):
         down = sorted(observed.down.keys() & names)
         raise validate.AdminRequestRefused(
@@ -59,14 +59,8 @@ def with_new_database(
 def placement(map: ClusterMap, number: int, observed: Observations) -> tuple[str, ...]:
     """Choose the nodes on which the group of an empty database begins, preferred leaders first.
 
-    Return () if its policy cannot be met with a majority of nodes that are up.
+    Return () if there are too few.
     """
-    names = _first_nodes(map, number, observed)
-    return names if observed.has_majority(names) else ()
-
-
-def _first_nodes(map: ClusterMap, number: int, observed: Observations) -> tuple[str, ...]:
-    """Choose nodes for a database without data, or return () if there are too few."""
     empty = map.with_groups(replace(map.groups[number], replicas=(), goal=(), move=None))
     roomy = dataclasses.replace(observed, capacity=Capacity())  # no data needs no room
     return finish(goal.database_goals(empty, {}, roomy, only=[number]))[number]
