@@ -63,7 +63,7 @@ def serving(server: HealthServer, use: Callable[[int], Awaitable[None]]) -> None
     async def run() -> None:
         await server.start("127.0.0.1", 0)
         try:
-            await use(server.port)
+            await use(server._server.sockets[0].getsockname()[1])
         finally:
             await server.stop()
 

@@ -99,13 +99,6 @@ class HealthServer:
         """
         self._server = await self._host.listen(lambda: _Connection(self), host, port)
 
-    @property
-    def port(self) -> int:
-        """The TCP port on which the started server listens."""
-        assert self._server is not None
-        number: int = self._server.sockets[0].getsockname()[1]
-        return number
-
     async def stop(self) -> None:
         """Stop listening, and close all open connections."""
         if self._server is not None:
@@ -158,17 +151,18 @@ def _failure(error: Exception) -> HttpResponse:
 class _Connection(asyncio.Protocol):
     """One HTTP connection, which is closed after one request and its response."""
 
+    _transport: asyncio.Transport
+
     def __init__(self, server: HealthServer) -> None:
         self._server = server
         self._reader = RequestReader()
-        self._transport: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._answered = False
         self._task: asyncio.Task[None] | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection and start its timeout. At the limit, close the oldest one."""
-        self._transport = transport = cast(asyncio.Transport, transport)
+        self._transport = cast(asyncio.Transport, transport)
         if len(self._server._open) >= HTTP_CONNECTIONS_MAX:
             next(iter(self._server._open)).abort()  # the oldest: idle ones must not block others
         self._server._open[self] = None
@@ -189,8 +183,7 @@ class _Connection(asyncio.Protocol):
     def abort(self) -> None:
         """Close the connection at once, and discard unsent data."""
         self._server._open.pop(self, None)
-        if self._transport is not None:
-            self._transport.abort()
+        self._transport.abort()
 
     def data_received(self, data: bytes) -> None:
         """Buffer the request, and respond once its headers are complete or too long."""
@@ -206,7 +199,6 @@ class _Connection(asyncio.Protocol):
             return
         if request is None:
             return
-        assert self._transport is not None
         method, about = request.method, self._transport.get_extra_info
         request = request._replace(peer=about("peername"), local=about("sockname"))
         routes = self._server._routes if method in {"GET", "HEAD"} else ()
@@ -221,7 +213,6 @@ class _Connection(asyncio.Protocol):
 
     def _redirect_redis_client(self) -> None:
         """Tell a Redis client in its own protocol which port to use, and close the connection."""
-        assert self._transport is not None
         self._answered = True
         port = self._server._looked_up().get("port")
         self._transport.write(
@@ -236,12 +227,11 @@ class _Connection(asyncio.Protocol):
             answer = await make()
         except Exception as error:
             answer = _failure(error)
-        if self._transport is not None and not self._transport.is_closing():
+        if not self._transport.is_closing():
             self._send(method, *answer)
 
     def _send(self, method: str, status: HTTPStatus, kind: str, body: bytes) -> None:
         """Write a response, and close the connection."""
-        assert self._transport is not None
         self._answered = True
         headers = {"Content-Type": kind, "Content-Length": len(body), **_HEADERS}
         headers["Date"] = formatdate(usegmt=True)
