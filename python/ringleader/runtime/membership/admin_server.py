@@ -88,14 +88,6 @@ class _MapExchange(Struct):
     disk: str = ""
 
 
-def _changes_users(request: bytes) -> bool:
-    """Return whether an encoded admin request is a valid change of users."""
-    try:
-        return isinstance(decoded(request, AdminEnvelope).request, SetUser | DeleteUsers)
-    except FormatError:
-        return False
-
-
 class AdminServer:
     """Handles admin, join and map-exchange RPCs on the peer port, from the first call of `use` on.
 
@@ -186,32 +178,29 @@ class AdminServer:
             task.cancel()
 
     def _serve_admin(self, call: RpcCall, request: bytes) -> None:
-        """Serve an operator's admin request, but refuse changes that a removed node asks for."""
+        """Serve an operator's admin request, but refuse changes that a removed node asks for.
+
+        The request is stamped with the version of the admin key that its caller has proved. The
+        coordinator checks that version, because the key may have been rotated since the call began.
+        """
         if (name := self._removed(call)) and decoded(request, AdminEnvelope).request:
             why = f"{name} was removed, and its certificate changes nothing: use another node"
             self._agent.host.log("refused a request", host=call.host, why=why)
             call.reply(encode(AdminReply("refused", why, self._map.epoch)))
-        else:
-            self._enter()
-            respond = partial(self._reply_later, call) if _changes_users(request) else call.reply
-            self._agent.admin(self._with_rotations(request, call.key), respond)
+            return
+        self._enter()
+        head, changes_users = self._map.head, False
+        with contextlib.suppress(FormatError):  # the agent refuses such a request, and says why
+            received = decoded(request, AdminEnvelope)
+            rotations = head.rotations if call.key == head.key else -1
+            request = encode(replace(received, rotations=rotations))
+            changes_users = isinstance(received.request, SetUser | DeleteUsers)
+        respond = partial(self._reply_later, call) if changes_users else call.reply
+        self._agent.admin(request, respond)
 
     def _reply_later(self, call: RpcCall, reply: bytes) -> None:
         """Answer a change of users once the nodes have it."""
         self._await_users(decoded(reply, AdminReply), lambda it: call.reply(encode(it)))
-
-    def _with_rotations(self, request: bytes, key: bytes) -> bytes:
-        """Stamp an admin request with the version of the admin key that its caller has proved.
-
-        The coordinator checks that version, because the key may have been rotated since the call
-        began.
-        """
-        head = self._map.head
-        try:
-            received = decoded(request, AdminEnvelope)
-        except FormatError:
-            return request  # the agent refuses it, and says why
-        return encode(replace(received, rotations=head.rotations if key == head.key else -1))
 
     def _serve_watch(self, call: RpcCall, request: bytes) -> None:
         """Answer an operator's read-only RPC with the cluster's status, whatever it asks."""
