@@ -67,7 +67,6 @@ class NodeObserver:
         )
         self.space = DiskMonitor(logger)
         self._layout = config.layout
-        self._shards = config.layout.of(peers.name)
         warn_after_s = ELECTIONS_QUIET * config.election_ms / 1000
         self.leaders = LeaderChangeLogger(
             config.groups_of(peers.name), logger, self._absence, warn_after_s, on_leader
@@ -84,7 +83,6 @@ class NodeObserver:
     def use(self, config: ClusterConfig) -> None:
         """Update the list of this node's consensus groups after the cluster map has changed."""
         self._layout = config.layout
-        self._shards = config.layout.of(self.peers.name)
         self.memory.use(config)
         self.leaders.use(config.groups_of(self.peers.name))
 
@@ -165,7 +163,7 @@ class NodeObserver:
             if about is not None and about.state not in (disks.NEW, disks.LOST)
         } | {peers.name: peers.hello.no_room}
         refusals = {}
-        for spec in self._shards if any(no_room.values()) else ():
+        for spec in self._layout.of(peers.name) if any(no_room.values()) else ():
             voters = [name for name in spec.replicas if name in no_room]
             short = sorted(name for name in voters if no_room[name])
             if len(voters) - len(short) <= len(spec.replicas) // 2 < len(voters):

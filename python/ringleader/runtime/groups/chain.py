@@ -41,9 +41,9 @@ class Chain:
         "_driver",
         "_entries",
         "_has_rewritten",
-        "_last",
         "_machine",
         "_next",
+        "last_id",
         "rewriting",
         "time_ms",
     )
@@ -55,7 +55,7 @@ class Chain:
         #: The term and the machine's generation in which the chain began. None while it is broken.
         self._begun: tuple[int, int] | None = None
         #: The id that the next batch names as its predecessor.
-        self._last = NO_BATCH
+        self.last_id = NO_BATCH
         #: The id of the batch that was encoded last.
         self._next = NO_BATCH
         #: The proposed entries without an outcome, by id, oldest first.
@@ -68,11 +68,6 @@ class Chain:
     def in_flight(self) -> list[tuple[int, bytes]]:
         """Return the index and the payload of each batch that has no outcome yet, oldest first."""
         return [(_ID.unpack(id)[1], entry) for id, entry in self._entries.items()]
-
-    @property
-    def last_id(self) -> bytes:
-        """Return the id that the next batch names as its predecessor."""
-        return self._last
 
     @property
     def next_id(self) -> bytes:
@@ -90,7 +85,7 @@ class Chain:
         core, machine = self._core, self._machine
         now = core.term, machine.generation
         # The last comparison finds an empty batch that was void, which its result does not show.
-        if self._begun == now and (self._entries or self._last == machine.last_batch):
+        if self._begun == now and (self._entries or self.last_id == machine.last_batch):
             return True
         if self._begun is not None:
             self.end()
@@ -98,7 +93,7 @@ class Chain:
             return False
         if core.last_applied < max(core.log.last, core.term_start) or self._driver.restoring:
             return False
-        self._begun, self._last = now, machine.last_batch
+        self._begun, self.last_id = now, machine.last_batch
         return True
 
     def end(self) -> None:
@@ -134,11 +129,11 @@ class Chain:
         """Return the log entry of the next batch. Call `is_ready` first."""
         core = self._core
         self._next = _ID.pack(core.term, core.log.last + 1)  # `next_id`, without its call
-        return self._machine.encode_linked(self._last + self._next, time_ms, commands)
+        return self._machine.encode_linked(self.last_id + self._next, time_ms, commands)
 
     def propose(self, entry: bytes, done: Callable[[Outcome], None]) -> None:
         """Propose the entry that `encode` has just returned, and pass its outcome to `done`."""
-        id = self._last = self._next
+        id = self.last_id = self._next
         self._entries[id] = entry
         self._driver.propose((entry,), partial(self._ended, id, done))
 
