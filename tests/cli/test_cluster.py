@@ -21,6 +21,7 @@ from click.testing import Result
 from hypothesis import given
 from hypothesis import strategies as st
 from support.ports import free_ports
+from support.statuses import merge_statuses
 
 from ringleader._internal.cgroup import CgroupLimits
 from ringleader.cli.cluster.histogram import Histogram, upper_us
@@ -31,7 +32,7 @@ from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
 from ringleader.runtime.config.parse import load_config
-from ringleader.runtime.monitor.collect import collect_status, merge_statuses
+from ringleader.runtime.monitor.collect import collect_status
 
 pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="processes are run as on POSIX")
 

@@ -6,12 +6,13 @@ import itertools
 from typing import Any
 
 import pytest
+from support.statuses import merge_statuses
 
 from ringleader.node.console import overview
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.monitor import collect, verdict
+from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import node_state, probe
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.tolerance import tolerance
@@ -49,7 +50,7 @@ def answers(down: str = "", **more: Any) -> dict[str, Any]:
 
 
 def test_a_database_is_listed_apart_from_the_shards() -> None:
-    seen = collect.merge_statuses(outline.decode(outline.encode(CONFIG)).apply_to(FILE), answers())
+    seen = merge_statuses(outline.decode(outline.encode(CONFIG)).apply_to(FILE), answers())
     assert (seen["problems"], len(seen["shards"]), CONFIG.shards) == ([], 1, 1)
     assert [(it["shards"], it["leads"]) for it in seen["nodes"][:3]] == [(0, 1), (0, 0), (1, 0)]
     (found,) = seen["databases"]
@@ -58,13 +59,13 @@ def test_a_database_is_listed_apart_from_the_shards() -> None:
 
 
 def test_a_replica_that_is_down_counts_as_lost() -> None:
-    (found,) = collect.merge_statuses(CONFIG, answers("b"))["databases"]
+    (found,) = merge_statuses(CONFIG, answers("b"))["databases"]
     assert (found["state"], found["survives"]["nodes"]) == ("degraded", 0)
 
 
 def test_a_database_without_a_majority_is_named() -> None:
     given = answers("ab", leader=None)
-    seen = collect.merge_statuses(CONFIG, given)
+    seen = merge_statuses(CONFIG, given)
     assert seen["group_problems"] == ["database 7 has no majority without a, b"]
     (problem,) = seen["problems"]
     assert problem.endswith("no majority answers for database 7")
@@ -76,13 +77,13 @@ def test_a_database_without_a_majority_is_named() -> None:
 
 def test_a_full_database_is_a_problem_of_its_leader_that_allows_restarts() -> None:
     given = answers(size=1000)
-    seen = collect.merge_statuses(CONFIG, given)
+    seen = merge_statuses(CONFIG, given)
     (problem,) = seen["problems"]
     assert problem.startswith("a: database 7 ")
     assert seen["serving"]
     assert not probe(given["a"], Severity.UNHEALTHY)
     assert probe(given["a"], Severity.CAPACITY)
-    assert not collect.merge_statuses(CONFIG, answers(size=999))["problems"]
+    assert not merge_statuses(CONFIG, answers(size=999))["problems"]
 
 
 def test_a_node_that_a_database_needs_is_not_safe_to_stop() -> None:

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 from rich.console import Console
+from support.statuses import merge_statuses
 
 from ringleader.cli.cluster.status import next_steps, show, state_of
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.monitor.causes import Down
-from ringleader.runtime.monitor.collect import merge_statuses
 from ringleader.runtime.monitor.http_server import HealthServer
 from ringleader.runtime.monitor.metrics import Metrics
 

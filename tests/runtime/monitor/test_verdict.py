@@ -8,13 +8,14 @@ import random
 
 import msgspec
 import pytest
+from support.statuses import merge_statuses
 
 from ringleader.cli.cluster.status import next_steps
 from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.node.console import overview
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.monitor import collect, state, verdict
+from ringleader.runtime.monitor import state, verdict
 from ringleader.runtime.monitor.health import probe
 from ringleader.runtime.monitor.metrics import Metrics
 from ringleader.runtime.monitor.state import Fault, NodeState, ReplicaStates
@@ -156,15 +157,14 @@ def probes(of) -> list[bool]:
 
 def test_refused_writes_fail_the_check_but_not_the_probe_of_a_balancer() -> None:
     full = status("b", ReplicaStates(), memory_full=True, memory_bytes_max=1)
-    seen = collect.merge_statuses(CONFIG, answers(b=full))
+    seen = merge_statuses(CONFIG, answers(b=full))
     assert "-OOM" in seen["problems"][0]
     assert seen["serving"]
     assert probes(full) == [True, True, False]
     # The disks of other nodes are full.
     refusing = status("b", ReplicaStates(), no_room=[0], memory_full=False, refuses_writes=True)
     assert (
-        "no majority has disk space"
-        in collect.merge_statuses(CONFIG, answers(b=refusing))["problems"][0]
+        "no majority has disk space" in merge_statuses(CONFIG, answers(b=refusing))["problems"][0]
     )
     assert probes(refusing) == [True, True, True]
 
@@ -187,30 +187,28 @@ def test_a_service_fails_the_probe_only_where_its_replica_is_at_fault(number: in
 def test_the_status_tells_of_the_map() -> None:
     config = dataclasses.replace(CONFIG, epoch=1)
     unled = ReplicaStates({SHARDS_MAX: Fault(state.LEADERLESS)})
-    seen = collect.merge_statuses(config, answers(b=status("b", unled)))
+    seen = merge_statuses(config, answers(b=status("b", unled)))
     assert seen["problems"] == ["no leader for the map"]
     # An older release does not say whether it leads the map.
-    assert not collect.merge_statuses(config, answers(b=status("b", unled), c=status("c")))[
-        "problems"
-    ]
+    assert not merge_statuses(config, answers(b=status("b", unled), c=status("c")))["problems"]
 
 
 def test_the_status_has_the_client_port_that_a_node_reports() -> None:
     nodes = tuple(dataclasses.replace(it, port=0) if it.name == "b" else it for it in CONFIG.nodes)
     given = answers(b=status("b") | {"port": 7602}, c="no answer")
-    _, b, c = collect.merge_statuses(dataclasses.replace(CONFIG, nodes=nodes), given)["nodes"]
+    _, b, c = merge_statuses(dataclasses.replace(CONFIG, nodes=nodes), given)["nodes"]
     assert (b["port"], c["port"]) == (7602, CONFIG.node("c").port)
 
 
 def test_an_older_release_is_judged_by_what_it_reports() -> None:
     older = {name: status(name) for name in "abc"}
-    assert collect.merge_statuses(CONFIG, older)["problems"] == []
+    assert merge_statuses(CONFIG, older)["problems"] == []
     for changes, words in (
         ({"b": status("b", shard={"failed": ""})}, "b: shard 0 failed"),
         ({"a": status("a", shard={"lag": {"b": 5000}})}, "b: it lags behind the leader of shard 0"),
         ({"b": status("b", refuses_writes=True)}, "b: writes that add data are refused with -OOM"),
     ):
-        (found,) = collect.merge_statuses(CONFIG, older | changes)["problems"]
+        (found,) = merge_statuses(CONFIG, older | changes)["problems"]
         assert found.startswith(words)
 
 
@@ -232,7 +230,7 @@ def test_the_console_warns_of_a_process_near_its_cgroups_limit(
 
 def test_the_lag_of_a_dead_node_is_not_the_whole_log() -> None:
     given = answers(a=status("a", shard={"lag": {"b": 900, "c": 2}}), b="connection refused")
-    assert collect.merge_statuses(CONFIG, given)["shards"][0]["lag"] == {"c": 2}
+    assert merge_statuses(CONFIG, given)["shards"][0]["lag"] == {"c": 2}
     now = finish(overview.summary(CONFIG, given, {}, None))
     assert [node["lag"] for node in now["nodes"]] == [0, None, 2]
 
@@ -249,12 +247,12 @@ def test_a_leader_that_another_node_follows_is_not_denied() -> None:
     cut = status("b") | {"peers": {"a": {"connected": False, "trouble": "timed out"}}}
     cut["shards"] = [it | {"leader": None} for it in cut["shards"]]
     near = status("c") | {"peers": {"a": {"connected": True, "answers": True}}}
-    seen = collect.merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
+    seen = merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
     assert {shard["leader"] for shard in seen["shards"]} == {"a"}
     (problem,) = seen["problems"]
     assert problem.endswith("; b does not reach a directly, while c does")
     assert not any("recover" in step for step in next_steps(seen))
     near["peers"]["a"]["answers"] = False
-    seen = collect.merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
+    seen = merge_statuses(CONFIG, {"a": "no answer within 2 s", "b": cut, "c": near})
     assert seen["leaderless"]
     assert "recover" in next_steps(seen)[0]

@@ -167,19 +167,6 @@ async def collect_status(
         except (OSError, ValueError) as error:
             answers[newest.name] = f"its layout cannot be read: {error}"
         await asyncio.gather(*map(ask_once, config.nodes))
-    return merge_statuses(config, answers, pids)
-
-
-def merge_statuses(
-    config: ClusterConfig,
-    answers: Mapping[str, LocalNodeStatus | str],
-    pids: Mapping[str, int] | None = None,
-) -> dict[str, Any]:
-    """Merge the nodes' answers into one status of the cluster's nodes, shards and lock service.
-
-    An answer is a node's status, or the reason why there is none. The module's docstring lists the
-    keys of the result.
-    """
     return finish(merge_statuses_in_steps(config, answers, pids))
 
 
@@ -188,8 +175,12 @@ def merge_statuses_in_steps(
     answers: Mapping[str, LocalNodeStatus | str],
     pids: Mapping[str, int] | None = None,
 ) -> Generator[None, None, dict[str, Any]]:
-    """Merge the nodes' answers into the status of the cluster. The generator yields between short
-    steps, so that a node's event loop can run it."""
+    """Merge the nodes' answers into one status of the cluster's nodes, shards and lock service.
+
+    An answer is a node's status, or the reason why there is none. The module's docstring lists the
+    keys of the result. The generator yields between short steps, so that a node's event loop can
+    run it.
+    """
     by_shard: dict[int, list[tuple[str, Mapping[str, Any]]]] = {}
     nodes: list[dict[str, Any]] = []
     health, states = yield from _health(config, answers)
