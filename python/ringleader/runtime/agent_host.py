@@ -384,7 +384,8 @@ class AgentHost:
             return
         self._founded = None
         groups = {number: group.nodes for number, group in map.groups.items()}
-        if not map.jobs and finish(fatal_hosts(map.nodes.values(), groups)):
+        addresses = {name: node.host for name, node in map.nodes.items()}
+        if not map.jobs and finish(fatal_hosts(addresses, groups)):
             self.agent.submit(Rebalance(), on_reply)
 
     def _describe(self, map: ClusterMap) -> None:

@@ -29,7 +29,7 @@ def on_hosts(hosts):
 
 def fatal(map):
     groups = {number: planned_nodes(group) for number, group in map.groups.items()}
-    return finish(fatal_hosts(map.nodes.values(), groups))
+    return finish(fatal_hosts({name: it.host for name, it in map.nodes.items()}, groups))
 
 
 def test_shards_share_no_host_if_each_zone_has_enough():
@@ -99,6 +99,6 @@ def test_a_repair_avoids_the_hosts_of_the_other_replicas():
     ],
 )
 def test_the_warning(hosts, names, warns):
-    nodes = [NodeDescriptor(str(at), host=host) for at, host in enumerate(hosts.split())]
+    nodes = {str(at): host for at, host in enumerate(hosts.split())}
     found = finish(host_warnings(nodes, {7: names}, describe_groups))
     assert ["one host (a) can stop shard 7: " in it for it in found] == [True] * warns

@@ -304,7 +304,8 @@ def status(
     problems, findings = yield from _problems(liveness, states, health, tally, progress is not None)
     rate = progress.rate(now_s) if progress else 0.0
     warnings = [f"{name}: {words}" for name in sorted(map.nodes) for words in health.warnings(name)]
-    warnings += yield from host_warnings(map.nodes.values(), health.groups, health.describe)
+    addresses = {name: node.host for name, node in map.nodes.items()}
+    warnings += yield from host_warnings(addresses, health.groups, health.describe)
     return ClusterStatus(
         map.head.name,
         map.epoch,

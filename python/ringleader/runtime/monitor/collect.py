@@ -262,7 +262,8 @@ def merge_statuses_in_steps(
     locks = _locks(config, answers, health)
     # Which nodes have the map is known only in part.
     placed = {number: names for number, names in health.groups.items() if number != SHARDS_MAX}
-    warnings = yield from host_warnings(config.nodes, placed, health.describe)
+    addresses = {node.name: node.host for node in config.nodes}
+    warnings = yield from host_warnings(addresses, placed, health.describe)
     dcs = {node.name: node.dc for node in config.nodes}
     merged = yield from causes.problems(health, states, dcs)
     is_explained = bool(merged)

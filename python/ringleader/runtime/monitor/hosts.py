@@ -3,37 +3,25 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Generator, Iterable, Mapping, Sequence
-from typing import Protocol
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 
 from ringleader.runtime.base.scheduler import yield_point
 from ringleader.runtime.config.names import machine_of
 from ringleader.runtime.config.tables import listed
 
 
-class Located(Protocol):
-    """A node of a cluster file or of a cluster map."""
-
-    @property
-    def name(self) -> str:
-        """The node's name."""
-
-    @property
-    def host(self) -> str:
-        """The address at which other nodes reach the node."""
-
-
 def fatal_hosts(
-    nodes: Iterable[Located], groups: Mapping[int, Sequence[str]]
+    addresses: Mapping[str, str], groups: Mapping[int, Sequence[str]]
 ) -> Generator[None, None, dict[str, list[int]]]:
     """Return the groups that each host would stop, although they survive the loss of a node.
 
     A cluster on a single host has none, because no placement could help it.
 
     Args:
+        addresses: the host at which the others reach each node, by its name.
         groups: the nodes of each group, by its number.
     """
-    hosts = {node.name: machine_of(node.host) or node.name for node in nodes}
+    hosts = {name: machine_of(host) or name for name, host in addresses.items()}
     found: dict[str, list[int]] = {}
     if 1 < len({*hosts.values()}) < len(hosts):
         for at, (number, names) in enumerate(groups.items()):
@@ -45,12 +33,12 @@ def fatal_hosts(
 
 
 def host_warnings(
-    nodes: Iterable[Located],
+    addresses: Mapping[str, str],
     groups: Mapping[int, Sequence[str]],
     describe: Callable[[Collection[int]], str],
 ) -> Generator[None, None, list[str]]:
     """Return one warning that names all `fatal_hosts` and their groups, or none."""
-    if not (found := (yield from fatal_hosts(nodes, groups))):
+    if not (found := (yield from fatal_hosts(addresses, groups))):
         return []
     stopped = describe({number for numbers in found.values() for number in numbers})
     return [
