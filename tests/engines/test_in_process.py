@@ -388,6 +388,8 @@ def test_uuid_objects_in_polars() -> None:
     df = pl.DataFrame(pl.Series("id", [None, *cases.UUIDS], dtype=pl.Object))
     found = df.select(owner("id", RING, uuids="text", nulls="keep"))["owner"].to_list()
     assert found == [None, *owners(map(str, cases.UUIDS))]
+    with pytest.raises(errors.KeyTypeError, match='pass uuids="text"'):
+        df.select(owner("id", RING, nulls="keep"))
 
 
 @pytest.mark.parametrize(
