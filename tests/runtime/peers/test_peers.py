@@ -11,7 +11,7 @@ import ssl
 import struct
 import time
 from collections import Counter
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -32,6 +32,7 @@ from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import NodeNotFound, SettingError
 from ringleader.limits import PEER_UNAUTHENTICATED_MAX
 from ringleader.runtime.base import replies
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import Disks
@@ -106,29 +107,13 @@ def fast(monkeypatch: pytest.MonkeyPatch) -> None:
 # --- a cluster in one process -------------------------------------------------------------------
 
 
-@dataclass(frozen=True)
-class Place:
-    name: str
-    dc: str
-    host: str
-    listen: str
-    peer_port: int
-    second_port: int = 0
-    client_host: str = ""
+@dataclass(frozen=True, kw_only=True)
+class Config(ClusterConfig):
+    """Its identity does not depend on its nodes, as that of a cluster with a map."""
 
-    def listen_port(self, kind: str) -> int:
-        return self.peer_port
-
-
-@dataclass(frozen=True)
-class Config:
-    nodes: tuple[Place, ...]
     name: str = "orders"
-    consensus: str = "raft"
-    wan: Mapping[frozenset[str], float] = field(default_factory=dict)
     shards: int = 1
-
-    is_embedded = False
+    replicas: int = 1
 
     def identity(self) -> Identity:
         return Identity(self.name, self.consensus, self.shards, (("eu-1", "us-1"),) * self.shards)
@@ -212,10 +197,10 @@ class Cluster:
 
     def config(self, **changes: Any) -> Config:
         places = tuple(
-            Place(name, name.partition("-")[0], host, host, port)
+            NodeConfig(name, name.partition("-")[0], name, host, 0, port, 0)
             for name, (host, port) in self.addresses.items()
         )
-        return Config(places, wan=self.wan, **changes)
+        return Config(nodes=places, wan=self.wan, **changes)
 
     async def start(self, name: str, config: Config | None = None, **settings: Any) -> CutPeers:
         answers = settings.pop("answers", None)
@@ -344,7 +329,7 @@ def hello(**changes: Any) -> bytes:
         "to": "eu-1",
         "incarnation": 1,
         "wall_ms": 0,
-        "cluster_id": Config(()).identity().cluster_id,
+        "cluster_id": Config(nodes=()).identity().cluster_id,
     }
     return c.frame(c.HELLO, c.Hello(**(plain | changes)))  # type: ignore[arg-type]
 

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.runtime.config import outline
-from ringleader.runtime.config.cluster import ClusterConfig
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.identity import describe_service
 from ringleader.runtime.membership import discovery, joining
 from ringleader.runtime.membership.agent import Agent
@@ -52,7 +52,6 @@ from ringleader.runtime.membership.planner.requests import (
 )
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.peers import admin
-from ringleader.runtime.peers.peer import PeerNode
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler, rpc_call
 from ringleader.runtime.peers.seal import RpcCipher
@@ -350,13 +349,13 @@ class AdminServer:
             others = [node for node in self._config.nodes if node.name != self._peers.name]
             await asyncio.gather(*(self._exchange(node, pause_s=0) for node in others))
 
-    def on_map_mismatch(self, node: PeerNode) -> None:
+    def on_map_mismatch(self, node: NodeConfig) -> None:
         """Start to compare and exchange cluster maps with a node, unless that is in progress."""
         if self.can_exchange and node.name not in self._exchanges:
             task = self._exchanges[node.name] = self._peers.loop.create_task(self._exchange(node))
             task.add_done_callback(lambda _: self._exchanges.pop(node.name))
 
-    async def _exchange(self, node: PeerNode, pause_s: float = _EXCHANGE_AGAIN_S) -> None:
+    async def _exchange(self, node: NodeConfig, pause_s: float = _EXCHANGE_AGAIN_S) -> None:
         """Compare cluster maps with one node, transfer the newer one, and wait for `pause_s`."""
 
         async def offer(own: _MapExchange) -> _MapExchange:

@@ -17,7 +17,7 @@ import ssl
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol, final
+from typing import Any, final
 
 from ringleader.consensus.paxos.wire import CODEC as PAXOS
 from ringleader.consensus.raft.wire import CODEC as RAFT
@@ -29,8 +29,8 @@ from ringleader.limits import (
     PEER_RETRY_SECONDS_MIN,
     PEER_UNAUTHENTICATED_MAX,
 )
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.names import is_name
-from ringleader.runtime.datadir.identity import Identity
 from ringleader.runtime.host import Host
 from ringleader.runtime.monitor import logs
 from ringleader.runtime.net.handshake import describe_failure, original_tls_errors
@@ -40,7 +40,7 @@ from ringleader.runtime.peers.advice import ADVICE
 from ringleader.runtime.peers.dial_back import DialBack
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter
-from ringleader.runtime.peers.peer import Peer, PeerNode
+from ringleader.runtime.peers.peer import Peer
 
 CODECS = {"raft": RAFT, "paxos": PAXOS}
 
@@ -65,33 +65,6 @@ _REFUSED = "peer refused"
 _IF_STALE = "this also happens while a name still resolves to the address of another node"
 #: The interval at which the same problem with the same peer is logged.
 _REPEAT_SECONDS = 60.0
-
-
-class PeerConfig(Protocol):
-    """The settings of a cluster that connections need. `config.cluster.ClusterConfig` has them."""
-
-    @property
-    def name(self) -> str:
-        """The cluster's name."""
-
-    @property
-    def consensus(self) -> str:
-        """The consensus algorithm: "raft" or "paxos"."""
-
-    @property
-    def nodes(self) -> Sequence[PeerNode]:
-        """All nodes of the cluster, including this one."""
-
-    @property
-    def wan(self) -> Mapping[frozenset[str], float]:
-        """The simulated round trip in ms between each pair of datacenters."""
-
-    @property
-    def is_embedded(self) -> bool:
-        """Whether the node runs inside a program."""
-
-    def identity(self) -> Identity:
-        """Return the settings that all nodes must share, which determine the cluster id."""
 
 
 @final
@@ -123,7 +96,7 @@ class Dialer:
 
     def __init__(
         self,
-        config: PeerConfig,
+        config: ClusterConfig,
         name: str,
         loop: asyncio.AbstractEventLoop,
         *,
@@ -234,7 +207,7 @@ class Dialer:
 
     # --- peers come and go -----------------------------------------------------------------------
 
-    def use(self, config: PeerConfig, epoch: int, nodes: Mapping[str, PeerNode]) -> list[Peer]:
+    def use(self, config: ClusterConfig, epoch: int, nodes: Mapping[str, NodeConfig]) -> list[Peer]:
         """Take the nodes of a new cluster map, and return the peers that are not among them."""
         self.config, self.epoch = config, epoch
         self.own = nodes.get(self.name, self.own)
@@ -244,7 +217,7 @@ class Dialer:
         self._add_peers(nodes.values())
         return gone
 
-    def _add_peers(self, nodes: Collection[PeerNode]) -> None:
+    def _add_peers(self, nodes: Collection[NodeConfig]) -> None:
         """Create a `Peer` for each new node, and update the addresses and latencies of the
         others.
         """

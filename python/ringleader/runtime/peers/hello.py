@@ -20,6 +20,7 @@ from typing import Any, final
 
 from ringleader.errors import RingleaderError
 from ringleader.runtime.base.clock import NodeClock
+from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
 from ringleader.runtime.datadir.identity import describe_service, service_of
@@ -30,7 +31,7 @@ from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.authenticator import Authenticator
 from ringleader.runtime.peers.dial import FINAL_REASONS, LASTING_REASONS, Dialer
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.peer import Peer, PeerNode
+from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.seal import label
 
 #: Reasons for refusal that may come from an old map, on either side.
@@ -67,7 +68,7 @@ class HelloExchange:
         on_incarnation: Callable[[Peer], None],
         on_connect: Callable[[Peer, Link[Peer]], None],
         on_lease: Callable[[str, int], None],
-        on_map_mismatch: Callable[[PeerNode], None],
+        on_map_mismatch: Callable[[NodeConfig], None],
         must_catch_up: Callable[[int, int | None], bool],
         on_prior_cluster: Callable[[str, bool], bool],
     ) -> None:

@@ -7,9 +7,10 @@ import math
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any
 
 from ringleader.runtime.base.deadline import Deadline
+from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.link import Link
@@ -22,41 +23,6 @@ _ROUND_TRIPS = 32
 Done = Callable[[PeerResponse], None]
 #: Writes bytes to one of a peer's connections, and counts them.
 Write = Callable[["Peer", "Link[Peer]", list[Any]], None]
-
-
-class PeerNode(Protocol):
-    """The settings of one node that connections need. `config.cluster.NodeConfig` has them."""
-
-    @property
-    def name(self) -> str:
-        """The node's unique name."""
-
-    @property
-    def dc(self) -> str:
-        """The name of the node's datacenter."""
-
-    @property
-    def host(self) -> str:
-        """The address at which other nodes reach the node."""
-
-    @property
-    def listen(self) -> str:
-        """The address on which the node listens."""
-
-    @property
-    def peer_port(self) -> int:
-        """The port on which the node accepts other nodes."""
-
-    @property
-    def second_port(self) -> int:
-        """The node's port for Redis Cluster clients, or 0 if it has none."""
-
-    @property
-    def client_host(self) -> str:
-        """The host that the node advertises to clients, or "" if that is `host`."""
-
-    def listen_port(self, kind: str) -> int:
-        """Return the port on which the node listens for an advertised one, such as "peer_port"."""
 
 
 @dataclass(slots=True)
@@ -97,7 +63,7 @@ class Peer:
     trips.
     """
 
-    def __init__(self, node: PeerNode, delay_seconds: float, writer: MessagesWriter) -> None:
+    def __init__(self, node: NodeConfig, delay_seconds: float, writer: MessagesWriter) -> None:
         self.node = node
         self.name = node.name
         self.delay_seconds = delay_seconds

@@ -38,6 +38,7 @@ from ringleader.limits import (
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.base.scheduler import Scheduler
+from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
 from ringleader.runtime.datadir.level import LINKS, Level
@@ -49,12 +50,12 @@ from ringleader.runtime.peers.authenticator import Authenticator
 from ringleader.runtime.peers.calls import DROPPED, Calls, Responder, mark
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.detours import Detours
-from ringleader.runtime.peers.dial import Dialer, PeerConfig
+from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.hello import HelloExchange
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter, replica_id_bits
 from ringleader.runtime.peers.outbox import Flow
-from ringleader.runtime.peers.peer import Peer, PeerCounters, PeerNode
+from ringleader.runtime.peers.peer import Peer, PeerCounters
 from ringleader.runtime.peers.pings import Pings
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
 from ringleader.runtime.peers.switching import Switching
@@ -124,7 +125,7 @@ class Peers:
 
     def __init__(
         self,
-        config: PeerConfig,
+        config: ClusterConfig,
         name: str,
         loop: asyncio.AbstractEventLoop,
         on_messages: Callable[[str, list[tuple[int, Message]]], None],
@@ -137,7 +138,7 @@ class Peers:
         on_backlog: Callable[[str, int], None] = lambda name, group: None,
         on_route: Callable[[], None] = lambda: None,
         on_lease: Callable[[str, int], None] = lambda name, lease_ms: None,
-        on_map_mismatch: Callable[[PeerNode], None] = lambda node: None,
+        on_map_mismatch: Callable[[NodeConfig], None] = lambda node: None,
         must_catch_up: Callable[[int, int | None], bool] = lambda theirs, told: False,
         on_prior_cluster: Callable[[str, bool], bool] = lambda evidence, is_peer: False,
         defer_chunk: Callable[[int, SnapshotChunk], bool] = lambda group, chunk: False,
@@ -281,7 +282,7 @@ class Peers:
 
     def use(
         self,
-        config: PeerConfig,
+        config: ClusterConfig,
         *,
         epoch: int,
         disks: Mapping[str, bytes],
@@ -587,7 +588,7 @@ class Peers:
         peer = self._peer(peer_name)
         return peer.out is not None or bool(peer.trouble)
 
-    def client_host(self, node: PeerNode) -> str:
+    def client_host(self, node: NodeConfig) -> str:
         """Return the host at which clients reach a node: the one that it last reported, if any."""
         peer = self.dialer.peers.get(node.name)
         has_reported = peer is not None and peer.incarnation >= 0
