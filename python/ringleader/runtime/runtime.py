@@ -186,13 +186,11 @@ class Runtime:
             credentials=Credentials.of(config, directory, refetches=bool(incarnation)),
             clock=self.clock,
             more_about=lambda: founding.about(written, self.config) | self.user_sync.about(),
-            dials_back=True,
             has_own_timer=False,
             check_seconds=min(config.heartbeat_ms / 1000, PEER_PING_SECONDS),
             queue_bytes_max=config.limits.peer_queue_bytes_max,
             server_ssl=self.contexts.peers,
             client_ssl=self.contexts.dial,
-            verify_names=config.tls.peers,
             host=host,
         )
         self.users.listeners.append(lambda revoked: self._use_passwords())

@@ -332,9 +332,10 @@ def test_a_node_that_missed_the_rise_of_the_level_can_call_its_peers_back(
 ) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
-            late = await made.start("eu-1", **settings(*passwords, key=b"k", level=4))
-            late.hello.dials_back = True
-            (await made.start("us-1", **settings("a", key=b"k"))).hello.dials_back = True
+            late = await made.start(
+                "eu-1", **settings(*passwords, key=b"k", level=4), dials_back=True
+            )
+            await made.start("us-1", **settings("a", key=b"k"), dials_back=True)
             await made.connected()
             assert late.level.active == auth.LEVEL
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import structlog
@@ -41,6 +42,7 @@ from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.host import Host
+from ringleader.runtime.net import listener as listener_module
 from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.peers import calls as calls_module
 from ringleader.runtime.peers import codec as c
@@ -123,8 +125,10 @@ class CutPeers(Peers):
     """Peers between which the line can be cut: what is under way, and all after it, is lost.
     Connections die of the silence, as they do in real partitions."""
 
-    def __init__(self, *args: Any, **settings: Any) -> None:
+    def __init__(self, *args: Any, dials_back: bool = False, **settings: Any) -> None:
         super().__init__(*args, **settings)
+        if not dials_back:  # a peer that a test plays by hand answers at no address
+            self.dialer.dial_back.holds = lambda link, peer, hello: False
         self.lost: set[str] = set()
         self.hello._on_hello = partial(self._on_hello, self.hello._on_hello)
         self.dialer._connect = partial(self._connect, self.dialer._connect)
@@ -220,9 +224,14 @@ class Cluster:
             on_requests,
             on_data=lambda peer, data: self.data[name].append((peer, data)),
             on_peer=lambda peer, connected: self.seen.append((name, peer, connected)),
-            **({"listen": self.sockets[name].dup()} | settings),
+            **settings,
         )
-        await made.start()
+        sock = self.sockets[name].dup()  # the port stays reserved while the node is stopped
+        with (
+            patch.object(made.host, "listen", lambda f, *_: made.loop.create_server(f, sock=sock)),
+            patch.object(listener_module, "listening_sockets", return_value=[sock]),
+        ):
+            await made.start()
         self.nodes[name] = made
         return made
 
@@ -381,8 +390,8 @@ def test_two_nodes_exchange_messages_data_and_requests(run: Callable[[Test], Non
             assert us.counters("eu-1").messages_in == 3
             await until(lambda: eu.rtt_ms("us-1") is not None)
             assert 0 < eu.rtt_ms("us-1") < 1000
-            assert eu.rtt_max_ms("us-1") > 0
-            assert abs(eu.skew_ms("us-1")) < 1000
+            assert eu.status()[0]["rtt_max_ms"] > 0
+            assert abs(eu.status()[0]["skew_ms"]) < 1000
 
     run(test)
 
@@ -1506,10 +1515,10 @@ def test_clocks_that_differ(run: Callable[[Test], None], logged: list[Any], fast
         async with cluster("+eu-1", "us-1") as made:
             await made.start("us-1", host=host)
             eu = made.nodes["eu-1"]
-            await until(lambda: eu.skew_ms("us-1") is not None)
-            assert 1900 < eu.skew_ms("us-1") < 2100
+            await until(lambda: eu.status()[0]["skew_ms"] is not None)
+            assert 1900 < eu.status()[0]["skew_ms"] < 2100
             ahead = 0
-            await until(lambda: abs(eu.skew_ms("us-1")) < 100)
+            await until(lambda: abs(eu.status()[0]["skew_ms"]) < 100)
             events = [entry["event"] for entry in logged if entry["node"] == "eu-1"]
             assert events.count("clocks differ") == 1
             assert events.count("clocks agree again") == 1
@@ -1698,7 +1707,7 @@ def tls(folder: Path, name: str) -> dict[str, Any]:
         context.load_verify_locations(folder / "ca.pem")
         context.load_cert_chain(folder / f"{name}.pem", folder / f"{name}.key")
         contexts[side] = context
-    return {**contexts, "verify_names": True}
+    return contexts
 
 
 def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:

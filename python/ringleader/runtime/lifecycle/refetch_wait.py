@@ -84,10 +84,8 @@ class RefetchWaiter:
             level=identity.level(directory),
             credentials=Credentials.of(config, directory, refetches=True),
             more_about=lambda: founding.about(written, config) | _WITHOUT_DATA,
-            dials_back=True,
             server_ssl=tls.peer_port(config.tls),
             client_ssl=tls.peer_dial(config.tls),
-            verify_names=config.tls.peers,
             host=host,
         )
         self.peers.auth.credentials.set_key(map.head.key if map else b"")

@@ -86,14 +86,10 @@ class TlsListener:
         Raises:
             OSError: an address is not available. No socket stays open.
         """
-        for each in listening_sockets(await listen_addresses(host), port, backlog):
-            self.listen_on(each)
-
-    def listen_on(self, listener: socket.socket) -> None:
-        """Start to accept connections on a socket that is listening already. `close` closes it."""
-        listener.setblocking(False)
-        self.sockets.append(listener)
-        self._loop.add_reader(listener, self._accept, listener)
+        for listener in listening_sockets(await listen_addresses(host), port, backlog):
+            listener.setblocking(False)
+            self.sockets.append(listener)
+            self._loop.add_reader(listener, self._accept, listener)
 
     def _accept(self, listener: socket.socket) -> None:
         """Accept one connection if there is room, and wait for its TLS client hello."""

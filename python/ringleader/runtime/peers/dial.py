@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import socket
 import ssl
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -102,8 +101,6 @@ class Dialer:
         *,
         server_ssl: ssl.SSLContext | None,
         client_ssl: ssl.SSLContext | None,
-        verify_names: bool,
-        listen: socket.socket | None,
         host: Host,
         on_dialled: Callable[[Peer, Link[Peer]], None],
         on_frame: Callable[[Link[Peer], int, Any], None],
@@ -139,8 +136,7 @@ class Dialer:
         self.codec = CODECS[config.consensus]
         self._server_ssl = server_ssl
         self._client_ssl = client_ssl
-        self.verify_names = verify_names and server_ssl is not None
-        self._listen = listen
+        self.verify_names = server_ssl is not None
         self.peers: dict[object, Peer] = {}
         self._add_peers(config.nodes)
         self.links: dict[Link[Peer], None] = {}
@@ -171,12 +167,7 @@ class Dialer:
                 admits=self._admits,
                 failed=self._on_handshake_failed,
             )
-            if self._listen is not None:
-                listener.listen_on(self._listen)
-            else:
-                await listener.listen(host, port, PEER_UNAUTHENTICATED_MAX)
-        elif self._listen is not None:
-            self._server = await self.loop.create_server(accept, sock=self._listen)
+            await listener.listen(host, port, PEER_UNAUTHENTICATED_MAX)
         else:
             self._server = await self.host.listen(accept, host, port)
         self.dial_all()

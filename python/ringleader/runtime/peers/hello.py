@@ -64,7 +64,6 @@ class HelloExchange:
         incarnation: int | None,
         clock: NodeClock | None,
         more_about: Callable[[], dict[str, Any]],
-        dials_back: bool,
         on_incarnation: Callable[[Peer], None],
         on_connect: Callable[[Peer, Link[Peer]], None],
         on_lease: Callable[[str, int], None],
@@ -79,7 +78,6 @@ class HelloExchange:
         self.clock = clock
         self.auth = Authenticator(dialer, credentials, level, self._send_hello)
         self.incarnation = self.wall_ms() if incarnation is None else incarnation
-        self.dials_back = dials_back
         self._more_about = more_about
         self._on_incarnation = on_incarnation
         self._on_connect = on_connect
@@ -179,7 +177,7 @@ class HelloExchange:
                 if not self._awaits_users(peer, link, hello):
                     self._add_spare(peer, link)
                 return
-            if self.dials_back and self._dialer.dial_back.holds(link, peer, hello):
+            if self._dialer.dial_back.holds(link, peer, hello):
                 self._send_hello(peer, link)  # the caller may be waiting to check this node
                 return
             reason, text = self._record_about(peer, hello.about)

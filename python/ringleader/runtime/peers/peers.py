@@ -17,7 +17,6 @@ a peer is bounded by `limits.PEER_*`.
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
@@ -107,15 +106,12 @@ class Peers:
         incarnation: grows with each start of this node; the default is the time in ms.
         clock: estimates the cluster's time, from the clocks of the peers.
         more_about: returns further fields of this node's `About`, such as those of its services.
-        dials_back: whether a caller must answer at the address of its node.
         has_own_timer: if False, the owner calls `tick` and `check`.
         check_seconds: the time between two calls of `check`.
-        server_ssl, client_ssl: for mutual TLS; both or none.
-        verify_names: with TLS, a peer's certificate must have its node's name as a DNS name in
-            subjectAltName or, if there is none, as the common name.
+        server_ssl, client_ssl: for mutual TLS; both or none. A peer's certificate must have its
+            node's name as a DNS name in subjectAltName or, if there is none, as the common name.
         queue_bytes_max: limit of queued bytes for one peer.
         silent_seconds: a connection is closed if nothing arrives for this long.
-        listen: a socket to accept on, in place of the address in `config`.
         host: the clocks and the network.
 
     Raises:
@@ -149,15 +145,12 @@ class Peers:
         incarnation: int | None = None,
         clock: NodeClock | None = None,
         more_about: Callable[[], dict[str, Any]] = dict,
-        dials_back: bool = False,
         has_own_timer: bool = True,
         check_seconds: float = PEER_PING_SECONDS,
         server_ssl: ssl.SSLContext | None = None,
         client_ssl: ssl.SSLContext | None = None,
-        verify_names: bool = False,
         queue_bytes_max: int = PEER_QUEUE_BYTES_MAX,
         silent_seconds: float = PEER_SILENT_SECONDS,
-        listen: socket.socket | None = None,
         host: Host = SYSTEM,
     ) -> None:
         self.name, self.loop, self.host = name, loop, host
@@ -172,8 +165,6 @@ class Peers:
             loop,
             server_ssl=server_ssl,
             client_ssl=client_ssl,
-            verify_names=verify_names,
-            listen=listen,
             host=host,
             on_dialled=lambda peer, link: self.auth.on_dialled(peer, link),
             on_frame=self.on_frame,
@@ -203,7 +194,6 @@ class Peers:
             incarnation=incarnation,
             clock=clock,
             more_about=more_about,
-            dials_back=dials_back,
             on_incarnation=self._calls.on_incarnation,
             on_connect=self._use,
             on_lease=on_lease,
@@ -555,17 +545,6 @@ class Peers:
         """Return the smoothed round trip time to a peer in ms, or None if none was measured yet."""
         return self._peer(peer_name).smoothed_ms
 
-    def rtt_max_ms(self, peer_name: str) -> float | None:
-        """Return the longest round trip to a peer in about the last 8 seconds, in ms, or None."""
-        round_trips = self._peer(peer_name).round_trips
-        return max(round_trips)[0] if round_trips else None
-
-    def skew_ms(self, peer_name: str) -> float | None:
-        """Return how far the peer's clock is ahead of this node's in ms, or None if that is
-        unknown.
-        """
-        return self._peer(peer_name).skew_ms
-
     def abouts(self) -> dict[str, About | None]:
         """Return the feature level, disk id and other state that each peer last reported.
 
@@ -615,7 +594,7 @@ class Peers:
                 "queued_bytes": peer.outbox.bytes + (peer.out.queued_bytes() if peer.out else 0),
                 "waiting_calls": len(peer.calls),
                 "rtt_ms": peer.smoothed_ms,
-                "rtt_max_ms": self.rtt_max_ms(peer.name),
+                "rtt_max_ms": max(peer.round_trips)[0] if peer.round_trips else None,
                 "skew_ms": peer.skew_ms,
                 "trouble": peer.trouble,
                 "level": peer.about.level if peer.incarnation >= 0 else None,
