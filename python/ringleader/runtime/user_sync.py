@@ -100,8 +100,7 @@ class UserSync:
         for peer in self._connected():
             if peer.about.users_epoch < users_epoch and peer.about.map:
                 for link in [it for it in self._peers.dialer.links if it.peer is peer]:
-                    link.abort()
-                    self._peers.dialer.end(link, "has not taken a change of users")
+                    self._peers.dialer.abort(link, "has not taken a change of users")
 
     def must_catch_up(self, users_epoch: int, told: int | None) -> bool:
         """Return whether a new connection must be closed, because one side has older users.

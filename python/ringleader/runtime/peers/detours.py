@@ -35,7 +35,7 @@ from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer, Write
-from ringleader.runtime.peers.tunnels import Route, Tunnels
+from ringleader.runtime.peers.tunnels import DETOUR_ENDED, Route, Tunnels
 
 #: A ping is overdue after this many round trips, plus half of the time between two checks.
 _ROUND_TRIPS: Final = 1.5
@@ -162,7 +162,7 @@ class Detours:
         out = peer.out
         is_needed = out is None or self._is_overdue(out, now_s) or self._is_ending(out)
         if out is not None and out.route and peer.is_refused:
-            self._close(out)
+            self._dialer.abort(out, DETOUR_ENDED)
         # Without need, only a route is of use that leaves out fewer groups.
         barred_max = len(out.barred) - 1 if out is not None and not is_needed else None
         for spare in [*peer.spares]:
@@ -172,7 +172,7 @@ class Detours:
             elif (barred_max is not None and len(spare.barred) > barred_max) or (
                 not spare.ready and now_s - spare.steady_since_s > PEER_SILENT_SECONDS
             ):
-                self._close(spare)
+                self._dialer.abort(spare, DETOUR_ENDED)
             if is_needed and spare.ready and not spare.pings:
                 self._ping(peer, spare)
         if (is_needed or (out is not None and out.barred)) and not peer.is_refused:
@@ -188,10 +188,6 @@ class Detours:
                 peer.tunnels_due_s = now_s + PEER_PING_SECONDS
                 peer.spares.append(link := self._tunnels.dial(peer, route))
                 self._ping(peer, link)
-
-    def _close(self, link: Link[Peer]) -> None:
-        link.abort()
-        self._dialer.end(link, "its detour has ended")
 
     def _routes_to(self, peer: Peer, barred_max: int | None) -> list[Route]:
         """Return the best routes to a peer that are not being tried, from different datacenters."""

@@ -313,7 +313,7 @@ class Dialer:
         if self.is_stopping:
             link.abort()
             return
-        link.deadline = self.loop.call_later(PEER_HANDSHAKE_SECONDS, self._on_deadline, link)
+        link.set_deadline(self.loop.call_later(PEER_HANDSHAKE_SECONDS, self._on_deadline, link))
         if link.dialled:
             assert link.peer is not None
             self._on_dialled(link.peer, link)
@@ -386,6 +386,11 @@ class Dialer:
         elif link.dialled and peer.out is None and not link.route:
             self._log_unreachable(peer, why, refusal)
 
+    def abort(self, link: Link[Peer], why: str) -> None:
+        """Close a connection at once, and `end` it without waiting for the event loop."""
+        link.abort()
+        self.end(link, why)
+
     def on_bytes(self, link: Link[Peer], count: int) -> None:
         """Add received bytes to the counter of the connection's peer."""
         if link.peer is not None:
@@ -397,7 +402,6 @@ class Dialer:
 
     def _on_deadline(self, link: Link[Peer]) -> None:
         """Refuse a connection that has not identified itself in time."""
-        link.deadline = None
         if link.peer is not None and link.peer.out is not None:  # a detour is in use meanwhile
             link.abort()
         else:

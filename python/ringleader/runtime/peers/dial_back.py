@@ -40,9 +40,7 @@ class DialBack:
             return False
         self._held[link] = hello
         link.transport.pause_reading()
-        if link.deadline is not None:
-            link.deadline.cancel()
-        link.deadline = link.loop.call_later(PEER_DIAL_BACK_SECONDS, self._give_up, link, peer)
+        link.set_deadline(link.loop.call_later(PEER_DIAL_BACK_SECONDS, self._give_up, link, peer))
         peer.wake.set()
         return True
 

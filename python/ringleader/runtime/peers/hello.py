@@ -238,8 +238,7 @@ class HelloExchange:
         if peer.incoming not in (None, link):  # half open: the peer gave it up
             assert peer.incoming is not None
             old, peer.incoming = peer.incoming, None
-            old.abort()
-            self._dialer.end(old, "was dialled again")
+            self._dialer.abort(old, "was dialled again")
         peer.incoming = link
         if peer.name in self._dialer.cannot_dial_back:
             self._dialer.cannot_dial_back.remove(peer.name)

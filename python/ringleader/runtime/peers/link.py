@@ -115,7 +115,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.pings: dict[int, float] = {}
         self.loop = owner.loop
         self.done: asyncio.Future[None] = self.loop.create_future()
-        self.deadline: asyncio.TimerHandle | None = None
+        self._deadline: asyncio.TimerHandle | None = None
         self.transport: Any = None
         self._codec = codec
         self._frames = FrameReader(codec)
@@ -153,9 +153,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self._closing = True
         self._forget_held()
         self._lanes.clear()
-        if self.deadline is not None:
-            self.deadline.cancel()
-            self.deadline = None
+        self.set_deadline(None)
         self.owner.on_link_lost(self, error)
         self.done.set_result(None)
 
@@ -225,16 +223,18 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.ready = True
         self._peer_name = name
         self._frames.introduce(name, self.owner.name)
-        if self.deadline is not None:
-            self.deadline.cancel()
-            self.deadline = None
+        self.set_deadline(None)
+
+    def set_deadline(self, timer: asyncio.TimerHandle | None) -> None:
+        """Replace the timer that gives the connection up. With None, it may stay open."""
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self._deadline = timer
 
     def trust(self, seconds: float) -> None:
         """Let an RPC client that has proved its key send a large frame, and stay for `seconds`."""
         self._frames.trust()
-        if self.deadline is not None:
-            self.deadline.cancel()
-        self.deadline = self.loop.call_later(seconds, self.abort)
+        self.set_deadline(self.loop.call_later(seconds, self.abort))
 
     @property
     def is_authenticated(self) -> bool:
@@ -322,9 +322,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             self.transport.write_eof()
         else:
             self.transport.close()
-        if self.deadline is not None:
-            self.deadline.cancel()
-        self.deadline = self.loop.call_later(_CLOSE_SECONDS, self.abort)
+        self.set_deadline(self.loop.call_later(_CLOSE_SECONDS, self.abort))
 
     def abort(self) -> None:
         """Close the connection at once. Unsent bytes are lost."""

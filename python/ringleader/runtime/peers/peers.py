@@ -58,7 +58,7 @@ from ringleader.runtime.peers.peer import Peer, PeerCounters
 from ringleader.runtime.peers.pings import Pings
 from ringleader.runtime.peers.rpc import RpcCall, RpcHandler
 from ringleader.runtime.peers.switching import Switching
-from ringleader.runtime.peers.tunnels import Tunnels
+from ringleader.runtime.peers.tunnels import DETOUR_ENDED, Tunnels
 
 __all__ = ["Peers"]
 
@@ -321,8 +321,7 @@ class Peers:
         for link in [it for it in dialer.links if it.route]:
             before, link.barred = link.barred, dialer.barred(link.route)
             if not link.barred <= before:  # frames of those groups may be waiting for it
-                link.abort()
-                dialer.end(link, "its detour has ended")
+                dialer.abort(link, DETOUR_ENDED)
         for peer in dialer.peers.values():
             peer.outbox.confine(dialer.confined)
         hello.use_admin_key(admin_key)
@@ -752,8 +751,7 @@ class Peers:
             link.quiet += 1
             if link.quiet > self._quiet_ticks_max:
                 peer.counters.silent += 1
-                link.abort()
-                self.dialer.end(link, "stopped responding")
+                self.dialer.abort(link, "stopped responding")
             elif link in peer.spares:
                 self._ping(peer, link)
             elif peer.out is link:

@@ -40,8 +40,7 @@ class Switching:
         if link in peer.spares:
             peer.spares.remove(link)
         if old is not None:
-            old.abort()
-            self._dialer.end(old, "was replaced")
+            self._dialer.abort(old, "was replaced")
             peer.smoothed_ms = link.round_trip_s and 1000 * link.round_trip_s
         self._note_route(peer, old, link)
         self._hello.announce()  # changes since our HELLO

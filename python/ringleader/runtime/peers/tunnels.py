@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any, Literal, TypeAlias, final
+from typing import Any, Final, Literal, TypeAlias, final
 
 from msgspec.structs import replace
 
@@ -29,6 +29,7 @@ from ringleader.runtime.peers.peer import Peer
 
 #: The nodes that a tunnel passes after this one, with its other end last.
 Route: TypeAlias = tuple[str, ...]
+DETOUR_ENDED: Final = "its detour has ended"
 
 
 @final
@@ -75,7 +76,7 @@ class Tunnel:
         if not self._is_closed:
             self._is_closed = True
             del self._tunnels.open[self._path[-1], self.id]
-            self.link.loop.call_soon(self.link.connection_lost, OSError("its detour has ended"))
+            self.link.loop.call_soon(self.link.connection_lost, OSError(DETOUR_ENDED))
 
     # --- the interface of asyncio ---------------------------------------------------------------
 
