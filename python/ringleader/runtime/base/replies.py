@@ -168,10 +168,14 @@ class ReplyStream:
     def counted(self) -> Steps[int]:
         """Count the stream's bytes or items in short steps, and return their number.
 
+        A stream whose `count` may be None overrides this.
+
         Raises:
             CommandError: the source of the stream is lost. `pieces` raises it too.
         """
-        raise NotImplementedError
+        yield None
+        assert self.count is not None
+        return self.count
 
     def pieces(self) -> Iterator[bytes | DeferredReply | None]:
         """Yield the long reply's content as bytes of the Redis protocol (RESP), piece by piece.

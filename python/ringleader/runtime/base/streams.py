@@ -252,11 +252,6 @@ class StringStream(ReplyStream):
         super().__init__(len(value), b"$")
         self._value = value
 
-    def counted(self) -> Steps[int]:
-        """Return the length of the string in bytes."""
-        yield None
-        return len(self._value)
-
     def pieces(self) -> Iterator[bytes]:
         """Yield the string and its closing line break in pieces of bounded size."""
         return in_pieces([self._value, b"\r\n"])
@@ -295,11 +290,6 @@ class PackedStream(ReplyStream):
         items = list(chain.from_iterable(strings.items())) if isinstance(strings, dict) else strings
         super().__init__(len(items), b"%" if is_map else b"*")
         self.data = pack(items)
-
-    def counted(self) -> Steps[int]:
-        """Return the number of strings, with two for each pair of a map."""
-        yield None
-        return self.count or 0
 
     def pieces(self) -> Iterator[bytes]:
         """Unpack the strings, and yield them as RESP bulk strings in pieces of bounded size."""

@@ -144,11 +144,6 @@ class _Array(ReplyStream):
         self._portions = portions(items)
         self._export = export
 
-    def counted(self) -> Steps[int]:
-        """Return the number of items in the array, which is known from the start."""
-        yield None
-        return self.count or 0
-
     def pieces(self) -> Iterator[bytes]:
         """Yield the packed parts of the array, each preceded by its size."""
         for items in self._portions:
