@@ -3,6 +3,7 @@ says so."""
 
 from __future__ import annotations
 
+import os
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -11,6 +12,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.consensus.paxos import Config as PaxosConfig
 from ringleader.consensus.paxos import MultiPaxos
 from ringleader.consensus.raft import Config, Raft
+from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import PENDING, Origin
@@ -100,8 +102,20 @@ class Node:
         self.late: list[Replica] = []
         size = 16384 // len(hosts)
         slots = [min(slot // size, len(hosts) - 1) for slot in range(16384)]
-        self.router = Router(name, hosts, slots, commands, self, self.time, timeout_s=1.0)
-        self.router.relay.level = Level(group.level)
+        self._is_flushing = False
+        self.router = Router(
+            name,
+            hosts,
+            slots,
+            commands,
+            self,
+            self.time,
+            1.0,
+            Scheduler(),
+            Level(group.level),
+            os.urandom,
+            self.flush_at_once,
+        )
         self.waits = ReplicationWaits(self.router)
         self.shards = [self._shard(number) for number, names in enumerate(hosts) if name in names]
         self.origin = Origin(0.5)
@@ -180,6 +194,17 @@ class Node:
         if reply is not PENDING:
             answer.resolve(reply)
         return answer.got
+
+    def flush_at_once(self) -> None:
+        """Stands for the next turn, so that requests leave without a call of `turn`."""
+        if self._is_flushing:
+            return
+        self._is_flushing = True
+        try:
+            while self.router.requests.is_due:
+                self.router.requests.flush()
+        finally:
+            self._is_flushing = False
 
     def turn(self) -> None:
         self.router.requests.flush()

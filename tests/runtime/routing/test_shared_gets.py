@@ -22,7 +22,6 @@ from ringleader.services.store.redis.state import ServerState
 def started(consensus="raft", level=6, rtt_ms=0.3):
     group = NodeGroup(consensus=consensus, level=level)
     group.rtts_ms = dict.fromkeys("abc", rtt_ms)
-    group["b"].router.shared_gets.wake = lambda: None
     group.lead("a")
     group["a"].ask("SET", "k", "v")
     group.tick(10)

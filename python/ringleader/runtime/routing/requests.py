@@ -216,19 +216,18 @@ class Requests:
     """Holds the commands of connections, turns them into requests, and repeats those.
 
     Attributes:
-        wake: schedules a turn, which must call `flush`. While it is None, commands leave at once.
+        wake: schedules a turn, which must call `flush`.
         repeats: the number of attempts that followed one with an unknown outcome.
     """
 
     def __init__(
-        self, router: RequestRouter, rules: RequestRules, wake: Callable[[], None] | None
+        self, router: RequestRouter, rules: RequestRules, wake: Callable[[], None]
     ) -> None:
         self._router, self._rules, self.wake = router, rules, wake
         self.repeats = 0
         #: The connections that hold commands, and have no request in flight.
         self._due: list[Origin] = []
         self._sessions: dict[int, _Session] = {}
-        self._is_flushing = False
 
     # --- from held commands to requests ---------------------------------------------------------
 
@@ -240,22 +239,11 @@ class Requests:
         origin.held = [held]
         self._due.append(origin)
         if len(self._due) == 1:
-            self._flush_soon()
+            self.wake()
 
     #: Is true if commands wait only for the next `flush`. Every turn asks, so the property runs no
     #: Python code.
     is_due: Any = property(attrgetter("_due"))
-
-    def _flush_soon(self) -> None:
-        if self.wake is not None:
-            self.wake()
-        elif not self._is_flushing:
-            self._is_flushing = True
-            try:
-                while self._due:
-                    self.flush()
-            finally:
-                self._is_flushing = False
 
     def flush(self) -> None:
         """Send the commands of this turn. Call this before the replicas propose their batches."""
@@ -290,7 +278,7 @@ class Requests:
         for members in shared.values():
             self._begin(members)
         if self._due:
-            self._flush_soon()
+            self.wake()
 
     def _is_run(self, held: list[HeldCommand]) -> bool:
         """Return whether a connection's commands can all be part of one shared request."""
@@ -359,7 +347,7 @@ class Requests:
             return
         request.since_s = self._router.clock.now_s()
         request.generation = self._router.generation_of(request.shard)
-        self._enter_session(request)
+        self.reserve(request)
 
     def _begin_apart(self, members: list[_Member]) -> None:
         """Send the commands of a shared request separately. Only a lone write gets an id."""
@@ -370,10 +358,6 @@ class Requests:
                 self._send_plain(origin, held)
 
     # --- sessions -------------------------------------------------------------------------------
-
-    def reserve(self, reservation: Reservation) -> None:
-        """Give a reservation an id of its shard's session, at once or when the session has room."""
-        self._enter_session(reservation)
 
     def settle(self, reservation: Reservation) -> None:
         """Let the watermark pass a reserved id, whose outcome is known. This may be repeated."""
@@ -386,8 +370,9 @@ class Requests:
         """Give no more ids from a reservation's session, which has ended or is held up by it."""
         self._retire(reservation.session, reservation.shard)
 
-    def _enter_session(self, request: _Request | Reservation) -> None:
-        """Give a request that has not taken effect an id of its shard's session, and send it."""
+    def reserve(self, request: _Request | Reservation) -> None:
+        """Give a request that has not taken effect an id of its shard's session, at once or when
+        the session has room. Then send it, or tell the owner of a reservation."""
         now_s = self._router.clock.now_s()
         session = self._sessions.get(request.shard)
         if session is None or now_s - session.used_s > _RENEW_S:
@@ -432,7 +417,7 @@ class Requests:
         if self._sessions.get(shard) is session:
             del self._sessions[shard]
         while session.waiting:
-            self._enter_session(session.waiting.popleft())
+            self.reserve(session.waiting.popleft())
 
     def _opened(self, session: _Session, reply: Reply) -> None:
         """Send the requests that waited for a session. If it was not opened, try again for those
@@ -528,21 +513,21 @@ class Requests:
         if error == request_ids.SPLIT:  # the shard has no record, and refuses all further attempts
             for origin, held in request.members:
                 self._reroute(origin, held)
-            self._flush_soon()
+            self.wake()
         elif error == request_ids.EXECUTED:
             self._finish(request, [error] * len(request.waiters))
         elif request.is_unknown or error is UNCERTAIN:
             self._router.uncertain += len(request.waiters)
             self._fail(request, UNCERTAIN)
         elif error == request_ids.NO_SESSION:
-            self._enter_session(request)
+            self.reserve(request)
         elif refusal_kind(error) is not RefusalKind.NO_SPACE:
             self._fail(request, error)
         elif len(request.waiters) == 1:
             self._finish(request, [error])
         else:  # some of its commands may need no space
             self._begin_apart(request.members)
-            self._flush_soon()
+            self.wake()
 
     def _reroute(self, origin: Origin, held: list[HeldCommand]) -> None:
         """Send a connection's commands again after a split. A lone write gets a new id, even if
@@ -587,4 +572,4 @@ class Requests:
                 waiter.resolve(reply)
         finally:
             if self._due:
-                self._flush_soon()
+                self.wake()

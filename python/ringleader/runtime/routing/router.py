@@ -53,7 +53,6 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
-from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.routing import freshness, nearest, pipelines, shared_gets
@@ -96,10 +95,10 @@ class Router:
         commands: the command table of the shards' machines.
         peers: the connections to other nodes.
         timeout_s: how long a command waits for a leader before it is refused.
-        scheduler: runs long jobs. By default they run at once.
+        scheduler: runs long jobs.
         level: the feature level, which decides whether long replies go to other nodes as streams,
-            and pipelines as one request. By default they do not.
-        wake: schedules a turn. Without it, commands leave at once, and no GET is shared.
+            and pipelines as one request.
+        wake: schedules a turn.
 
     Attributes:
         leaders: knows where each shard's replicas and leader are.
@@ -122,10 +121,10 @@ class Router:
         peers: PeerCalls,
         clock: ReplicaClock,
         timeout_s: float,
-        scheduler: Scheduler | None = None,
-        level: Level | None = None,
-        random_bytes: Callable[[int], bytes] = SYSTEM.random_bytes,
-        wake: Callable[[], None] | None = None,
+        scheduler: Scheduler,
+        level: Level,
+        random_bytes: Callable[[int], bytes],
+        wake: Callable[[], None],
     ) -> None:
         self.random_bytes = random_bytes
         self.name = name
@@ -144,9 +143,9 @@ class Router:
         self.commands = commands
         self.clock = clock
         self.timeout_s = timeout_s
-        self.scheduler = scheduler or Scheduler()
+        self.scheduler = scheduler
         self.relay = StreamRelay(
-            peers.call, peers.connected, clock.now_s, self.scheduler, level, random_bytes
+            peers.call, peers.connected, clock.now_s, scheduler, level, random_bytes
         )
         self.nearest = nearest.NearestReads(leaders, commands, self.relay.pack)
         self.leader_calls = LeaderCalls(leaders)

@@ -74,12 +74,12 @@ class SharedGets:
     """Collects the GETs of a turn for each shard, and answers such requests of other nodes.
 
     Attributes:
-        wake: schedules a turn, which must call `flush`. While it is None, no GET is shared.
+        wake: schedules a turn, which must call `flush`.
         blocks: the GETs that wait for `flush`, by shard.
         count: the number of GETs that leaders have answered in this way.
     """
 
-    def __init__(self, router: RequestRouter, wake: Callable[[], None] | None) -> None:
+    def __init__(self, router: RequestRouter, wake: Callable[[], None]) -> None:
         self.wake = wake
         self.blocks: dict[int, _Block] = {}
         self.count = 0
@@ -115,8 +115,7 @@ class SharedGets:
         router, peers = self._router, self._leaders.peers
         now_s = router.clock.now_s()
         if (
-            self.wake is None
-            or router.relay.level.active < LEVEL
+            router.relay.level.active < LEVEL
             or number in self.blocks
             or now_s < self._fallback_until_s.get(number, now_s)
             or (leader := self._leaders.reachable_leader(number)) is None

@@ -238,8 +238,7 @@ class _Transaction:
         delay_s = min(COORDINATOR_BACKOFF_S_MIN * 2**doublings, COORDINATOR_BACKOFF_S_MAX)
         self._waits += 1
         heapq.heappush(coordinator.sleeping, (router.clock.now_s() + delay_s, self.age, self))
-        if router.requests.wake is not None:
-            router.requests.wake()  # an idle node must set its timer again
+        router.requests.wake()  # an idle node must set its timer again
 
     # --- the outcome of an attempt --------------------------------------------------------------
 
