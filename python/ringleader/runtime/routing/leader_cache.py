@@ -6,40 +6,10 @@ it leads (its *claims*). A node that refuses a request names the leader that it 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Protocol
+from collections.abc import Sequence
 
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
-
-
-class PeerCalls(Protocol):
-    """Sends the router's requests to other nodes, and reports the state of the connections."""
-
-    def call(
-        self, peer: str, request: PeerRequest, done: Callable[[PeerResponse], None], group: int = -1
-    ) -> bool:
-        """Send a request about a group to a node, and call `done` later with its response.
-
-        Returns False if the request cannot be sent. `done` then gets the status "unsent".
-        """
-        ...
-
-    def connected(self, peer: str) -> bool:
-        """Return whether this node has a connection to `peer`."""
-        ...
-
-    def carries(self, peer: str, group: int) -> bool:
-        """Return whether this node has a connection to `peer` that a group's data may take."""
-        ...
-
-    def silent(self, peer: str) -> bool:
-        """Return whether `peer` has stopped answering."""
-        ...
-
-    def rtt_ms(self, peer: str) -> float | None:
-        """Return the measured round trip to `peer` in ms, or None if there is none yet."""
-        ...
+from ringleader.runtime.peers.peers import Peers
 
 
 class LeaderCache:
@@ -55,9 +25,7 @@ class LeaderCache:
     The two lists are only changed in place, because the router and its other parts share them.
     """
 
-    def __init__(
-        self, name: str, nodes_of_shard: Sequence[Sequence[str]], peers: PeerCalls
-    ) -> None:
+    def __init__(self, name: str, nodes_of_shard: Sequence[Sequence[str]], peers: Peers) -> None:
         self.name = name
         self.nodes_of_shard = [tuple(names) for names in nodes_of_shard]
         self.local_replicas: list[Replica | None] = [None] * len(self.nodes_of_shard)

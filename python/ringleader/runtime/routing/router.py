@@ -55,9 +55,10 @@ from ringleader.runtime.groups.routing import (
 )
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
+from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing import freshness, nearest, pipelines, shared_gets
 from ringleader.runtime.routing.forwarding import Forwarder
-from ringleader.runtime.routing.leader_cache import LeaderCache, PeerCalls
+from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.leader_calls import LeaderCalls
 from ringleader.runtime.routing.parking import Parking
 from ringleader.runtime.routing.pending import (
@@ -118,7 +119,7 @@ class Router:
         nodes_of_shard: Sequence[Sequence[str]],
         shard_of_slot: Sequence[int],
         commands: CommandTable,
-        peers: PeerCalls,
+        peers: Peers,
         clock: ReplicaClock,
         timeout_s: float,
         scheduler: Scheduler,
