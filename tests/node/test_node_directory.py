@@ -95,7 +95,8 @@ class Boot:
                 for shard in node.shards:
                     voters = {str(name) for name in shard.core.membership.voters}
                     self.shards[shard.number] = (voters, shard.core.term)
-                self.asks = [(each.number, each.action) for each in node.agent_host._rejoins]
+                rejoins = node.agent_host._rejoins
+                self.asks = [(it._number, JOIN if it._replica else LEAVE) for it in rejoins]
                 self.waiting = node.waiting
                 then(node)
             finally:
