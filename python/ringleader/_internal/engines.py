@@ -105,7 +105,9 @@ class Owners:
             return KeyTypeError(f"{self.subject} has nulls; {advice}")
         if getattr(getattr(keys, "dtype", None), "kind", None) == "f":
             return wrong_type(self.subject, keys.dtype, has_floats=True)
-        has_uuids = self.uuids is None and any(isinstance(key, UUID) for key in keys)
+        # Other columns are not read, because some of their values have no Python object.
+        objects = keys if str(getattr(keys, "dtype", "")).lower() == "object" else ()
+        has_uuids = self.uuids is None and any(isinstance(key, UUID) for key in objects)
         advice = '; pass uuids="text" or uuids="bytes"' if has_uuids else ""
         return KeyTypeError(f"{self.subject}: {error}{advice}")
 
