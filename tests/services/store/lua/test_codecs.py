@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import random
 from collections.abc import Iterator
 from typing import Any
@@ -49,6 +50,8 @@ def default_settings(redis: Redis) -> None:
 @pytest.fixture(autouse=True)
 def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ringleader.services.store.lua.sandbox.LUA_SECONDS_MAX", 60)
+    if "RINGLEADER_SANITIZED" in os.environ:  # the code is about ten times as slow
+        monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 10 * limits.LUA_STRETCH_SECONDS_MAX)
 
 
 def some_value(rng: random.Random, depth: int, keys: tuple[Any, ...] = ()) -> Any:
