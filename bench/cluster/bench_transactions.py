@@ -51,12 +51,18 @@ class Sharded(Ringleader):
 
     def warm_up(self) -> None:
         """Wait for the preferred leaders, and choose the node for the clients."""
-        preferred = [shard.replicas[0] for shard in self.config.layout.slot_shards]
+        shards = self.config.layout.slot_shards
+        preferred = [shard.replicas[0] for shard in shards]
         assert len(set(preferred)) == self._leading_nodes, preferred
         self.running.healthy("eu-1")
-        leaders = self.running.leaders
-        wait_until(lambda: [*leaders().values()] == preferred, "the preferred nodes lead")
-        self.slots, self.node = [*leaders()], preferred[0]
+        self.slots, self.node = [(it.slots[0], it.slots[-1]) for it in shards], preferred[0]
+
+        def leaders() -> list[str]:
+            # CLUSTER SLOTS may give a shard's first slots rows of their own.
+            by_end = {last: name for (_, last), name in self.running.leaders().items()}
+            return [by_end[last] for _, last in self.slots]
+
+        wait_until(lambda: leaders() == preferred, "the preferred nodes lead")
 
     def keys(self, shard: int) -> Iterator[str]:
         """Return the keys of a shard in an endless cycle."""
