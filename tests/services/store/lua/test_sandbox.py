@@ -393,6 +393,34 @@ def test_loops_pause_where_lua_allows_it(
     assert evaluate(Sandbox(), f"{SPIN} {text} return 1") == 1
 
 
+@pytest.mark.parametrize(
+    "iterator",
+    [
+        "string.gmatch(string.rep('key=value,', 5000), '(%a+)=(%a+)')",
+        "function(_, i) for _ = 1, 200 do end return i < 2000 and i + 1 or nil end, nil, 0",
+    ],
+)
+def test_an_iterator_leaves_each_pause_to_its_loop(
+    iterator: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A pause is due after a fifth of the instructions, and again after each further fiftieth."""
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
+    monkeypatch.setattr(limits, "LUA_STRETCH_INSTRUCTIONS_MAX", 10**5)
+    sandbox, stretches = Sandbox(), []
+    proceed = sandbox._lua.proceed
+
+    def counted(*args: Any) -> Any:
+        out = proceed(*args)
+        if out[0] == module._PAUSED:
+            stretches.append(out[1])
+        return out
+
+    monkeypatch.setattr(sandbox._lua, "proceed", counted)
+    assert evaluate(sandbox, f"for _ in {iterator} do end return 1") == 1
+    assert len(stretches) > 10
+    assert max(stretches) < 10**5 // 5 + 10**5 // 50
+
+
 def test_an_endless_loop_is_stopped_by_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LUA_INSTRUCTIONS_MAX", 10**6)
     with pytest.raises(ScriptLimitError, match="instructions without calling Redis"):

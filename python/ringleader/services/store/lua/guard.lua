@@ -14,12 +14,17 @@ local PERIOD = 1000 -- The hook runs after at most this many instructions.
 local PERIOD_KIB = 2 ^ 17 -- The period times the script's memory stays below this.
 local WORK = 2 ^ 16 -- Library functions handle this many bytes between two looks at the clock.
 
--- A script yields PAUSE to pause. `globals` gets the variable that its loops look at (loops.py).
-local guard = { run = false, stopped = false, due = false, PAUSE = {}, globals = { __pause = false } }
+-- A script yields PAUSE to pause. The loops of the libraries look at `due`. Each loop of a script
+-- looks at a variable of its own in `globals` (loops.py), and `pauses` has the function for each.
+-- So a loop that cannot yield, such as one in an iterator, leaves the others their chance.
+local guard = { run = false, stopped = false, due = false, PAUSE = {}, globals = {}, pauses = {} }
 local instructions, work, looked, began = 0, 0, false, false
-local due_at, was_due, awaiting = 0, false, false
+local due_at, was_due, any_due, awaiting = 0, false, false, false
 
-local function set_due(due) guard.due, guard.globals.__pause = due, due and guard.pause end
+local function set_due(due)
+  guard.due, any_due = due, due
+  for name, pause in pairs(guard.pauses) do guard.globals[name] = due and pause end
+end
 
 -- Returns whether the caller's function at this level is calling the iterator of a `for` loop. Only
 -- then is its newest variable the hidden one that controls the loop.
@@ -51,10 +56,17 @@ function guard.can_yield()
   return false
 end
 
-function guard.pause()
-  set_due(false)
-  if guard.can_yield() then yield(guard.PAUSE) end
+-- Returns the function that a loop calls when it finds `flags[name]` set.
+local function pause_for(flags, name)
+  return function()
+    flags[name] = false
+    if guard.can_yield() then yield(guard.PAUSE) end
+  end
 end
+
+guard.pause = pause_for(guard, "due")
+for name in host.PAUSE_VARIABLES:gmatch("%S+") do guard.pauses[name] = pause_for(guard.globals, name) end
+set_due(false)
 
 function guard.stop(reason)
   guard.stopped = guard.stopped or reason
@@ -143,7 +155,7 @@ function guard.enter(run)
   guard.run, guard.stopped = run, false
   instructions, work, looked, began = 0, 0, false, false
   due_at, was_due = INSTRUCTIONS / 5, false
-  if guard.due then set_due(false) end
+  if any_due then set_due(false) end
   if not awaiting then await_collection() end
 end
 

@@ -261,7 +261,7 @@ function globals.pairs(list)
   local all = {}
   for name, value in pairs(globals) do all[name] = value end
   for name, value in pairs(list) do all[name] = value end
-  all.__pause = nil
+  for name in pairs(guard.pauses) do all[name] = nil end
   return pairs(all)
 end
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from itertools import cycle
 from typing import Final
 
-#: guard.lua sets this global variable to a function when a pause is due, and otherwise to false.
-_PAUSE: Final = b" if __pause then __pause() end "
+#: guard.lua sets these global variables to functions when a pause is due, and otherwise to false.
+#: The loops of a script take them in turn.
+PAUSE_VARIABLES: Final = tuple(b"__pause%d" % number for number in range(32))
 #: A long string or a long comment, a short comment, a short string, or the start of a loop's body.
 _TOKEN: Final = re.compile(
     rb"""(?:--)?\[(=*)\[.*?\]\1\]|--[^\r\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'"""
@@ -17,5 +19,5 @@ _TOKEN: Final = re.compile(
 
 def with_pauses(text: bytes) -> bytes:
     """Return a valid script with a chance to pause in each round of its loops. No line moves."""
-    ends = [0, *(token.end() for token in _TOKEN.finditer(text) if token[2])]
-    return _PAUSE.join(text[a:b] for a, b in zip(ends, [*ends[1:], len(text)], strict=True))
+    pauses = cycle(b" if %b then %b() end " % (name, name) for name in PAUSE_VARIABLES)
+    return _TOKEN.sub(lambda token: token[0] + next(pauses) if token[2] else token[0], text)

@@ -40,7 +40,7 @@ from ringleader.runtime.base.replies import (
     in_pairs,
 )
 from ringleader.services.store.lua.bytecode import vararg_parameters
-from ringleader.services.store.lua.loops import with_pauses
+from ringleader.services.store.lua.loops import PAUSE_VARIABLES, with_pauses
 
 #: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
 Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
@@ -280,6 +280,7 @@ class _Lua:
             "REPLY_BYTES": limits.LUA_REPLY_BYTES_MAX,
             "REPLY_DEPTH": _DEPTH_MAX,
             "PIECE_ITEMS": LUA_PIECE_ITEMS,
+            "PAUSE_VARIABLES": b" ".join(PAUSE_VARIABLES),
             "thread_time": thread_time,
             "sha1": _sha1_words,
             "log": log,
