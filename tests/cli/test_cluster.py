@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 from click.testing import Result
+from cluster.processes import wait_until
 from hypothesis import given
 from hypothesis import strategies as st
 from support.ports import free_ports
@@ -62,13 +63,15 @@ def cluster(
     config = local.prepare(directory, local.Options(base_port=base_port))
     with local.LocalCluster(config, directory) as running:
         running.start()
-        for _ in range(200):
-            if asyncio.run(collect_status(config))["serving"]:
-                break
-            time.sleep(0.05)
-        else:
-            pytest.fail("\n".join(running.tail("eu-1")))
+        wait_until_serving(running)
         yield running, directory
+
+
+def wait_until_serving(running: local.LocalCluster) -> None:
+    try:
+        wait_until(lambda: asyncio.run(collect_status(running.config))["serving"], "nodes serve")
+    except AssertionError:
+        pytest.fail("\n".join(running.tail("eu-1")))
 
 
 # --- the directory ------------------------------------------------------------------------------
@@ -354,11 +357,7 @@ def test_nodes_are_restarted_and_the_stubborn_killed(
     assert running.ended() == {"us-1": -signal.SIGKILL}
     monkeypatch.setenv("FAKE_NODE_STUBBORN", "us-1")
     running.start_node("us-1")
-    config = running.config
-    for _ in range(200):
-        if asyncio.run(collect_status(config))["serving"]:
-            break
-        time.sleep(0.05)
+    wait_until_serving(running)
     assert running.stop(5.0) == ["us-1"]
     assert local.running_pids(directory) == {}
     assert running.stop() == []

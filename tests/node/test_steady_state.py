@@ -58,8 +58,9 @@ async def measure(directory):
         for name in ("n1", "n2", "n3")
     ]
     timing = {"tick_ms": 100, "heartbeat_ms": 200, "election_ms": 1500}
+    settings = {"timing": timing, "limits": {"patience_ms": 60_000}}
     config = parse_config(
-        {"name": "steady", "shards": 1, "replicas": 3, "nodes": listed, "timing": timing}
+        {"name": "steady", "shards": 1, "replicas": 3, "nodes": listed} | settings
     )
     async with AsyncExitStack() as stops, asyncio.timeout(120):
         nodes, host, logger = [], Host(), get_logger("node")
@@ -71,11 +72,16 @@ async def measure(directory):
         leader = next(it for it in nodes if it.name == config.layout.shards[0].replicas[0])
         while not all(it.agent_host.is_settled and it.shards for it in nodes):
             await asyncio.sleep(0.01)
-        while not leader.shards[0].leads:
-            await asyncio.sleep(0.01)
         follower = next(it for it in nodes if it is not leader)
         cases = (leader, SET), (leader, GET), (follower, GET)
-        return [await cheapest(nodes, node.own.port, *command) for node, command in cases]
+        shard = leader.shards[0]
+        while True:  # A stalled disk can cause an election, and that is no steady state.
+            while not shard.leads:
+                await asyncio.sleep(0.01)
+            term = shard.term
+            costs = [await cheapest(nodes, node.own.port, *command) for node, command in cases]
+            if shard.leads and shard.term == term:
+                return costs
 
 
 @pytest.mark.skipif(

@@ -105,7 +105,7 @@ class Grown:
 
 @pytest.fixture
 def grown(tmp_path: Path) -> Iterator[Grown]:
-    with socket.create_server(("127.0.0.1", 0)) as n2:
+    with socket.create_server(("127.0.0.1", free_ports(1)[0])) as n2:
         yield Grown(tmp_path, n2)
 
 

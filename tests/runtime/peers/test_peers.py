@@ -1515,8 +1515,7 @@ def test_clocks_that_differ(run: Callable[[Test], None], logged: list[Any], fast
         async with cluster("+eu-1", "us-1") as made:
             await made.start("us-1", host=host)
             eu = made.nodes["eu-1"]
-            await until(lambda: eu.status()[0]["skew_ms"] is not None)
-            assert 1900 < eu.status()[0]["skew_ms"] < 2100
+            await until(lambda: 1900 < (eu.status()[0]["skew_ms"] or 0) < 2100)
             ahead = 0
             await until(lambda: abs(eu.status()[0]["skew_ms"]) < 100)
             events = [entry["event"] for entry in logged if entry["node"] == "eu-1"]
