@@ -21,10 +21,16 @@ from ringleader.services.store.lua.sandbox import Sandbox, ScriptLimitError
 compiled = pytest.mark.skipif(kernels.PURE, reason="the reference is too slow for the limit")
 
 
+def allow_for_sanitizers(patch: pytest.MonkeyPatch) -> None:
+    if "RINGLEADER_SANITIZED" in os.environ:  # the code is about ten times as slow
+        patch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 10 * limits.LUA_STRETCH_SECONDS_MAX)
+
+
 @pytest.fixture(scope="module", params=["native", "reference"])
 def sandbox(request: pytest.FixtureRequest) -> Sandbox:
     made = Sandbox()
     with pytest.MonkeyPatch.context() as patch:
+        allow_for_sanitizers(patch)
         if request.param == "reference":
             patch.setattr(kernels.luacodecs, "bind", lambda path: False)
         elif kernels.PURE:
@@ -50,8 +56,7 @@ def default_settings(redis: Redis) -> None:
 @pytest.fixture(autouse=True)
 def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ringleader.services.store.lua.sandbox.LUA_SECONDS_MAX", 60)
-    if "RINGLEADER_SANITIZED" in os.environ:  # the code is about ten times as slow
-        monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 10 * limits.LUA_STRETCH_SECONDS_MAX)
+    allow_for_sanitizers(monkeypatch)
 
 
 def some_value(rng: random.Random, depth: int, keys: tuple[Any, ...] = ()) -> Any:

@@ -421,6 +421,24 @@ def test_an_iterator_leaves_each_pause_to_its_loop(
     assert max(stretches) < 10**5 // 5 + 10**5 // 50
 
 
+DEEP = "local function deep(n) if n > 0 then deep(n - 1) else work() end end "
+
+
+def test_time_may_end_on_the_way_to_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each look at the clock finds the time used up, and one falls into the walk of the stack."""
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1e-9)
+    text = f"local function work() for _ = 1, 5000 do end end {DEEP}"
+    assert evaluate(Sandbox(), f"{text} deep(80) return 1") == 1
+    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
+        evaluate(Sandbox(), f"{text} for _ in deep, 80 do end")
+
+
+def test_failed_pauses_leave_a_script_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
+    text = f"local function work() for _ = 1, 1000 do {'for _ = 1, 5 do end ' * 31} end end {DEEP}"
+    assert evaluate(Sandbox(), f"{text} string.gsub('90', '.+', function() deep(90) end)") is None
+
+
 def test_an_endless_loop_is_stopped_by_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "LUA_INSTRUCTIONS_MAX", 10**6)
     with pytest.raises(ScriptLimitError, match="instructions without calling Redis"):

@@ -14,15 +14,20 @@ local PERIOD = 1000 -- The hook runs after at most this many instructions.
 local PERIOD_KIB = 2 ^ 17 -- The period times the script's memory stays below this.
 local WORK = 2 ^ 16 -- Library functions handle this many bytes between two looks at the clock.
 
--- A script yields PAUSE to pause. The loops of the libraries look at `due`. Each loop of a script
--- looks at a variable of its own in `globals` (loops.py), and `pauses` has the function for each.
+-- A script yields PAUSE to pause. The loops of the libraries look at `due`. The loops of a script
+-- take the variables of `globals` in turn (loops.py), and `pauses` has the function for each.
 -- So a loop that cannot yield, such as one in an iterator, leaves the others their chance.
 local guard = { run = false, stopped = false, due = false, PAUSE = {}, globals = {}, pauses = {} }
 local instructions, work, looked, began = 0, 0, false, false
-local due_at, was_due, any_due, awaiting = 0, false, false, false
+local due_at, was_due, any_due, overdue, awaiting = 0, false, false, false, false
+local walked = 0 -- The frames that were looked at in vain since a pause became due.
+
+-- These functions run none of a script's code, and end with an attempt to pause. A script whose time
+-- ends in one of them is stopped only if that attempt fails.
+guard.before_pause = {}
 
 local function set_due(due)
-  guard.due, any_due = due, due
+  guard.due, any_due, walked = due, due, 0
   for name, pause in pairs(guard.pauses) do guard.globals[name] = due and pause end
 end
 
@@ -38,6 +43,14 @@ local function is_iterating(level)
   return newest == "(for control)"
 end
 
+-- Returns false, or stops an overdue script. Not every loop gets to walk through a deep stack.
+local function refuse(levels)
+  if overdue then guard.stop("busy") end
+  walked = walked + levels
+  if walked > LEVELS / 2 then set_due(false) end
+  return false
+end
+
 -- Returns whether the running coroutine is outside all C functions, iterators and metamethods. A
 -- function without a name may be one of the last two, or may have been reached by a tail call.
 function guard.can_yield()
@@ -45,23 +58,27 @@ function guard.can_yield()
   for level = 2, LEVELS do
     local frame = getinfo(level, "nS")
     if not frame then return true end
-    if frame.what == "C" or frame.name == "(for generator)" then return false end
+    if frame.what == "C" or frame.name == "(for generator)" then return refuse(level) end
     if frame.what ~= "tail" then
       if callee and not callee.name and (guard.run.has_metatables or is_iterating(level)) then
-        return false
+        return refuse(level)
       end
       callee = frame
     end
   end
-  return false
+  return refuse(LEVELS)
 end
+
+guard.before_pause[guard.can_yield] = true
 
 -- Returns the function that a loop calls when it finds `flags[name]` set.
 local function pause_for(flags, name)
-  return function()
+  local function pause()
     flags[name] = false
     if guard.can_yield() then yield(guard.PAUSE) end
   end
+  guard.before_pause[pause] = true
+  return pause
 end
 
 guard.pause = pause_for(guard, "due")
@@ -73,6 +90,14 @@ function guard.stop(reason)
   error(reason, 0)
 end
 
+local function is_before_pause()
+  for level = 2, 8 do
+    local frame = getinfo(level, "f")
+    if frame and guard.before_pause[frame.func] then return true end
+  end
+  return false
+end
+
 -- `os.clock` is cheap but counts all threads, so it only decides when to ask Python.
 local function check_time()
   local now = clock()
@@ -81,7 +106,8 @@ local function check_time()
   elseif now - looked > SECONDS / 8 then
     local used = thread_time()
     looked, began = now, began or used - math.min(now - looked, SECONDS / 2)
-    if was_due and used - began > SECONDS then guard.stop("busy") end
+    overdue = was_due and used - began > SECONDS
+    if overdue and not is_before_pause() then guard.stop("busy") end
     if used - began > SECONDS / 4 then
       was_due = true
       set_due(true)
@@ -154,7 +180,7 @@ function guard.instructions() return instructions end
 function guard.enter(run)
   guard.run, guard.stopped = run, false
   instructions, work, looked, began = 0, 0, false, false
-  due_at, was_due = INSTRUCTIONS / 5, false
+  due_at, was_due, overdue = INSTRUCTIONS / 5, false, false
   if any_due then set_due(false) end
   if not awaiting then await_collection() end
 end

@@ -6,9 +6,8 @@ local select, unpack = select, unpack
 local open = assert(package.loadlib(host.CODECS_PATH, "rl_luacodecs_open"))
 local encode, decode, pack, unpack_values, proceed = open(codec.null, host.CODEC_BYTES)
 
--- A pause that is due comes first, because another look at the clock could stop the script.
 local function offer_pause()
-  if not guard.due then guard.check_time() end
+  guard.check_time()
   if guard.due then guard.pause() end
 end
 
@@ -23,6 +22,8 @@ local function finished(job, ...)
   until not job
   return false, unpack(results, 1, count)
 end
+
+guard.before_pause[finished] = true
 
 local native = {}
 
