@@ -433,10 +433,30 @@ def test_time_may_end_on_the_way_to_a_pause(monkeypatch: pytest.MonkeyPatch) -> 
         evaluate(Sandbox(), f"{text} for _ in deep, 80 do end")
 
 
-def test_failed_pauses_leave_a_script_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_script_that_only_tries_to_pause_is_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Nearly every look at the clock falls into a walk of the stack, and finds a second used."""
+    seconds = itertools.count()
+    monkeypatch.setattr(module, "thread_time", seconds.__next__)
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1e-9)
+    text = f"""local pause while not pause do pause = __pause5 end
+        local function work() while true do pause() end end {DEEP}
+        redis.call('get') for _ in deep, 90 do end"""
+    run = Sandbox().run(b"", text.encode(), [], [])
+    while next(run) is None:
+        pass
+    before = next(seconds)
+    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
+        list(run)
+    assert next(seconds) - before < 20
+
+
+@pytest.mark.parametrize("call", ["deep(90)", "pcall(deep, 90)"])
+def test_failed_pauses_leave_a_script_its_instructions(
+    call: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
     text = f"local function work() for _ = 1, 1000 do {'for _ = 1, 5 do end ' * 31} end end {DEEP}"
-    assert evaluate(Sandbox(), f"{text} string.gsub('90', '.+', function() deep(90) end)") is None
+    assert evaluate(Sandbox(), f"{text} string.gsub('x', '.', function() {call} end)") is None
 
 
 def test_an_endless_loop_is_stopped_by_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ local WORK = 2 ^ 16 -- Library functions handle this many bytes between two look
 local guard = { run = false, stopped = false, due = false, PAUSE = {}, globals = {}, pauses = {} }
 local instructions, work, looked, began = 0, 0, false, false
 local due_at, was_due, any_due, overdue, awaiting = 0, false, false, false, false
-local walked = 0 -- The frames that were looked at in vain since a pause became due.
+local walked = 0 -- The frames that were looked at since a pause became due.
 
 -- These functions run none of a script's code, and end with an attempt to pause. A script whose time
 -- ends in one of them is stopped only if that attempt fails.
@@ -43,12 +43,12 @@ local function is_iterating(level)
   return newest == "(for control)"
 end
 
--- Returns false, or stops an overdue script. Not every loop gets to walk through a deep stack.
-local function refuse(levels)
-  if overdue then guard.stop("busy") end
+-- Ends a walk of the stack, which not every loop may repeat if the stack is deep.
+local function end_walk(levels, can_yield)
+  if overdue and not can_yield then guard.stop("busy") end
   walked = walked + levels
   if walked > LEVELS / 2 then set_due(false) end
-  return false
+  return can_yield
 end
 
 -- Returns whether the running coroutine is outside all C functions, iterators and metamethods. A
@@ -57,19 +57,19 @@ function guard.can_yield()
   local callee
   for level = 2, LEVELS do
     local frame = getinfo(level, "nS")
-    if not frame then return true end
-    if frame.what == "C" or frame.name == "(for generator)" then return refuse(level) end
+    if not frame then return end_walk(level, true) end
+    if frame.what == "C" or frame.name == "(for generator)" then return end_walk(level, false) end
     if frame.what ~= "tail" then
       if callee and not callee.name and (guard.run.has_metatables or is_iterating(level)) then
-        return refuse(level)
+        return end_walk(level, false)
       end
       callee = frame
     end
   end
-  return refuse(LEVELS)
+  return end_walk(LEVELS, false)
 end
 
-guard.before_pause[guard.can_yield] = true
+guard.before_pause[guard.can_yield], guard.before_pause[end_walk] = true, true
 
 -- Returns the function that a loop calls when it finds `flags[name]` set.
 local function pause_for(flags, name)
