@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import importlib
+import json
 import re
 import sys
 from pathlib import Path
 
 import pytest
+from support import recorded_seeds
 from support.injection import changed_sources, changes_in, file_of, load, patched
 from support.mutants import Mutant, Outcome, Table, by_name
+from support.recorded_seeds import with_recorded_seed
 
 from ringleader.placement import ring
 from ringleader.sim import cluster, runner, world
@@ -73,15 +76,57 @@ def test_a_change_that_would_not_run_is_refused() -> None:
         load(wal, changes_in(file_of(ring), _MARK))
 
 
-@pytest.mark.parametrize(
-    ("with_bug", "without", "said"),
-    [({1}, set(), "^$"), ({2}, set(), "NOT CAUGHT in 3 seeds"), ({1}, {2}, "WITHOUT THE BUG")],
-)
-def test_only_the_right_invariant_catches_a_bug(
-    with_bug: set[int], without: set[int], said: str
-) -> None:
+def _table(folder: Path, seeds: dict[str, int], with_bug: set[int], without: set[int]):
+    """Return a table whose bug shows only with seed 2, and the list of the seeds that it runs."""
+    ran = []
+
     def run(changes: object, setting: object, seed: int) -> Outcome:
+        ran.append(seed)
         return Outcome(seed, frozenset(with_bug if changes and seed == 2 else without))
 
-    mutant = Mutant(changes_in(_sum, ("+", "-")), frozenset({1}), seed=3)
-    assert re.search(said, Table({"bug": mutant}, run, 3, runs_control=True).check("bug"))
+    (folder / "bugs.json").write_text(json.dumps(seeds), encoding="utf-8")
+    mutant = Mutant(changes_in(_sum, ("+", "-")), frozenset({1}))
+    return Table({"a bug": mutant}, run, 3, str(folder / "bugs.py"), runs_control=True), ran
+
+
+@pytest.mark.parametrize(
+    ("with_bug", "without", "said"),
+    [({1}, set(), "^$"), ({2}, set(), "NOT CAUGHT"), ({1}, {2}, "WITHOUT THE BUG")],
+)
+def test_only_the_right_invariant_catches_a_bug(
+    tmp_path: Path, with_bug: set[int], without: set[int], said: str
+) -> None:
+    table, _ = _table(tmp_path, {"a bug": 2}, with_bug, without)
+    assert re.search(said, table.check("a bug"))
+
+
+@pytest.mark.parametrize("seeds", [{"a bug": 3}, {}], ids=["outdated", "missing"])
+def test_a_seed_that_misses_its_bug_starts_no_search(tmp_path: Path, seeds: dict[str, int]) -> None:
+    table, ran = _table(tmp_path, seeds, {1}, set())
+    assert table.check("a bug").endswith("bugs.py --search 'a bug'")
+    assert ran == [*seeds.values()]
+    table.save(table.search("a bug"))
+    assert table.seeds() == {"a bug": 2}
+    assert table.check("a bug") == ""
+
+
+def test_a_rare_event_is_searched_for_only_on_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(recorded_seeds, "RECORD", tmp_path / "seeds.json")
+    recorded_seeds.RECORD.write_text("{}", encoding="utf-8")
+    ran = []
+
+    def find(wanted: int, *, records: bool) -> object:
+        monkeypatch.setenv("RINGLEADER_RECORD", str(int(records)))
+        ran.clear()
+        return with_recorded_seed("a tie", lambda it: ran.append(it) or it == wanted, range(5))
+
+    assert find(2, records=True)
+    assert find(2, records=False)
+    assert ran == [2]
+    with pytest.raises(pytest.fail.Exception, match=r"RINGLEADER_RECORD=1 make test .*on_request"):
+        find(3, records=False)
+    assert ran == [2]
+    with pytest.raises(pytest.fail.Exception, match="None of the seeds"):
+        find(9, records=True)

@@ -5,7 +5,7 @@ tests/support/mutants.py says what a mutant is.
 
     python tests/sim/mutants.py                 each mutant with its seed: is it still caught?
     python tests/sim/mutants.py NAME ...        these only
-    python tests/sim/mutants.py --search NAME   from seed 1 on until it is caught; notes the seed
+    python tests/sim/mutants.py --search NAME   if its seed misses it, record the first that does not
     python tests/sim/mutants.py --report        writes tests/sim/KNOWN_BUGS.md from what was found
 """
 
@@ -1094,9 +1094,7 @@ def _entry(search: Search) -> dict[str, int]:
     return {"seed": search.caught.seed, "invariant": invariant, "messages": messages}
 
 
-TABLE = Table(
-    by_name(ALL), run, 100, Path(__file__).with_suffix(".json"), _entry, runs_control=True
-)
+TABLE = Table(by_name(ALL), run, 100, __file__, _entry, runs_control=True)
 
 
 # --- the report -------------------------------------------------------------------------------

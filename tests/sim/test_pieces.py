@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 import pytest
 from sim.mutation import DRIVER, GROUP_LOG, Setting, run
 from support.mutants import Mutant
+from support.recorded_seeds import with_recorded_seed
 
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND, faults
@@ -41,6 +44,12 @@ def test_all_faults_between_slices(consensus: str, seed: int) -> None:
 @pytest.mark.parametrize("bug", BUGS)
 def test_an_injected_bug_is_found(bug: str) -> None:
     changes, said = MUTANTS[bug].changes, BUGS[bug][-1]
-    for consensus in ("raft", "paxos"):
+
+    def is_found(consensus: str, seed: int) -> bool:
         setting = Setting(faults=faults("network,crash,membership,pieces"), consensus=consensus)
-        assert any(said in run(changes, setting, seed).text for seed in range(20))
+        return said in run(changes, setting, seed).text
+
+    for consensus in ("raft", "paxos"):
+        assert with_recorded_seed(
+            f"the bug in {consensus}", partial(is_found, consensus), range(20)
+        )

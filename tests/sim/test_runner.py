@@ -12,12 +12,13 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner, Result
 from sim.broken_cores import Broken
+from support.recorded_seeds import with_recorded_seed
 from support.scale import SOAK
 
 from ringleader.cli.app import app
 from ringleader.errors import SettingError
 from ringleader.sim.family import FAMILIES
-from ringleader.sim.runner import Settings, Total, _minimize, run, run_many, shrink
+from ringleader.sim.runner import Report, Settings, Total, _minimize, run, run_many, shrink
 
 SECOND = 1_000_000
 SMALL = Settings(3, profile="lan-3", duration_us=4 * SECOND)
@@ -83,11 +84,12 @@ def test_many_seeds_in_processes() -> None:
 def test_a_broken_core_is_caught_and_the_failure_shrunk() -> None:
     core = Broken("votes for anyone")
     settings = Settings(0, profile="lan-5", duration_us=12 * SECOND)
-    failed = next(
-        report
-        for report in (run(replace(settings, seed=seed), core) for seed in range(1, 20))
-        if report.failure is not None
-    )
+
+    def failing(seed: int) -> Report | None:
+        report = run(replace(settings, seed=seed), core)
+        return report if report.failure else None
+
+    failed = with_recorded_seed("a failure", failing, range(1, 20))
     assert failed.failure is not None
     tried: list[int] = []
     runs_max = 60 if SOAK else 6

@@ -4,9 +4,9 @@ Any file under tests/ may have a table called `MUTANTS`. tests/test_injected_bug
 and checks that their texts still occur in the source. A file that also has a `TABLE` is a program:
 
     PYTHONPATH=tests python FILE [NAME ...]             run each mutant with its recorded seed
-    PYTHONPATH=tests python FILE --search [NAME ...]    search from seed 1 on, and record the seed
+    PYTHONPATH=tests python FILE --search [NAME ...]    replace each seed that misses its mutant
 
-If a recorded seed no longer catches its mutant, the first command and the tests search for another.
+The seeds are recorded in a JSON file beside that file. Only `--search` tries others, from 1 on.
 """
 
 from __future__ import annotations
@@ -14,6 +14,8 @@ from __future__ import annotations
 import argparse
 import json
 import multiprocessing
+import os
+import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -38,8 +40,6 @@ class Mutant:
     baseline: Changes = ()
     #: The number of seeds that a search may try, if not that of the table.
     budget: int | None = None
-    #: The first seed that catches the bug, if the table has no file of seeds.
-    seed: int | None = None
     #: The name, if the table is a sequence and not a dictionary.
     name: str = ""
     #: What the changed code does.
@@ -116,17 +116,19 @@ class Table:
     run: Callable[[Changes, Any, int], Outcome]
     #: The number of seeds that a search may try.
     budget: int
-    #: A JSON file with the first seed that catches each mutant.
-    record: Path | None = None
+    #: The file that defines the table. Its seeds are in the JSON file of the same name.
+    file: str
     #: Makes an entry of that file, which is a seed or a dictionary with the key "seed".
     entry: Callable[[Search], Any] = lambda search: search.caught.seed
     #: Whether a seed that catches a mutant is run again without the bug, and must then pass.
     runs_control: bool = False
     _controls: dict[tuple[Any, int], Outcome] = field(default_factory=dict, init=False)
 
+    @property
+    def record(self) -> Path:
+        return Path(self.file).with_suffix(".json")
+
     def entries(self) -> dict[str, Any]:
-        if self.record is None:
-            return {name: it.seed for name, it in self.mutants.items() if it.seed is not None}
         return json.loads(self.record.read_text("utf-8"))
 
     def seeds(self) -> dict[str, int]:
@@ -134,11 +136,9 @@ class Table:
         entries = self.entries().items()
         return {name: it["seed"] if isinstance(it, dict) else it for name, it in entries}
 
-    def search(self, name: str, first: int | None = None) -> Search:
-        """Try the seed `first`, and then seeds from 1 on, until one catches the mutant."""
+    def _try(self, name: str, seeds: Iterable[int]) -> Search:
         mutant, missed = self.mutants[name], []
-        seeds = range(1, (mutant.budget or self.budget) + 1)
-        for seed in seeds if first is None else dict.fromkeys([first, *seeds]):
+        for seed in seeds:
             outcome = self.run(mutant.baseline + mutant.changes, mutant.setting, seed)
             if outcome.violated & mutant.caught_by:
                 return Search(name, outcome, tuple(missed))
@@ -159,35 +159,54 @@ class Table:
             return f"{search.name}: seed {seed} also FAILS WITHOUT THE BUG: {control.text}"
         return ""
 
+    def replay(self, name: str) -> Search:
+        """Run a mutant with its recorded seed, if it has one."""
+        seed = self.seeds().get(name)
+        return self._try(name, [] if seed is None else [seed])
+
+    def search(self, name: str) -> Search:
+        """Try the seeds from 1 on, until one catches the mutant."""
+        return self._try(name, range(1, (self.mutants[name].budget or self.budget) + 1))
+
     def check(self, name: str) -> str:
-        """Run a mutant, beginning with its recorded seed. Return the problem, or "" if none."""
-        return self.problem(self.search(name, self.seeds().get(name)))
+        """Run a mutant with its recorded seed. Return the problem, or "" if there is none."""
+        replayed = self.replay(name)
+        if replayed.caught is not None:
+            return self.problem(replayed)
+        command = shlex.join([".venv/bin/python", os.path.relpath(self.file), "--search", name])
+        return (
+            f"{replayed}\nIts recorded seed is outdated or missing. This command searches for one, "
+            f"and records it:\n    PYTHONPATH=tests {command}"
+        )
 
     def save(self, search: Search) -> None:
-        """Record the result of a search, if the table has a file of seeds."""
-        if self.record is None:
-            return
+        """Record the result of a search."""
         entries = self.entries()
         entries.pop(search.name, None)
         if search.caught is not None:
             entries[search.name] = self.entry(search)
         ordered = {name: entries[name] for name in self.mutants if name in entries}
-        self.record.write_text(json.dumps(ordered, indent=2) + "\n", encoding="utf-8")
+        draft = self.record.with_suffix(".new")  # other processes read the record meanwhile
+        draft.write_text(json.dumps(ordered, indent=2) + "\n", encoding="utf-8")
+        draft.replace(self.record)
 
 
-def _job(seeds: dict[str, int], name: str) -> tuple[Search, str]:
+def _job(may_search: bool, name: str) -> tuple[Search | None, str]:
+    """Return the search that was needed, if any, and the mutant's problem."""
     # Tables cannot be pickled, but each worker process imports the main module again.
     table = sys.modules["__main__"].TABLE
-    search = table.search(name, seeds.get(name))
+    if not (problem := table.check(name)) or not may_search:
+        return None, problem
+    search = table.search(name)
     return search, table.problem(search)
 
 
-def _jobs(names: list[str], seeds: dict[str, int], count: int) -> Iterator[tuple[Search, str]]:
+def _jobs(names: list[str], may_search: bool, count: int) -> Iterator[tuple[Search | None, str]]:
     if min(count, len(names)) <= 1:
-        yield from map(partial(_job, seeds), names)
+        yield from map(partial(_job, may_search), names)
         return
     with multiprocessing.get_context("spawn").Pool(min(count, len(names))) as pool:
-        yield from pool.imap_unordered(partial(_job, seeds), names)
+        yield from pool.imap(partial(_job, may_search), names)
 
 
 def main() -> int:
@@ -199,19 +218,17 @@ def main() -> int:
     parser.add_argument(
         "names", nargs="*", help="names of mutants, or parts of names (default: all)"
     )
-    parser.add_argument("--search", action="store_true", help="start at seed 1 and record the seed")
+    parser.add_argument("--search", action="store_true", help="replace the seeds that miss")
     parser.add_argument("--jobs", type=int, default=2, help="the number of processes")
     arguments = parser.parse_args()
     names = [name for name in table.mutants if any(it in name for it in arguments.names or [""])]
     if not names:
         parser.error("no mutant has such a name")
-    seeds = {} if arguments.search else table.seeds()
     has_failed = False
-    for search, problem in _jobs(names, seeds, arguments.jobs):
-        print(problem or search, flush=True)
+    results = _jobs(names, arguments.search, arguments.jobs)
+    for name, (search, problem) in zip(names, results, strict=True):
+        print(problem or search or f"{name}: its recorded seed catches it", flush=True)
         has_failed |= bool(problem)
-        if arguments.search:
+        if search is not None:
             table.save(search)
-        elif search.caught is not None and search.caught.seed != seeds.get(search.name):
-            print(f"    This is NOT THE RECORDED SEED ({seeds.get(search.name)}).", flush=True)
     return int(has_failed)

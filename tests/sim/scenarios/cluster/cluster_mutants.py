@@ -3,7 +3,7 @@
 tests/support/mutants.py describes the command line.
 
 Only the invariant that a mistake is about counts as finding it.  Any change of an agent changes all
-runs.  The test then searches by itself, which only takes longer.
+runs, so that seeds must be recorded again.
 """
 
 from __future__ import annotations
@@ -11,7 +11,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
@@ -438,7 +437,7 @@ MUTANTS = {
         BrokenLinks("datacenters")),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 150, __file__)
 
 
 if __name__ == "__main__":

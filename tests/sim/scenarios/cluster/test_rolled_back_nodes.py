@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
 from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
 from ringleader.sim.profiles import SECOND
@@ -14,9 +15,11 @@ from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 
 def test_a_rolled_back_node_is_repaired() -> None:
-    # Any change of an agent changes all runs, so this searches for one with a rollback.
-    runs = (settings(seed, faults="rollback", duration_us=10 * SECOND) for seed in range(5, 30))
-    assert any(sound(chosen).coverage["disks rolled back"] for chosen in runs)
+    def rollbacks(seed: int) -> int:
+        chosen = settings(seed, faults="rollback", duration_us=10 * SECOND)
+        return sound(chosen).coverage["disks rolled back"]
+
+    assert with_recorded_seed("a rollback", rollbacks, range(5, 30))
 
 
 @pytest.mark.soak
@@ -44,8 +47,9 @@ def test_a_loss_that_no_fault_explains_is_found(monkeypatch: pytest.MonkeyPatch)
         checker.groups[number].rolled_back = Unrecorded()
 
     monkeypatch.setattr(ClusterChecker, "started", forgetful)
-    failures = (
-        run(settings(it, faults="rollback"), scenario=ClusterScenario).failure
-        for it in range(5, 30)
+    failure = with_recorded_seed(
+        "a failure",
+        lambda seed: run(settings(seed, faults="rollback"), scenario=ClusterScenario).failure,
+        range(5, 30),
     )
-    assert next(filter(None, failures)).number == 10
+    assert failure.number == 10

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
 from ringleader.limits import CELL_GROUP, USER_CHECK_S_MAX
@@ -213,8 +214,12 @@ MISTAKES = {
 def test_each_rule_is_needed(mistake: str, monkeypatch: pytest.MonkeyPatch) -> None:
     fault, *change = MISTAKES[mistake]
     monkeypatch.setattr(*change)
-    reports = (run(settings(seed), scenario=MissedChange(fault)) for seed in range(1, 40))
-    assert any(it.failure and "the former user" in it.failure.text for it in reports)
+
+    def lets_the_user_in(seed: int) -> bool:
+        failure = run(settings(seed), scenario=MissedChange(fault)).failure
+        return failure is not None and "the former user" in failure.text
+
+    assert with_recorded_seed("the mistake", lets_the_user_in, range(1, 40))
 
 
 class WaitingTransaction(WithUser):

@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 import sys
 from dataclasses import replace
-from pathlib import Path
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -292,7 +291,7 @@ MUTANTS = {
     "due-znodes-stay": Mutant(LIVENESS, SessionTracker._reaps, "list(tree.timed)", "[]"),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 200, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 200, __file__)
 
 
 if __name__ == "__main__":

@@ -217,6 +217,4 @@ def test_each_rule_has_a_mistake() -> None:
 
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
-    """A change of the cell can change its runs.  Then this searches, until `--search` has
-    recorded the new seeds."""
     assert not TABLE.check(name)

@@ -9,7 +9,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from pathlib import Path
 from unittest.mock import patch
 
 from support.injection import Changes, Target, load, patched
@@ -81,7 +80,7 @@ MUTANTS = {
         {15}, rows.Schedule.replace, "if old:", "if old and new:"
     ),
 }
-TABLE = Table(MUTANTS, run, 60, Path(__file__).with_suffix(".json"), runs_control=True)
+TABLE = Table(MUTANTS, run, 60, __file__, runs_control=True)
 
 
 if __name__ == "__main__":

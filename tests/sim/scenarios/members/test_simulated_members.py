@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from click.testing import CliRunner
 from sim.scenarios.members.member_mutants import MUTANTS, TABLE, settings, small_indexes
+from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
 from ringleader.cli.app import app
@@ -35,15 +37,20 @@ def sound(chosen: Settings) -> Report:
     return report
 
 
+def run_with(event: str, seed: int) -> Report | None:
+    """Return the report of a sound run, if it has this event."""
+    report = sound(settings(seed))
+    return report if report.coverage.get(event) else None
+
+
 def test_the_promises_hold_and_everything_happens() -> None:
     total = Total()
     with small_indexes():
         for seed in seeds(range(1, 4), soak=120):
             total.add(sound(settings(seed)))
-        # Any change of the node changes all runs, so a rare event may need some more.
-        for seed in range(4, 30):
-            if not all(total.coverage[name] for name in MUST_HAPPEN):
-                total.add(sound(settings(seed)))
+        for name in MUST_HAPPEN:
+            if not total.coverage[name]:
+                total.add(with_recorded_seed(name, partial(run_with, name), range(4, 30)))
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
 
 

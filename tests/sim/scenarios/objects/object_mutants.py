@@ -7,7 +7,6 @@ that begins with "rule" breaks that rule of `runtime/groups/sessions.py`.
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 
 from support.injection import Changes, Target, file_of, load, patched
 from support.mutants import Mutant, Outcome, Table, main
@@ -168,7 +167,7 @@ MUTANTS = {
         5, Rows.apply, "if self._cuts and", "if False and", "raft, changes"
     ),
 }
-TABLE = Table(MUTANTS, run, 40, Path(__file__).with_suffix(".json"), runs_control=True)
+TABLE = Table(MUTANTS, run, 40, __file__, runs_control=True)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ from __future__ import annotations
 import sys
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from support.injection import Changes, patched
@@ -160,7 +159,7 @@ MUTANTS = {
         FAULTS),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 150, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 150, __file__)
 
 
 if __name__ == "__main__":

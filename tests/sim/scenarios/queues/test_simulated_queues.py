@@ -6,9 +6,11 @@ import os
 import subprocess
 import sys
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from sim.scenarios.queues.queue_mutants import MUTANTS, TABLE, CutOff, Splitting, settings
+from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -39,14 +41,19 @@ def sound(chosen: Settings, scenario: Subject = QueueScenario) -> Report:
     return report
 
 
+def run_with(event: str, seed: int, scenario: Subject = QueueScenario) -> Report | None:
+    """Return the report of a sound run, if it has this event."""
+    report = sound(settings(seed), scenario)
+    return report if report.coverage.get(event) else None
+
+
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 9), soak=200):
         total.add(sound(settings(seed), QueueScenario if seed % 4 else Splitting))
-    # Any change of the node changes all runs, so a rare event may need some more.
-    for seed in range(9, 50):
-        if not all(total.coverage[name] for name in MUST_HAPPEN):
-            total.add(sound(settings(seed)))
+    for name in MUST_HAPPEN:
+        if not total.coverage[name]:
+            total.add(with_recorded_seed(name, partial(run_with, name), range(9, 50)))
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
     assert total.coverage["operations checked"] > 30 * total.runs
 
@@ -71,8 +78,8 @@ def test_a_seed_that_once_failed(seed: int) -> None:
 
 
 def test_a_request_that_a_split_refused_is_repeated() -> None:
-    runs = (sound(settings(seed), Splitting) for seed in range(1, 40, 2))
-    assert any("requests refused: their shard was split" in it.coverage for it in runs)
+    event = "requests refused: their shard was split"
+    assert with_recorded_seed(event, partial(run_with, event, scenario=Splitting), range(1, 40, 2))
 
 
 def test_an_element_is_pushed_back_after_a_long_outage() -> None:

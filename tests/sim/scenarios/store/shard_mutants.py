@@ -1,7 +1,7 @@
 """Known bugs of shards and stores, injected one by one: the simulator must catch every one.
 
 tests/support/mutants.py describes the command line. Each entry has its name, the invariants that
-may catch it, the first seed that does, what the changed code does, and the changes.
+may catch it, what the changed code does, and the changes.
 """
 
 from __future__ import annotations
@@ -76,14 +76,13 @@ def run(changes: Changes, setting: Setting, seed: int) -> Outcome:
 def _mutant(
     name: str,
     caught_by: Iterable[int],
-    seed: int,
     bug: str,
     *changes: Change,
     setting: Setting | None = None,
     budget: int | None = None,
 ) -> Mutant:
     setting = setting or Setting()
-    return Mutant(changes, frozenset(caught_by), setting, setting.changes, budget, seed, name, bug)
+    return Mutant(changes, frozenset(caught_by), setting, setting.changes, budget, name, bug)
 
 
 _LEASES = (("lease", True), ("pre_vote", True), ("check_quorum", True))
@@ -116,7 +115,6 @@ MUTANTS = (
     _mutant(
         "read without is_due",
         {13},
-        1,
         "a leader hides a key that is due, instead of letting it expire on all replicas",
         (
             SHARD,
@@ -128,7 +126,6 @@ MUTANTS = (
     _mutant(
         "two looks at the clock",
         {13},
-        4,
         "between the question whether a key is due and the read, the clock may go on",
         (
             SHARD,
@@ -140,7 +137,6 @@ MUTANTS = (
     _mutant(
         "lease without catch_up",
         {9, 13},
-        2,
         "a lease is trusted before the ticks that have passed are reported",
         (
             SHARD,
@@ -152,7 +148,6 @@ MUTANTS = (
     _mutant(
         "GET without catch_up",
         {9, 13},
-        1,
         "the compiled reader of GETs has a clock that reports no ticks",
         (
             SHARD,
@@ -165,7 +160,6 @@ MUTANTS = (
     _mutant(
         "lease not asked for",
         {9, 13},
-        2,
         "a leader reads its state without a lease",
         (SHARD, "or not self.driver.reads_now():", "or not self.leads:"),
         setting=replace(_CUT_OFF, config=(("lease", False),)),
@@ -173,7 +167,6 @@ MUTANTS = (
     _mutant(
         "reads overtaken",
         {16},
-        2,
         "a read that waits for a barrier sees writes that its caller gave after it",
         (
             SHARD,
@@ -185,7 +178,6 @@ MUTANTS = (
     _mutant(
         "reads after one that is due",
         {16},
-        2,
         "reads behind one that goes through the log are answered before it",
         (
             SHARD,
@@ -200,7 +192,6 @@ MUTANTS = (
     _mutant(
         "not behind an own write",
         {16},
-        1,
         "a read is answered at once though a write of its caller is under way",
         (SHARD, "        if behind and self.settled < self.sequence:\n", "        if False:\n"),
         setting=_UNDER_LEASE,
@@ -208,7 +199,6 @@ MUTANTS = (
     _mutant(
         "settled too early",
         {14, 16},
-        1,
         "a batch that ends settles those before it, which are under way",
         (
             SHARD,
@@ -221,7 +211,6 @@ MUTANTS = (
     _mutant(
         "settled when proposed",
         {14, 16},
-        1,
         "a read is not ordered behind a write of its caller that is under way",
         (
             SHARD,
@@ -233,7 +222,6 @@ MUTANTS = (
     _mutant(
         "given back alone",
         {16},
-        6,
         "what was given after commands that are given back takes effect before them",
         (
             SHARD,
@@ -245,7 +233,6 @@ MUTANTS = (
     _mutant(
         "given back at once",
         {16},
-        5,
         "commands are given back before it is known what becomes of earlier ones",
         (
             SHARD,
@@ -258,7 +245,6 @@ MUTANTS = (
     _mutant(
         "unknown taken for refused",
         {15},
-        31,
         "commands that may have taken effect are given back as if they had not",
         (
             SHARD,
@@ -270,7 +256,6 @@ MUTANTS = (
     _mutant(
         "refused barrier",
         {9, 13},
-        2,
         "a read whose barrier was refused is answered",
         (
             SHARD,
@@ -282,7 +267,6 @@ MUTANTS = (
     _mutant(
         "fresh when answered",
         {16},
-        5,
         "a probe's answer is taken to vouch for the moment at which it comes",
         (
             STALE,
@@ -294,7 +278,6 @@ MUTANTS = (
     _mutant(
         "bound ignored",
         {16},
-        1,
         "a stale read is answered however old the state is",
         (
             STALE,
@@ -306,14 +289,12 @@ MUTANTS = (
     _mutant(
         "not answering",
         {14},
-        1,
         "the store gives no replies to a batch that somebody waits for",
         (SHARD, "        self.machine.answering = True\n", ""),
     ),
     _mutant(
         "answering ends early",
         {14},
-        1,
         "the first batch to end stops the replies to those that are under way",
         (
             SHARD,
@@ -324,7 +305,6 @@ MUTANTS = (
     _mutant(
         "replies out of order",
         {15},
-        1,
         "waiters get each other's replies",
         (
             SHARD,
@@ -335,7 +315,6 @@ MUTANTS = (
     _mutant(
         "expiry stops",
         {12},
-        1,
         "after one expiry that nobody else asked for there is no other",
         (
             SHARD,
@@ -346,7 +325,6 @@ MUTANTS = (
     _mutant(
         "a clock of its own",
         {5},
-        1,
         "a replica decides for itself what time it is",
         (
             STORE,
@@ -358,7 +336,6 @@ MUTANTS = (
     _mutant(
         "time goes back",
         {5},
-        15,
         "a leader whose clock is behind takes the time back",
         (
             STORE,
@@ -369,14 +346,12 @@ MUTANTS = (
     _mutant(
         "time stands still",
         {16},
-        1,
         "a leader whose clock is behind the store's time lets no time pass",
         (SHARD, "        if time_ms >= now_ms:\n", "        if False:\n"),
     ),
     _mutant(
         "time runs ahead",
         {16},
-        1,
         "a leader that was behind the store's time takes its clock for as far ahead as that was",
         (
             SHARD,
@@ -387,7 +362,6 @@ MUTANTS = (
     _mutant(
         "SET keeps the expiry",
         {5},
-        3,
         "a batch of SETs forgets that its keys no longer expire",
         (
             STORE,
@@ -400,7 +374,6 @@ MUTANTS = (
     _mutant(
         "snapshot without expiries",
         {5},
-        1,
         "after a snapshot was installed nothing that it holds expires there",
         (
             STORE,
@@ -413,7 +386,6 @@ MUTANTS = (
     _mutant(
         "snapshot without marks",
         {5, 16},
-        1,
         "after a snapshot was installed nothing is watched there",
         (STORE, "        keys.watched = state.watched\n", "        keys.watched = {}\n"),
         setting=Setting(seconds=5.0),
@@ -421,7 +393,6 @@ MUTANTS = (
     _mutant(
         "EXEC ignores what it watched",
         {16},
-        1,
         "a transaction takes effect though a watched key was modified",
         (
             INTERNAL,
@@ -432,7 +403,6 @@ MUTANTS = (
     _mutant(
         "expiry is no modification",
         {16},
-        4,
         "a transaction takes effect though a watched key has expired",
         (
             STORE,
@@ -443,7 +413,6 @@ MUTANTS = (
     _mutant(
         "watched again",
         {16},
-        6,
         "a key that was watched long enough, modified and watched again is as it was",
         (INTERNAL, "    if fresh:\n", "    if False:\n"),
         setting=_WATCH_MS,
@@ -452,7 +421,6 @@ MUTANTS = (
     _mutant(
         "a batch waits on",
         {16},
-        3,
         "only the driver ends a batch, after up to twice the timeout",
         (SHARD, "        self._arrivals.note(self.sequence, now_s, self.settled)\n", ""),
         setting=_CUT_OFF,
@@ -460,7 +428,6 @@ MUTANTS = (
     _mutant(
         "a read waits on",
         {16},
-        3,
         "only the driver ends a read barrier",
         (SHARD, "self._waiting and self._waiting_s[0] < old_s", "False"),
         setting=_CUT_OFF,
@@ -468,7 +435,6 @@ MUTANTS = (
     _mutant(
         "a stale read waits on",
         {16},
-        2,
         "a READONLY read without a majority waits for as long as its MAXLAG",
         (
             SHARD,
@@ -478,7 +444,7 @@ MUTANTS = (
         setting=_CUT_OFF,
     ),
 )
-TABLE = Table(by_name(MUTANTS), run, 60, runs_control=True)
+TABLE = Table(by_name(MUTANTS), run, 60, __file__, runs_control=True)
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import sys
 from dataclasses import replace
-from pathlib import Path
 
 from support.injection import Changes, patched
 from support.mutants import Mutant, Outcome, Story, Table, in_function, main
@@ -137,7 +136,7 @@ MUTANTS = {
         found_by="6 18"),
 }
 # fmt: on
-TABLE = Table(MUTANTS, _run, 400, Path(__file__).with_suffix(".json"))
+TABLE = Table(MUTANTS, _run, 400, __file__)
 
 
 if __name__ == "__main__":
