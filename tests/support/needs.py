@@ -47,6 +47,7 @@ PACKAGES = {
     "spin": "spin",
     "unshare": "util-linux",
     "useradd": "passwd",
+    "valgrind": "valgrind",
 }
 NEEDS_ROOT = "Mounting file systems and creating namespaces need root."
 

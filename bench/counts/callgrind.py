@@ -1,0 +1,103 @@
+"""Runs the cases under callgrind, which simulates a fixed processor and counts its events."""
+
+from __future__ import annotations
+
+import json
+import os
+import platform
+import re
+import shlex
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from collections import Counter
+from collections.abc import Sequence
+from importlib.metadata import version
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from bench.support.report import ROOT
+
+OPTIONS: Final = (
+    *("--tool=callgrind", "--quiet", "--instr-atstart=no", "--collect-atstart=no"),
+    *("--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"),
+    "--branch-sim=yes",
+)
+#: The estimated cycles of each event. Instructions alone would flatter code that misses the caches.
+CYCLES: Final = {
+    "Ir": 0.5,
+    **dict.fromkeys(("I1mr", "D1mr", "D1mw", "Bcm", "Bim"), 12),
+    **dict.fromkeys(("ILmr", "DLmr", "DLmw"), 70),
+}
+#: The libraries that the cases run, or whose code ends up in the compiled modules.
+LIBRARIES: Final = ("cython", "numpy", "msgspec", "hiredis", "prometheus-client")
+
+
+class CountError(Exception):
+    """The cases cannot be counted."""
+
+
+class Cost(NamedTuple):
+    """What one operation costs all nodes together."""
+
+    cycles: int
+    instructions: int
+
+
+class Counts(NamedTuple):
+    """The cost of each case, and everything but ringleader's source on which it depends."""
+
+    costs: dict[str, Cost]
+    toolchain: dict[str, str]
+
+
+def _output(*command: object, env: dict[str, str] | None = None) -> str:
+    words = [str(word) for word in command]
+    try:
+        done = subprocess.run(words, env=env, capture_output=True, encoding="utf-8", check=False)
+    except OSError as error:
+        raise CountError(f"{words[0]} cannot be started ({error.strerror}). Install it.") from None
+    if done.returncode:
+        raise CountError(done.stderr.strip())
+    return done.stdout
+
+
+def cost_of(profile: str, operations: int) -> Cost:
+    """Return the cost of one operation from a file that callgrind has written."""
+    found = dict(re.findall(r"^(events|totals): (.*)", profile, re.MULTILINE))
+    totals = map(int, found["totals"].split())  # zeros at the end are left out
+    events = Counter(dict(zip(found["events"].split(), totals, strict=False)))
+    if not events["Ir"]:
+        raise CountError("Callgrind has counted no instruction.")
+    cycles = sum(events[name] * weight for name, weight in CYCLES.items())
+    return Cost(round(cycles / operations), round(events["Ir"] / operations))
+
+
+def count(package: Path, names: Sequence[str] = ()) -> Counts:
+    """Count these cases, or all, with the compiled package in the folder `package`."""
+    compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC"))
+    toolchain = {
+        "python": sys.version,
+        "compiler": _output(*compiler, "--version").splitlines()[0],
+        "flags": os.environ.get("CFLAGS", ""),
+        "system": " ".join((platform.machine(), *platform.libc_ver())),
+        "valgrind": _output("valgrind", "--version").strip(),
+        **{name: version(name) for name in LIBRARIES},
+    }
+    costs = {}
+    with tempfile.TemporaryDirectory() as folder:
+        source, include = Path(__file__).with_name("meter.c"), sysconfig.get_path("include")
+        flags = ("-O1", "-shared", "-fPIC", f"-I{include}")
+        _output(*compiler, *flags, source, "-o", Path(folder, "meter.so"))
+        env = {name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ}
+        env["PYTHONPATH"] = os.pathsep.join(map(str, (package, ROOT, folder)))
+        env |= {"PYTHONHASHSEED": "0", "OPENBLAS_NUM_THREADS": "1"}
+        program = (sys.executable, "-P", "-m", "bench.counts.cases")
+        # Compiling the imports to bytecode would leave the memory in another state.
+        _output(*program[:2], "-c", f"import {program[-1]}", env=env)
+        valgrind = ("valgrind", *OPTIONS, f"--callgrind-out-file={folder}/%p.out")
+        for line in _output(*valgrind, *program, *names, env=env).splitlines():
+            name, process, operations, toolchain["simd"] = json.loads(line)
+            costs[name] = cost_of(Path(folder, f"{process}.out").read_text("utf-8"), operations)
+    return Counts(costs, toolchain)
