@@ -1,16 +1,18 @@
 # Each target sets up what it needs, inside this folder. CONTRIBUTING.md describes them.
 #
 #   make demo     place keys, kill a datacenter, and check that nothing was lost
-#   make test     run the tests
-#   make soak     run the tests with many more seeds, random examples and long runs
+#   make test     run the daily tests; tests/schedule.txt lists the others
+#   make soak     run the long tests, beginning with those that have waited longest
+#   make search   run all tests with many new seeds, random examples and long runs
 #   make model    check the models of founding and recovery with Spin
 #   make bench    measure the headlines beside their peers; ARGS=--all measures everything
-#   make quick · make build · make lint · make docs · make clean
+#   make build · make lint · make docs · make clean
 #
 #   PYTHON=python3.12   selects another interpreter (3.11 or newer)
 #   ARGS="-k ring"      passes arguments to pytest, to the demo or to the benchmarks
 #   WORKERS=0           runs the tests in one process instead of four
-#   SCALE=10 SEED=7     makes a soak ten times as long, and repeats the soak of that seed
+#   MINUTES=10          ends a soak after that time; the next one goes on where it stopped
+#   SCALE=10 SEED=7     makes a search ten times as long, and repeats the search of that seed
 #
 # RINGLEADER_BUILD selects what `make build` compiles:
 #
@@ -25,6 +27,7 @@ VENV    ?= .venv
 ARGS    ?=
 # Tests that start servers mostly wait, so four workers keep two cores busy.
 WORKERS ?= 4
+MINUTES ?=
 SCALE   ?= 1
 SEED    ?= $(shell date +%s)
 
@@ -56,7 +59,7 @@ PYTEST  := $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-lo
 # Packages are downloaded while the extensions compile.
 SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
 
-.PHONY: help build demo test soak quick model kazoo bench compared docs lint clean
+.PHONY: help build demo test soak soak-set-up search model kazoo bench compared docs lint clean
 
 help:
 	@sed -n '/^$$/q; s/^# \{0,1\}//p' Makefile
@@ -71,15 +74,20 @@ demo: $(TOOLS)
 test: build
 	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
 
-soak: build
-	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) $(ARGS)
+soak: soak-set-up
+	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --record $(MINUTES:%=--minutes %) $(ARGS)
 
-quick: build
-	RINGLEADER_QUICK=1 $(PYTEST) -m "not slow" $(ARGS)
+search: soak-set-up
+	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) -m "daily or ci or soak" \
+		-o faulthandler_timeout=0 $(ARGS)
+
+soak-set-up: build
+	@$(INSTALL) --group web
+	@.ci/frameworks --install
 
 model: build
 	RINGLEADER_NEEDS_ALL=1 PYTHONHASHSEED=0 $(VENV)/bin/python -m pytest -q -n 2 --dist worksteal \
-		-m soak tests/model $(ARGS)
+		tests/model/test_*.py $(ARGS)
 
 kazoo: build
 	$(INSTALL) --group kazoo

@@ -6,11 +6,9 @@ import gc
 import os
 import re
 import signal
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import lru_cache
-from pathlib import Path
-from random import Random
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -20,6 +18,8 @@ from support.scale import SEED, SOAK
 
 from ringleader import kernels
 from ringleader._reference import hashing
+
+pytest_plugins = ["support.scheduler"]
 
 SANITIZED = "RINGLEADER_SANITIZED" in os.environ
 #: Under the sanitizers and in plain Python, the code is many times as slow.
@@ -53,31 +53,6 @@ HASHES = ["_xxh3", "_xxh64", "_murmur3_x64_128", "_murmur3_x86_32", "_cassandra"
 for pure in (*HASHES, "_md5", "_crc_reflected", "_crc16_xmodem"):
     setattr(hashing, pure, lru_cache(2**16, typed=True)(getattr(hashing, pure)))
 
-#: What `make quick` leaves out: folders and files that take more than about ten seconds.
-SLOW: dict[str, set[str]] = {
-    "native": {"balance", "c_harness", "replicas"},
-    "placement": {"balanced", "formats"},
-    "runtime/config": {"config"},
-    "runtime/peers": {"codec", "peers"},
-    "services/store/machine": {"store_machine", "store_vs_redis"},
-    "services/store/redis": {"client_fuzz", "server"},
-    "sim": {
-        "cluster",
-        "comparison",
-        "labs",
-        "mutants",
-        "priorities",
-        "runner",
-        "seeds",
-        "reference_log",
-        "hash_seeds",
-        "user",
-    },
-    "storage": {"crashes", "wal"},
-    "": {"availability", "bench", "docs"},
-}
-SLOW_FOLDERS = ("cli", "cluster", "engines", "sim/scenarios")
-
 # No test sees the terminal or the cluster of whoever runs it.
 for name in ("COLUMNS", "LINES", "NO_COLOR", "FORCE_COLOR", "RINGLEADER_DIR"):
     os.environ.pop(name, None)
@@ -90,8 +65,8 @@ os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
 @pytest.fixture(params=kernels.SIMD_LEVELS)
 def simd(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Each instruction level, forced for the test. All are listed, so that `sampled` keeps the
-    same cases on every CPU."""
+    """Each instruction level, forced for the test. All are listed, so that the schedule names
+    the same cases on every CPU."""
     if kernels.SIMD_LEVELS.index(request.param) > kernels.SIMD_LEVELS.index(
         kernels.simd_supported()
     ):
@@ -130,44 +105,19 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    is_asked_for = SOAK or SANITIZED or "soak" in item.config.option.markexpr
-    if item.get_closest_marker("soak") and not is_asked_for:
-        pytest.skip("Further cases, long runs, benchmarks, Chromium and Java: make soak")
     for mark in item.iter_markers("needs"):
         needs(*mark.args)
-
-
-def sample_cases(items: list[pytest.Item]) -> None:
-    """Of a test that is marked `sampled(N)`, leave all but N cases to the soak."""
-    cases: dict[tuple[str, int], list[pytest.Item]] = defaultdict(list)
-    for item in items:
-        mark = item.get_closest_marker("sampled")
-        if mark and not item.get_closest_marker("soak"):
-            cases[item.nodeid.partition("[")[0], mark.args[0]].append(item)
-    for (test, count), group in cases.items():
-        Random(test).shuffle(group)
-        for item in group[count:]:
-            item.add_marker("soak")
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     scale_examples(items)
-    sample_cases(items)
-    tests = Path(__file__).parent
-    for item in items:
-        folder = item.path.parent.relative_to(tests).as_posix().removeprefix(".")
-        name = item.path.stem.removeprefix("test_")
-        if folder.startswith(SLOW_FOLDERS) or name in SLOW.get(folder, ()):
-            item.add_marker("slow")
-    # The longest files go first, so that no core idles at the end.
-    items.sort(key=lambda item: item.path.parent.name not in ("cluster", "sim"))
     gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second
     gc.set_threshold(50_000)  # fewer collections save the simulators a tenth of their time
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """End with what was skipped and how to get it, and with the seed of a soak."""
+    """End with what was skipped and how to get it, and with the seed of a search."""
     skipped = terminalreporter.stats.get("skipped", [])
     reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
     if reasons:
@@ -175,4 +125,4 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     for reason, count in reasons.most_common():
         terminalreporter.line(f"{count:5}  {reason}")
     if SOAK:
-        terminalreporter.line(f"To repeat this run: make soak SCALE={SOAK} SEED={SEED}")
+        terminalreporter.line(f"To repeat this run: make search SCALE={SOAK} SEED={SEED}")

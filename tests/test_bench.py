@@ -47,7 +47,6 @@ LACKING = {
 }
 
 pytestmark = [
-    pytest.mark.soak,
     pytest.mark.skipif(kernels.PURE, reason="the suites measure the compiled kernels"),
 ]
 

@@ -313,7 +313,6 @@ def saved(folder: Path, run: dict[str, Any]) -> str:
     return str(folder / "raw.json")
 
 
-@pytest.mark.soak
 def test_the_same_run_gives_the_same_files(copy: Path) -> None:
     arguments = [saved(copy, results()), "--root", str(copy)]
     assert command.main(arguments) == 0

@@ -188,7 +188,6 @@ def test_a_slowdown_fails_the_threshold(
     assert (done.returncode != 0) == bool(blamed), done.stdout
 
 
-@pytest.mark.soak
 def test_each_case_gets_a_histogram(saved: Path) -> None:
     # Importing pygal here would add an import hook that makes later failed imports warn.
     if importlib.util.find_spec("pygal") is None:
@@ -242,7 +241,6 @@ def test_a_wide_table_is_wrapped_and_loses_nothing(support: Load) -> None:
     assert "143 ns" in text
 
 
-@pytest.mark.soak
 @compiled
 def test_about_ten_cases_are_headlines() -> None:
     done = python("bench", "--list")
@@ -254,7 +252,6 @@ def test_about_ten_cases_are_headlines() -> None:
     assert {"bulk_u64", "scalar", "change", "raft", "decree", "cluster"} <= set(suites)
 
 
-@pytest.mark.soak
 @compiled
 def test_one_case_runs_beside_one_peer(tmp_path: Path) -> None:
     choice = "--case", "scalar/subscript[arriving]", "--peer", "dict"
@@ -317,7 +314,6 @@ def test_a_commit_is_built_once_and_a_broken_one_is_not_kept(support: Load, tmp_
         builds.locate(str(repository))
 
 
-@pytest.mark.soak
 @compiled
 def test_nodes_run_the_version_that_is_compared(support: Load, tmp_path: Path) -> None:
     """A version whose nodes cannot start must fail, instead of measuring the working tree."""

@@ -28,7 +28,7 @@ def check_compose(content: dict[str, Any]) -> None:
     jsonschema.validators.validator_for(decoded)(decoded).validate(content)
 
 
-@pytest.mark.parametrize("version", [pytest.param(OLDEST, marks=pytest.mark.soak), NEWEST])
+@pytest.mark.parametrize("version", [OLDEST, NEWEST])
 def test_the_manifests_fit_the_schemas_of_kubernetes(version: str) -> None:
     for manifest in deploy.manifests().values():
         assert kubernetes_validate.validate(manifest, version, strict=True) == version

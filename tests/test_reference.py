@@ -125,14 +125,6 @@ def test_a_limit_is_shown_in_its_unit(name: str, shown: str) -> None:
     assert limits.shown(name) == shown
 
 
-def test_the_guarantees_name_tests_that_are_there() -> None:
-    page = (REFERENCE / "guarantees.md").read_text(encoding="utf-8")
-    table = page.partition("| promise | method | tests |")[2].partition("\n\n")[0]
-    paths = re.findall(r"`([\w/]+(?:\.py|/))`", table)
-    assert paths
-    assert [path for path in paths if not (TESTS / path).exists()] == []
-
-
 @pytest.mark.parametrize(
     ("doc", "expected"),
     [

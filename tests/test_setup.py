@@ -40,7 +40,7 @@ def test_two_processes_never_get_the_same_ports():
     assert not set(own) & set(map(int, other.split()))
 
 
-@pytest.mark.skipif(bool(SOAK), reason="A soak tries random examples: make test")
+@pytest.mark.skipif(bool(SOAK), reason="A search tries random examples: make test")
 def test_examples_do_not_depend_on_what_was_imported(tmp_path, monkeypatch):
     tried = []
 

@@ -33,7 +33,7 @@ WRITTEN = HOME / "written"
 TIMEOUT_S, TESTS_TIMEOUT_S = 1800, 2 * 3600
 
 EVERYWHERE = ["tests/platforms/test_everywhere.py"]
-#: What CI runs, with the compiled Python modules run from their source.
+#: What the soak runs, with the compiled Python modules run from their source.
 QUICK = {
     "arm": [],  # its owners are compared, and they come from NEON
     "windows": EVERYWHERE,
@@ -41,14 +41,15 @@ QUICK = {
 }
 PORTABLE = ["tests/platforms", "tests/native", "tests/placement", "tests/test_keys.py"]
 PORTABLE += ["tests/consensus", "tests/storage", "tests/locks", "tests/sim/test_transcripts.py"]
-NODES = ["tests/platforms/test_nodes.py", "-m", "soak"]
+NODES = ["tests/platforms/test_nodes.py"]
 #: QEMU is more than ten times as slow, so ARM runs the tests of what the processor can change: all
 #: kernels, the logs on disk, and a member. It leaves out the cases that run only plain Python, the
 #: harness that this machine's compiler builds, and a test of resident memory, which counts QEMU's.
 EMULATED = ["tests/native", "--ignore=tests/native/test_c_harness.py", *EVERYWHERE]
 EMULATED += ["tests/storage/test_directory.py", "tests/storage/test_shared.py"]
+EMULATED += ["-m", "not soak"]
 EMULATED += ["-k", "not reference] and not reference- and not test_resident_memory"]
-FULL = dict.fromkeys(TARGETS, (*PORTABLE, "-m", "not slow")) | {"arm": tuple(EMULATED)}
+FULL = dict.fromkeys(TARGETS, (*PORTABLE, "-m", "daily")) | {"arm": tuple(EMULATED)}
 
 
 def python(target: Target | None, *words: object, timeout_s: int = TIMEOUT_S, **env: str) -> str:
@@ -161,7 +162,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog=".ci/platforms", description=__doc__)
     add = parser.add_argument
     add("names", nargs="*", metavar="PLATFORM", help=f"{', '.join(TARGETS)}; by default, all")
-    add("--quick", action="store_true", help=f"run the part that CI runs, on {', '.join(QUICK)}")
+    add("--quick", action="store_true", help=f"run the soak's part, on {', '.join(QUICK)}")
     add("--threads", action="store_true", help="only measure lookups from threads on 3.14t")
     add("--tests", nargs=argparse.REMAINDER, help="only run pytest, with the arguments that follow")
     options = parser.parse_args()

@@ -168,7 +168,6 @@ def test_the_header_is_valid_cpp() -> None:
     subprocess.run(command, check=True)
 
 
-@pytest.mark.soak
 @pytest.mark.needs("cc")
 def test_the_extensions_of_the_manual(tmp_path: Path) -> None:
     shown = save_files(tmp_path, "placing.pyx", "routing.c", "setup.py", "use.py")

@@ -667,7 +667,6 @@ def test_a_reader_that_had_enough(start: Start, tmp_path: Path) -> None:
     assert process.wait(60) == 141
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.skipif(os.name == "nt", reason="POSIX signals")
 @pytest.mark.parametrize("target", ["csv", "parquet", "arrow"])
 def test_an_interrupt_leaves_nothing_half_done(start: Start, tmp_path: Path, target: str) -> None:
@@ -706,7 +705,6 @@ print(next(line.split()[1] for line in status if line.startswith("VmHWM:")), fil
 """
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads /proc")
 @pytest.mark.parametrize("origin", ["txt", "csv", "parquet"])
 def test_memory_does_not_grow_with_the_file(start: Start, tmp_path: Path, origin: str) -> None:

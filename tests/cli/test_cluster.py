@@ -269,7 +269,6 @@ def greeting(process: subprocess.Popen[bytes]) -> list[str]:
     return list(takewhile(lambda line: "ringleader status" not in line, lines))
 
 
-@pytest.mark.soak
 def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port: int) -> None:
     """With real nodes, and a window that is narrower than the line."""
     env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[2]), "COLUMNS": "60"}
@@ -537,7 +536,6 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
         assert locks_lines(seen["locks"]).endswith(f"eu-1: {words}")
 
 
-@pytest.mark.soak
 def test_reads_are_timed_in_each_datacenter(
     cluster: tuple[local.LocalCluster, Path],
 ) -> None:
@@ -600,7 +598,6 @@ def test_bench_loads_and_counts(
     assert "password" not in told["plan"]
 
 
-@pytest.mark.soak
 def test_bench_with_a_rate_and_straight_to_leaders(
     cluster: tuple[local.LocalCluster, Path], run: Run, fakes: None
 ) -> None:

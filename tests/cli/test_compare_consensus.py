@@ -57,7 +57,6 @@ def found(figures: Path) -> Comparison:
     return load(str(figures))
 
 
-@pytest.mark.soak
 def test_every_question_is_answered(found: Comparison) -> None:
     assert found.quick
     assert found.compiled
@@ -148,7 +147,6 @@ def test_the_answers_follow_from_the_figures(found: Comparison) -> None:
     assert "not within 1.2" in changed["What does the core cost?"]
 
 
-@pytest.mark.soak
 def test_figures_are_shown_again_and_drawn(run: Run, figures: Path, tmp_path: Path) -> None:
     result = run("compare", "consensus", "--from", str(figures), "--plot", "pictures")
     assert result.exit_code == 0, result.output
@@ -213,7 +211,6 @@ def test_pictures_need_their_extra(
     assert "ringleader[plot]" in words
 
 
-@pytest.mark.soak
 def test_progress_counts_every_step() -> None:
     told: list[tuple[int, int, str]] = []
     effort = Effort(

@@ -57,7 +57,6 @@ def test_the_demo_draws_when_asked(run: Run, refused: Refused) -> None:
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
-@pytest.mark.soak
 def test_the_cluster_loses_a_datacenter_and_no_write(
     run: Run, monkeypatch: pytest.MonkeyPatch, without: Callable[[str], None]
 ) -> None:
@@ -128,7 +127,6 @@ def test_a_lost_write_is_the_verdict_and_the_exit_code(
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
-@pytest.mark.soak
 def test_the_counter_loses_its_leader_and_no_command(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -29,7 +29,7 @@ def test_the_page_quotes_the_example() -> None:
         assert any(textwrap.indent(quote, " " * depth) in source for depth in (4, 8)), quote
 
 
-@pytest.mark.parametrize("algorithm", ["Raft", pytest.param("MultiPaxos", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("algorithm", ["Raft", "MultiPaxos"])
 def test_the_counter_survives_kills(
     algorithm: str,
     start: Callable[..., subprocess.Popen[bytes]],

@@ -10,14 +10,11 @@ import pytest
 
 EXAMPLES = sorted((Path(__file__).parents[2] / "examples").glob("*.py"))
 NEEDS = {"columns": ["pyarrow", "polars"]}
-MARKS = dict.fromkeys(("simulated_machine", "replicated_ring"), pytest.mark.soak)
 #: The counter needs three processes, which test_durable_counter.py starts.
 ALONE = [path for path in EXAMPLES if path.stem != "durable_counter"]
 
 
-@pytest.mark.parametrize(
-    "path", [pytest.param(path, id=path.stem, marks=MARKS.get(path.stem, ())) for path in ALONE]
-)
+@pytest.mark.parametrize("path", ALONE, ids=lambda path: path.stem)
 def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> None:
     for package in NEEDS.get(path.stem, []):
         pytest.importorskip(package)

@@ -170,7 +170,6 @@ def test_plan_around_a_node_that_is_down(run: Run, refused: Refused) -> None:
     assert "'mars'" in refused("plan", "old.toml", "new.toml", "--down", "mars")
 
 
-@pytest.mark.soak
 @pytest.mark.usefixtures("files")
 def test_plan_writes_json_and_pictures(run: Run) -> None:
     pytest.importorskip("matplotlib")
@@ -261,7 +260,6 @@ def test_plot(run: Run, refused: Refused, without: Callable[[str], None]) -> Non
         assert 'pip install "ringleader[plot]"' in refused(*command)
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("old", "new"),
     [(1, 2), (2, 1), (12, 14), (40, 44), (300, 330)],

@@ -130,7 +130,6 @@ def test_one_datacenter_has_no_sums() -> None:
 # --- pictures ---------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("count", [1, 3, 12, 60, 100, 101, 1000])
 def test_pictures_of_any_number_of_nodes(count: int) -> None:
     pytest.importorskip("matplotlib")
@@ -188,7 +187,6 @@ def test_thin_arcs_are_widened_and_joined() -> None:
     assert bounds[3] < 0.2 < 0.2002 < bounds[4]
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("suffix", ["png", "svg", "PNG"])
 def test_plot_writes_a_picture(run: Run, ring: HashRing, suffix: str) -> None:
     pytest.importorskip("matplotlib")

@@ -139,7 +139,6 @@ class Counter2(Counter):
 """
 
 
-@pytest.mark.soak
 def test_upgrade_converts_the_objects(start: Start) -> None:
     [port] = free_ports(1)
     Path("shop.py").write_text(VERSION_2, "utf-8")
@@ -154,7 +153,6 @@ def test_upgrade_converts_the_objects(start: Start) -> None:
         wait_for(lambda: counter.value() == 40, "the upgrade")
 
 
-@pytest.mark.soak
 def test_a_port_in_use_has_the_exit_code_for_a_later_attempt(start: Start) -> None:
     [port] = free_ports(1)
     with socket.create_server((HOST, port)):
@@ -164,7 +162,6 @@ def test_a_port_in_use_has_the_exit_code_for_a_later_attempt(start: Start) -> No
     assert process.returncode == 1
 
 
-@pytest.mark.soak
 def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) -> None:
     for package in ("fastapi", "uvicorn"):
         pytest.importorskip(package, reason="FastAPI and uvicorn: pip install --group web")
@@ -206,7 +203,6 @@ def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) 
     assert request("GET") == (200, 15)
 
 
-@pytest.mark.soak
 def test_members_with_their_own_certificates_join_refetch_and_replace(start: Start) -> None:
     members, clients = Authority(os.urandom(32)), Authority(os.urandom(32))
     Path("ca").write_bytes(members.certificate())

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Generator, Iterator
 
 import pytest
@@ -10,15 +9,10 @@ from cluster.processes import Cluster, living
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """A test that takes `consensus` runs on one algorithm in `make test`, and on both in a soak.
-
-    The test's name selects the algorithm, so that about half of the tests run on each.
-    """
+    """A test that takes `consensus` has a case for each algorithm."""
     own = str([mark.args[0] for mark in metafunc.definition.iter_markers("parametrize")])
     if "consensus" in metafunc.fixturenames and "consensus" not in own:
-        is_odd = zlib.crc32(metafunc.function.__name__.encode()) % 2
-        usual, other = ("raft", "paxos") if is_odd else ("paxos", "raft")
-        metafunc.parametrize("consensus", [usual, pytest.param(other, marks=pytest.mark.soak)])
+        metafunc.parametrize("consensus", ["raft", "paxos"])
 
 
 @pytest.fixture(scope="module")

@@ -57,7 +57,6 @@ def generation(sequencer: str) -> int:
     return int(sequencer[2:].partition("/")[0])
 
 
-@pytest.mark.soak
 def test_a_backup_survives_a_leader_and_opens_elsewhere(
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,7 +109,7 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
         assert call(new, "us-3", "MGET", "new", "k1") == [b"v", DATA["k1"]]
 
 
-@pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_backup_is_one_moment(
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,7 +166,6 @@ def test_a_backup_is_one_moment(
         assert numbers[0] - numbers[-1] <= 1
 
 
-@pytest.mark.soak
 def test_a_restored_node_that_loses_its_directory_returns_by_itself(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     with CellCluster(tmp_path / "c") as cluster:
@@ -188,7 +186,6 @@ def test_a_restored_node_that_loses_its_directory_returns_by_itself(tmp_path: Pa
         assert call(cluster, "eu-3", "GET", "later") == b"too"
 
 
-@pytest.mark.soak
 def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
     file = tmp_path / "backup"
     with CellCluster(tmp_path / "c", settings={"limits": {"patience_ms": 1000}}) as cluster:

@@ -272,7 +272,6 @@ def test_many_connections(cluster: Cluster) -> None:
     assert_served(cluster)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("settings", "words"),
     [

@@ -12,8 +12,6 @@ from cluster.processes import Cluster, wait_until
 
 from ringleader.limits import CLIENT_DRAIN_SECONDS
 
-pytestmark = pytest.mark.soak
-
 
 def blocked(cluster: Cluster, name: str, count: int) -> None:
     line = b"blocked_clients:%d\r\n" % count

@@ -38,7 +38,6 @@ def wait_until_well(cluster: CellCluster) -> None:
     wait_until(lambda: cluster.run("status", "--check")[0] == 0, "all is well", step=0.2)
 
 
-@pytest.mark.soak
 def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) -> None:
     first = release(FIRST, tmp_path / "first")
     with CellCluster(tmp_path / "c") as cluster:
@@ -61,7 +60,6 @@ def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) ->
         load.verify()
 
 
-@pytest.mark.soak
 def test_files_that_name_different_cells_make_one(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", settings={"locks": {"replicas": 1}}) as cluster:
         (alone,) = cluster.replicas()
@@ -78,7 +76,6 @@ def test_files_that_name_different_cells_make_one(tmp_path: Path) -> None:
         assert "cluster set lock-replicas" in logs
 
 
-@pytest.mark.soak
 def test_a_lost_disk_never_votes_in_the_cell(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", settings={"consensus": "paxos", "locks": {}}) as cluster:
         a, b, c = cluster.whole()
@@ -99,7 +96,6 @@ def test_a_lost_disk_never_votes_in_the_cell(tmp_path: Path) -> None:
         assert cluster.client(b).holds(sequencer)
 
 
-@pytest.mark.soak
 def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", dcs={"eu": 2}, settings={"locks": {}}) as cluster:
         names = cluster.whole()
@@ -111,7 +107,6 @@ def test_either_of_two_nodes_can_lose_its_disk(tmp_path: Path) -> None:
             assert cluster.client(name).holds(sequencer)
 
 
-@pytest.mark.soak
 def test_nodes_that_refetched_before_there_was_a_cell_found_it(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c") as cluster:
         cluster.start()

@@ -169,7 +169,6 @@ class CellNemesis(Nemesis):
         return self.cluster.cell_leader()
 
 
-@pytest.mark.soak
 def test_kills_stops_and_cuts(cell: CellCluster, network: wan.Wan) -> None:
     steady = cell.client(*cell.whole())
     sequencer = steady.take("/steady")

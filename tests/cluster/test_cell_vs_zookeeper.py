@@ -16,8 +16,6 @@ from support.scale import seeds
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Xid
 
-pytestmark = pytest.mark.soak
-
 NAMES = ("/a", "/a", "/b", "/a/a", "/a/b", "/b/é", "/a/a/a", "/a/a0000000000", "/ab")
 
 

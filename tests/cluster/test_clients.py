@@ -219,7 +219,6 @@ class TestRedisCluster:
                 assert time.monotonic() < until, "the replicas never have it"
 
 
-@pytest.mark.soak
 def test_replicas_are_read_in_the_own_datacenter(tmp_path: Path, prefix: str) -> None:
     """A cluster client takes all nodes after the leader for equally good: there are only near
     ones."""
@@ -328,7 +327,6 @@ class TestRedisTools:
             assert self.run(*cli, "GET", f"{prefix}:{number}").strip() == str(number)
         assert "cluster_state:ok" in self.run(*cli, "CLUSTER", "INFO")
 
-    @pytest.mark.soak
     @pytest.mark.parametrize("extra", [["--cluster"], [], ["-3"]], ids=["cluster", "one", "resp3"])
     def test_redis_benchmark(self, cluster: Cluster, extra: list[str]) -> None:
         port = str(cluster.nodes["eu-1"].port)

@@ -20,7 +20,6 @@ def add_second_ports(cluster: Cluster) -> list[int]:
     return ports
 
 
-@pytest.mark.soak
 def test_each_key_once(tmp_path: Path) -> None:
     keys = sorted(b"%d" % number for number in range(50))
     with Cluster(tmp_path) as cluster:
@@ -57,7 +56,6 @@ def test_each_key_once(tmp_path: Path) -> None:
             assert cluster.call("eu-2", "DBSIZE") == 0
 
 
-@pytest.mark.soak
 def test_django_redis_loses_no_count(cluster: Cluster) -> None:
     settings = pytest.importorskip("django.conf").settings
     if not settings.configured:

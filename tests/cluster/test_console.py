@@ -144,7 +144,6 @@ def page(browser: Browser, orders: CellCluster) -> Iterator[Browser]:
     assert all(url.startswith(browser.origin) and "?" not in url for url in asked), asked
 
 
-@pytest.mark.soak
 def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
     port, took_s = orders.nodes["eu-1"].http_port, []
     for _ in range(9 if WANTS_PICTURES else 1):
@@ -192,7 +191,6 @@ def test_it_loads_and_shows_traffic(page: Browser, orders: CellCluster) -> None:
     page.screen()
 
 
-@pytest.mark.soak
 def test_updates_leave_focus_and_selection(page: Browser, orders: CellCluster) -> None:
     page.open(orders.nodes["eu-1"].http_port)
     with writing(orders, "eu-1"):
@@ -208,7 +206,6 @@ def test_updates_leave_focus_and_selection(page: Browser, orders: CellCluster) -
     assert page.run("return document.activeElement.ariaLabel") == "Nodes"
 
 
-@pytest.mark.soak
 def test_a_key_needs_the_password_and_stays_text(page: Browser, orders: CellCluster) -> None:
     key = f"{MARKUP} ü=%41"
     with connect(orders) as connection:
@@ -243,7 +240,6 @@ def claim(client: Client, lock: str, who: str, marker: str = "__lock__") -> str:
     return str(client.create(path, who.encode(), ephemeral=True, sequence=True, makepath=True))
 
 
-@pytest.mark.soak
 def test_locks_with_waiters_and_a_session_in_jeopardy(page: Browser, orders: CellCluster) -> None:
     leader, follower, other = orders.whole()
     auth = [("digest", f"default:{PASSWORD}")]
@@ -300,7 +296,6 @@ def test_locks_with_waiters_and_a_session_in_jeopardy(page: Browser, orders: Cel
     assert not page.run("return document.querySelector('main img, main b')")
 
 
-@pytest.mark.soak
 def test_it_follows_a_leaders_death_and_a_node_that_hangs(
     page: Browser, orders: CellCluster
 ) -> None:
@@ -339,7 +334,6 @@ def test_it_follows_a_leaders_death_and_a_node_that_hangs(
         orders.resume("ap-1")
 
 
-@pytest.mark.soak
 def test_without_a_majority(page: Browser, orders: CellCluster) -> None:
     page.open(orders.nodes["eu-1"].http_port)
     orders.kill("us-1", "ap-1")
@@ -349,7 +343,6 @@ def test_without_a_majority(page: Browser, orders: CellCluster) -> None:
     picture(page, MORE / "no-majority.png")
 
 
-@pytest.mark.soak
 def test_databases_and_low_memory(page: Browser, orders: CellCluster) -> None:
     orders.admin("eu-1", "set", "--db", "2", "leaders", "us", "memory", "18MB")
     with connect(orders) as connection:
@@ -392,7 +385,6 @@ class Counter:
         return self.total
 
 
-@pytest.mark.soak
 def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
     *ports, client_port = free_ports(6)
     secret = new_secret()
@@ -436,7 +428,6 @@ def test_a_member_shows_its_objects(browser: Browser, tmp_path: Path) -> None:
         browser.leave()
 
 
-@pytest.mark.soak
 def test_a_node_of_an_older_release_shows_dashes(browser: Browser, tmp_path: Path) -> None:
     old = release(FIRST, tmp_path / "old")
     with Cluster(tmp_path / "c", {"eu": 2}, {"replicas": 2}) as cluster:
@@ -480,7 +471,6 @@ def test_secrets_stay_shut(orders: CellCluster) -> None:
         assert b"\r\nContent-Security-Policy: default-src 'none'; script-src 'self';" in rest(sock)
 
 
-@pytest.mark.soak
 def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: CellCluster) -> None:
     with connect(orders) as connection:
         for number in range(30):
@@ -515,7 +505,6 @@ def test_a_plan_changes_nothing_and_moves_show_progress(page: Browser, orders: C
     picture(page, MORE / "move-events.png")
 
 
-@pytest.mark.soak
 def test_without_map_locks_and_password_and_then_without_its_node(
     browser: Browser, tmp_path: Path
 ) -> None:

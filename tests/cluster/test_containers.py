@@ -24,8 +24,6 @@ from support import deploy
 
 from ringleader.replicated import connect, new_secret
 
-pytestmark = pytest.mark.soak
-
 PASSWORD = "a password of this test"
 NAMESPACE = "shop"
 COUNTER = """

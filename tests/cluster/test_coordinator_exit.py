@@ -6,11 +6,8 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-import pytest
 from cluster.processes import Cluster, wait_until
 from support.transaction_group import key
-
-pytestmark = pytest.mark.soak
 
 
 def total(cluster: Cluster, field: str, *names: str) -> int:

@@ -7,13 +7,11 @@ import random
 import time
 from pathlib import Path
 
-import pytest
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
 from support.scale import SEED, scaled
 
 
-@pytest.mark.soak
 def test_kill_9_under_load(tmp_path: Path, consensus: str) -> None:
     rng = random.Random(SEED)
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:

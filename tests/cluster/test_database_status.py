@@ -17,8 +17,6 @@ from cluster.processes import wait_until
 
 from ringleader.cli.app import app
 
-pytestmark = pytest.mark.soak
-
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[CellCluster]:

@@ -94,7 +94,6 @@ def test_one_node_with_a_full_disk(tmp_path: Path, disk: Path) -> None:
         assert cluster.call("eu-1", "SET", "later", "v") == b"OK"
 
 
-@pytest.mark.soak
 def test_a_full_disk_of_one_of_three(tmp_path: Path, disk: Path) -> None:
     """The others go on; with space, the node catches up."""
     with Cluster(tmp_path / "c", settings={"shards": 2}) as cluster:
@@ -120,7 +119,6 @@ def test_a_full_disk_of_one_of_three(tmp_path: Path, disk: Path) -> None:
         wait_until(lambda: write(cluster, "eu-2", "again", "v"), "it takes part again")
 
 
-@pytest.mark.soak
 def test_writes_are_refused_while_a_majority_needs_a_nearly_full_disk(
     tmp_path: Path, disk: Path
 ) -> None:

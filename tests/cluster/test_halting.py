@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-import pytest
 from cluster.cells import CellCluster
 from cluster.history import Load
 from cluster.processes import wait_until
@@ -22,7 +21,6 @@ class Watched(Growing, CellCluster):
     """Takes wishes, and shows each node's status."""
 
 
-@pytest.mark.soak
 def test_pause_and_cancel(tmp_path: Path, consensus: str) -> None:
     with Watched(tmp_path, {"eu": 1}, {"consensus": consensus}) as cluster:
         cluster.begin()
@@ -59,7 +57,6 @@ def test_pause_and_cancel(tmp_path: Path, consensus: str) -> None:
         assert cluster.call("eu-2", "STRLEN", 23) == 2**19
 
 
-@pytest.mark.soak
 def test_shards_serve_while_the_map_has_no_majority(tmp_path: Path, consensus: str) -> None:
     with Growing(tmp_path, {"eu": 5}, {"consensus": consensus, "shards": 1}) as cluster:
         cluster.begin()

@@ -56,7 +56,6 @@ def writes(cluster: Cluster, name: str, key: str) -> bool:
         return bool(connection.call("SET", key, "v") == b"OK")
 
 
-@pytest.mark.soak
 def test_the_lead_leaves_a_disk_that_hangs(tmp_path: Path, disks: Disks, consensus: str) -> None:
     settings = {"consensus": consensus, "shards": 2}
     with Cluster(tmp_path / "c", settings=settings, environment=disks.environment) as cluster:
@@ -112,7 +111,6 @@ def test_the_lead_leaves_a_disk_that_hangs(tmp_path: Path, disks: Disks, consens
         wait_until(lambda: writes(cluster, others[1], "after"), "it takes part again")
 
 
-@pytest.mark.soak
 def test_clients_lose_nothing_to_a_disk_that_hangs(tmp_path: Path, disks: Disks) -> None:
     with Cluster(tmp_path / "c", environment=disks.environment) as cluster:
         cluster.start()

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import pytest
 from cluster.cells import CellCluster
-
-pytestmark = pytest.mark.soak
 
 HIDDEN = (".DS_Store", ".nfs0001", "._identity.json", "._0000000000000001.log", ".snapshot/old")
 

@@ -19,7 +19,6 @@ def replicas(cluster: Cluster) -> list[dict[str, Any]]:
     return [shard for node in cluster.up() for shard in status(cluster, node.name)["shards"]]
 
 
-@pytest.mark.soak
 def test_idle_shards_rest(tmp_path: Path, consensus: str) -> None:
     def rest_with(keys: int) -> bool:
         return all(it["rests"] and it["keys"] == keys for it in replicas(cluster))
@@ -39,7 +38,6 @@ def test_idle_shards_rest(tmp_path: Path, consensus: str) -> None:
         assert cluster.call(leader, "GET", "kept") is None
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("clients", [1, 4])
 def test_a_leader_that_was_stopped_asleep_has_no_lease(tmp_path: Path, clients: int) -> None:
     """Its followers stand still too, so that only its own clock can tell it."""
@@ -65,7 +63,6 @@ def test_a_leader_that_was_stopped_asleep_has_no_lease(tmp_path: Path, clients: 
         assert [each.reply() for each in connections] == [b"v"] * clients
 
 
-@pytest.mark.soak
 def test_a_long_pipeline_through_an_idle_follower_keeps_its_order(tmp_path: Path) -> None:
     """Its arguments are as long as those of a forwarded pipeline can be."""
     size, count = STORE_KEY_BYTES_MAX, 100

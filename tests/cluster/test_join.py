@@ -36,8 +36,6 @@ from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
-pytestmark = pytest.mark.soak
-
 
 def run(*words: object) -> Result:
     return CliRunner().invoke(app, list(map(str, words)), catch_exceptions=False)

@@ -15,7 +15,6 @@ from cluster import test_wan
 from cluster.processes import Cluster, wait_until
 from cluster.test_wan import far
 
-pytestmark = pytest.mark.soak
 _needs_namespaces = test_wan._needs_namespaces
 
 

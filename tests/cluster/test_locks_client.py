@@ -33,9 +33,7 @@ from ringleader.locks import aio
 CACHE_S = 1.0
 PATIENCE_S = 60
 Start = Callable[..., Any]
-on_both = pytest.mark.parametrize(
-    "hosts", ["ours", pytest.param("zookeeper", marks=pytest.mark.soak)], indirect=True
-)
+on_both = pytest.mark.parametrize("hosts", ["ours", "zookeeper"], indirect=True)
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc/PID/environ")
 _numbers = itertools.count()
 
@@ -154,7 +152,6 @@ def test_the_examples_of_the_api_reference(hosts: str) -> None:
     assert [each.partition("/")[2] for each in written] == ["backup", "backup"]
 
 
-@pytest.mark.soak
 def test_everyday_jobs_on_five_nodes(tmp_path: Path) -> None:
     with cell_of(tmp_path, 5) as hosts, locks.connect(hosts, timeout=PATIENCE_S) as cell:
         everyday_jobs(cell)
@@ -430,7 +427,6 @@ def test_no_cache_is_older_than_a_write(
     assert (caches[1].get("/k"), caches[1].children()) == (None, [])
 
 
-@pytest.mark.soak
 def test_what_a_zookeeper_lacks(zookeeper: str, path: str) -> None:
     with locks.connect(zookeeper) as cell, cell.cache(path) as cache:
         assert not cache.strict

@@ -28,7 +28,7 @@ SHORT_S = 2
 _numbers = itertools.count()
 
 
-@pytest.fixture(scope="module", params=["ours", pytest.param("zookeeper", marks=pytest.mark.soak)])
+@pytest.fixture(scope="module", params=["ours", "zookeeper"])
 def hosts(request, tmp_path_factory):
     directory = tmp_path_factory.mktemp(request.param)
     with cell_of(directory, 1) if request.param == "ours" else zookeeper_in(directory) as at:

@@ -31,7 +31,6 @@ def has_logged(cluster: Cluster, name: str, event: str) -> bool:
     return event in cluster.nodes[name].log.read_text("utf-8")
 
 
-@pytest.mark.soak
 def test_what_two_of_three_acknowledged_survives_a_lost_disk(
     tmp_path: Path, consensus: str
 ) -> None:
@@ -58,7 +57,6 @@ def test_what_two_of_three_acknowledged_survives_a_lost_disk(
         assert read_all(cluster, b, KEYS[:5]) == [f"v of {key}".encode() for key in KEYS[:5]]
 
 
-@pytest.mark.soak
 def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
         a, b, c = cluster.nodes
@@ -109,7 +107,6 @@ def test_a_disk_that_was_not_mounted(tmp_path: Path, consensus: str) -> None:
         write(cluster, b, ["more"])
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("consensus", "has_map", "has_flag"),
     [
@@ -148,7 +145,6 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool, has_
         assert read_all(cluster, a, KEYS) == [f"v of {key}".encode() for key in KEYS]
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("count", [2, 3])
 def test_the_only_replica(tmp_path: Path, count: int) -> None:
     """What it had is gone, as there is no other copy: the others say so, and all goes on."""

@@ -10,8 +10,6 @@ import pytest
 from cluster.pages import health
 from cluster.processes import Cluster, wait_until
 
-pytestmark = pytest.mark.soak
-
 
 def only_holder(cluster: Cluster, replicas: str) -> str:
     """Give database 1 one replica and the key "only", and return the node that holds it."""

@@ -45,7 +45,6 @@ def stays_out(cluster: Cluster, words: str) -> None:
     assert status(cluster, FOUNDER)["shards"] == []
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("founders", [1, 3])
 def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int) -> None:
     with Cluster(tmp_path / "c", {"eu": founders}, SETTINGS) as cluster:
@@ -89,7 +88,6 @@ def test_a_wiped_founder_founds_no_second_cluster(tmp_path: Path, founders: int)
             assert read_all(cluster, "eu-2", KEYS) == VALUES
 
 
-@pytest.mark.soak
 def test_a_founder_that_was_removed_and_erased_stays_out(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", {"eu": 2}, SETTINGS) as cluster:
         cluster.start()

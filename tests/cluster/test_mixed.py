@@ -7,7 +7,6 @@ import subprocess
 import time
 from pathlib import Path
 
-import pytest
 from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.pages import status as node_status
@@ -63,7 +62,6 @@ class Mixer(Nemesis):
         time.sleep(REST_SECONDS)
 
 
-@pytest.mark.soak
 def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
     old = with_fast_crc(release(FIRST, tmp_path / "first"))
     settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 400}}
@@ -83,7 +81,6 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
         print(*nemesis.story, sep="\n")
 
 
-@pytest.mark.soak
 def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consensus: str) -> None:
     old = with_fast_crc(release(FOURTH, tmp_path / "fourth"))
     settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 600}}

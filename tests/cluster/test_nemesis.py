@@ -17,7 +17,6 @@ BALLAST_BYTES = 100_000
 ROUND_TRIP_MS = 2.0
 
 
-@pytest.mark.soak
 def test_kills_and_stops(tmp_path: Path, consensus: str) -> None:
     """Needs no rights.  So much is written that logs are cut and snapshots are sent; one node has
     no replica, and only passes commands on."""
@@ -30,7 +29,6 @@ def test_kills_and_stops(tmp_path: Path, consensus: str) -> None:
         load.verify()
 
 
-@pytest.mark.soak
 def test_kills_stops_and_cuts(tmp_path: Path, consensus: str) -> None:
     """A network namespace for each node, and a router that cuts single directions between them."""
     if reason := wan.missing():

@@ -24,8 +24,8 @@ COMMANDS = ("SET k v", "GET k", "MSET a 1 b 2", "ZADD z 1 m", "KEYS *", "INFO", 
     ("nodes", "protocol"),
     [
         (1, "raft"),
-        pytest.param(3, "raft", marks=pytest.mark.soak),
-        pytest.param(3, "paxos", marks=pytest.mark.soak),
+        (3, "raft"),
+        (3, "paxos"),
     ],
 )
 def test_a_node_that_has_served_has_imported_nothing_unneeded(

@@ -18,7 +18,6 @@ from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.monitor import collect
 from ringleader.runtime.monitor.causes import Down
 
-pytestmark = pytest.mark.soak
 SETTINGS = {
     "locks": {},
     "timing": {"election_ms": 400},

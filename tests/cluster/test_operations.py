@@ -184,7 +184,6 @@ def restore(operator: Operator, names: list[str]) -> None:
         operator.follow_for("systemctl start ringleader@us-1", name)
 
 
-@pytest.mark.soak
 @pytest.mark.needs("rclone")
 def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
     operator: Operator,
@@ -320,7 +319,6 @@ def lose_the_majority(operator: Operator) -> None:
     operator.follow("--from-dir", "eu-1")
 
 
-@pytest.mark.soak
 def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
     operator.follow("ringleader backup orders.backup\n", "ap-1")
     operator.run(
@@ -338,7 +336,6 @@ def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
     assert [it for it in unused if not re.search(elsewhere, it)] == []
 
 
-@pytest.mark.soak
 def test_a_week(tmp_path: Path) -> None:
     need("ip", "openssl", "redis-cli", "mkfs.ext4")
     if not os.access("/dev/loop-control", os.W_OK):

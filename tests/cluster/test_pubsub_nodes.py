@@ -8,7 +8,6 @@ import pytest
 from cluster.processes import Cluster, wait_until
 
 
-@pytest.mark.soak
 def test_messages_reach_all_nodes_in_order_until_a_link_changes(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"shards": 1, "limits": {"client_idle_s_max": 1}}) as cluster:
         cluster.start()

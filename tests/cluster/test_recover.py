@@ -17,7 +17,6 @@ from cluster.test_refetch import damage, log_of
 
 from ringleader import locks
 
-pytestmark = pytest.mark.soak
 VALUES = [f"v of {key}".encode() for key in KEYS]
 
 

@@ -23,7 +23,6 @@ def accepts_data(client: redis.Redis) -> bool:
         return False
 
 
-@pytest.mark.soak
 def test_a_full_database_refuses_only_its_own_growth(cluster: Cluster) -> None:
     cluster.admin("eu-1", "set", "--db", "1", "memory", "1MB")
     with client_of(cluster, "eu-1", db=1) as client:
@@ -47,7 +46,6 @@ def test_a_full_database_refuses_only_its_own_growth(cluster: Cluster) -> None:
         wait_until(lambda: accepts_data(client), "the deletion has made room")
 
 
-@pytest.mark.soak
 def test_databases_between_the_shards_of_a_split(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"shards": 1}) as cluster:
         cluster.start()
@@ -72,7 +70,6 @@ def test_databases_between_the_shards_of_a_split(tmp_path: Path) -> None:
             assert two.dbsize() == 0
 
 
-@pytest.mark.soak
 def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start()
@@ -98,7 +95,6 @@ def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Pat
             assert client.incr("a") == 1
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_writes_take_effect_once_while_leaders_are_killed(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path, settings={"shards": 1, "consensus": consensus}) as cluster:

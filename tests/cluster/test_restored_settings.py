@@ -5,10 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-import pytest
 from cluster.cells import CellCluster
-
-pytestmark = pytest.mark.soak
 
 
 def test_changed_settings_are_kept_or_named(tmp_path: Path) -> None:

@@ -7,11 +7,8 @@ import time
 from pathlib import Path
 
 import kazoo.security
-import pytest
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
-
-pytestmark = pytest.mark.soak
 
 
 def metric(cluster: CellCluster, node: str, name: str) -> float | None:

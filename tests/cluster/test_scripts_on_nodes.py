@@ -22,7 +22,6 @@ ENDLESS = (
 )
 
 
-@pytest.mark.soak
 def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> None:
     # A busy machine may withhold the CPU for the default timeout, so turns are judged by CPU time.
     with Cluster(tmp_path, settings={"shards": 1, "timing": {"election_ms": 500}}) as cluster:

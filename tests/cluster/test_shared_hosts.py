@@ -5,11 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import pytest
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
-
-pytestmark = pytest.mark.soak
 
 
 def test_a_new_cluster_spreads_over_its_hosts_and_survives_the_loss_of_one(tmp_path: Path) -> None:

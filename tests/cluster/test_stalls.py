@@ -5,11 +5,8 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-import pytest
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
-
-pytestmark = pytest.mark.soak
 
 #: Longer than any lease and any election time-out of these clusters.
 STALL_SECONDS = 1.5

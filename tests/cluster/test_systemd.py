@@ -32,7 +32,6 @@ def test_each_field_is_one_line_and_a_missing_socket_is_no_error(
         assert manager.recv(100) == b"STATUS=two lines\n"
 
 
-@pytest.mark.soak
 def test_a_node_is_ready_only_with_a_majority(tmp_path: Path) -> None:
     name = f"ringleader-test-{os.getpid()}"
     with (

@@ -1,6 +1,6 @@
 """Transactions across the shards of real nodes, with kills, splits, backups and full disks.
 
-`make soak` runs the full form of each test, and CI a short one.
+`make search` runs the full form of each test, and other runs a short one.
 """
 
 from __future__ import annotations
@@ -29,8 +29,6 @@ from support.scale import SEED, scaled
 from ringleader.cli.cluster.held_shards import HeldShards
 from ringleader.node.backup.file import Backup, new_store
 from ringleader.runtime.config.slots import slot_of
-
-pytestmark = pytest.mark.soak
 
 #: The longest time for which a lock may outlive its coordinator or a leader.
 LOCK_SECONDS_MAX = 5.0

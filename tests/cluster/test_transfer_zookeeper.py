@@ -16,8 +16,6 @@ from kazoo.security import make_acl, make_digest_acl
 from ringleader.cli.app import app
 from ringleader.locks.jute import Op
 
-pytestmark = pytest.mark.soak
-
 ANN = make_digest_acl("ann", "pw", all=True)
 READ_ONLY = make_acl("world", "anyone", read=True)
 

@@ -93,7 +93,6 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("consensus", "commit", "level"),
     [
@@ -158,7 +157,6 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
         print(load.tally)
 
 
-@pytest.mark.soak
 def test_the_second_release_gets_databases_lists_and_scripts(
     tmp_path: Path, consensus: str
 ) -> None:
@@ -218,7 +216,6 @@ def test_the_second_release_gets_databases_lists_and_scripts(
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.sampled(1)
 def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensus: str) -> None:
     expected = unpack(f"first-{consensus}", tmp_path / "c")
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": SHARDS}) as cluster:
@@ -232,7 +229,6 @@ def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensu
         assert contents(cluster, "eu-4") == expected
 
 
-@pytest.mark.soak
 def test_a_new_cluster_begins_at_the_newest_level(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 2}) as cluster:
         cluster.launch("eu-1", "eu-2")

@@ -76,7 +76,6 @@ def timed(cluster: Cluster, name: str, *command: str) -> list[float]:
     return sorted(times)
 
 
-@pytest.mark.soak
 def test_latencies_in_the_leaders_datacenter(tmp_path: Path, consensus: str) -> None:
     with ExitStack() as stack:
         _, cluster = far(stack, tmp_path / "c", 30.0, consensus=consensus)
@@ -89,7 +88,6 @@ def test_latencies_in_the_leaders_datacenter(tmp_path: Path, consensus: str) -> 
         assert cluster.call("us-1", "GET", "k") == b"v"
 
 
-@pytest.mark.soak
 def test_the_leaders_datacenter_is_cut_off(tmp_path: Path, consensus: str) -> None:
     nearest_ms = 80.0
     with ExitStack() as stack:
@@ -115,7 +113,6 @@ def test_the_leaders_datacenter_is_cut_off(tmp_path: Path, consensus: str) -> No
         assert cluster.call("eu-1", "GET", "k") == b"after"
 
 
-@pytest.mark.soak
 def test_cuts_of_single_directions(tmp_path: Path, consensus: str) -> None:
     with ExitStack() as stack:
         network, cluster = far(stack, tmp_path / "c", 10.0, consensus=consensus)
@@ -136,7 +133,6 @@ def test_cuts_of_single_directions(tmp_path: Path, consensus: str) -> None:
         load.verify()
 
 
-@pytest.mark.soak
 def test_lost_packets(tmp_path: Path, consensus: str) -> None:
     with ExitStack() as stack:
         network, cluster = far(stack, tmp_path / "c", 10.0, consensus=consensus)

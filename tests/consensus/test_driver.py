@@ -788,7 +788,6 @@ def test_a_snapshot_is_restored_in_the_next_life() -> None:
     assert again.core.last_applied == 3
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("lazy", [False, True])
 def test_a_snapshot_arrives(lazy: bool) -> None:
     """Written, restored, answered, in this order; what waited for its entries is told."""

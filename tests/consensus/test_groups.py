@@ -1072,7 +1072,6 @@ def test_bytes_of_envelopes_at_random() -> None:
 # --- ten thousand ---------------------------------------------------------------------------
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(kernels.PURE, reason="plain Python takes its time")
 def test_ten_thousand_groups() -> None:
     """Elect, write, rest, lose a node, elect again."""

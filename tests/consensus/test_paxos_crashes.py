@@ -32,7 +32,6 @@ class PaxosWorld(World):
     transitions = ("auto",)
 
 
-@pytest.mark.sampled(10)
 @pytest.mark.parametrize("seed", range(10 if kernels.PURE else 40))
 def test_crashes_between_any_two_records(seed: int) -> None:
     world = PaxosWorld(seed)

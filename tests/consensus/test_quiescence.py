@@ -183,7 +183,6 @@ def simulate(family: Any, seed: int, module: Any = quiescence) -> None:
         assert leader.reads_now() or (leader, leader.core.term) in transfers, "no lease"
 
 
-@pytest.mark.sampled(4)
 @both
 @pytest.mark.parametrize("seed", SEEDS)
 def test_under_faults(family: Any, seed: int) -> None:

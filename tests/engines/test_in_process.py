@@ -225,7 +225,6 @@ def test_a_relation_of_many_batches_is_read_again(
     assert column(db.sql("SELECT owner FROM stored ORDER BY id")) == owners(range(101))
 
 
-@pytest.mark.soak
 def test_a_program_ends_after_it_has_read_only_some_rows() -> None:
     program = """
 import duckdb, ringleader

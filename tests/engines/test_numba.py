@@ -23,8 +23,6 @@ except ImportError:
 
 from ringleader.numba import owner, snapshot_type
 
-pytestmark = pytest.mark.soak  # numba takes many seconds to compile them
-
 
 @numba.njit(nogil=True)
 def one(snapshot: Any, key: Any) -> Any:

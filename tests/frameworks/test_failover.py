@@ -29,14 +29,12 @@ def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str,
     return trial.run(directory, system, FAULTS[fault], names, seconds_max=seconds_max)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("fault", FAULTS)
 def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str) -> None:
     outcomes = run(tmp_path, table.OURS, fault, list(clients.CLIENTS))
     assert table.failures({(table.OURS, fault, name): [it] for name, it in outcomes.items()}) == []
 
 
-@pytest.mark.soak
 @pytest.mark.needs("redis-server")
 def test_the_same_trial_finds_the_writes_that_redis_loses(tmp_path: Path) -> None:
     outcomes = run(tmp_path, table.PEER, "cut-off", ["plain"])

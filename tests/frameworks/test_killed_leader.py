@@ -19,8 +19,6 @@ from cluster.test_residency import database
 from frameworks.run import NODE_MODULES
 from support.needs import needs
 
-pytestmark = pytest.mark.soak
-
 PROGRAMS = Path(__file__).resolve().with_name("workers")
 #: With the default timeout, a busy machine would change the leader before the test kills it.
 SETTINGS = {"shards": 1, "timing": {"election_ms": 1000}}

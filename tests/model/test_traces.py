@@ -19,7 +19,7 @@ from ringleader.sim.runner import SECOND, Report, Settings, run
 from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
-pytestmark = [pytest.mark.soak, pytest.mark.needs("spin", "cc")]
+pytestmark = pytest.mark.needs("spin", "cc")
 both_cores = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 Objections = Callable[[list[Trace]], list[spin.Objection]]

@@ -142,7 +142,6 @@ def test_implementations_make_the_same_points(
         ring.set(node, weight, native, reference)
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("vnodes", [1, 3, 16, 100])
 def test_implementations_agree_on_larger_rings(vnodes: int) -> None:
     rng = random.Random(vnodes)
@@ -239,7 +238,6 @@ def test_the_first_node_stands_at_equal_distances(implementation: ModuleType) ->
     assert len(tokens) == len(counts) == 0
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("vnodes", [4, 16, 160])
 def test_a_new_node_gets_exactly_its_due(vnodes: int) -> None:
     ring = Ring(100, vnodes)
@@ -248,7 +246,6 @@ def test_a_new_node_gets_exactly_its_due(vnodes: int) -> None:
         assert ring.level(node) == pytest.approx(1, abs=1e-9)
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("vnodes", "size", "most"), [(8, 300, 1.07), (16, 1000, 1.035), (160, 300, 1.004)]
 )
@@ -265,7 +262,6 @@ def test_even_at_every_step_of_growth(vnodes: int, size: int, most: float) -> No
         assert arcs.max() * (node + 1) / 2.0**64 < most, node
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("vnodes", "most"), [(16, 1.04), (160, 1.005)])
 @pytest.mark.parametrize("seed", range(3))
 def test_even_after_any_removals(vnodes: int, most: float, seed: int) -> None:
@@ -280,7 +276,6 @@ def test_even_after_any_removals(vnodes: int, most: float, seed: int) -> None:
         assert max(ring.levels()) < most
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(4))
 def test_even_under_weights_that_change(seed: int) -> None:
     rng = random.Random(seed)

@@ -42,7 +42,6 @@ def sanitizers(folder: Path) -> list[str]:
     return SANITIZE if works else []
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(CC is None, reason="no C compiler: neither cc nor gcc is here")
 @pytest.mark.skipif(not CSRC.is_dir(), reason=f"the C sources are not here: {CSRC}")
 def test_ring_c_does_what_its_model_does(tmp_path: Path) -> None:
@@ -70,7 +69,6 @@ def test_ring_c_does_what_its_model_does(tmp_path: Path) -> None:
     assert done.stdout.rstrip().endswith(": ok")
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(CC is None or os.name != "posix", reason="needs a C compiler and POSIX threads")
 @pytest.mark.skipif(not CSRC.is_dir(), reason=f"the C sources are not here: {CSRC}")
 def test_a_keyspace_without_memory_changes_nothing(tmp_path: Path) -> None:

@@ -344,7 +344,6 @@ KINDS = [(0, SEEDS_64[-1], 0), (1, SEEDS_64[-1], 0), (2, SEEDS_32[-1], 0), (3, 5
 FOREIGN = {"ketama": (4, 0, 0), "crc32": (5, 0, 0), "cassandra": (6, 0, 0), "redis": (7, 0, 0)}
 
 
-@pytest.mark.sampled(56)
 @pytest.mark.parametrize("kind", [*KINDS, *FOREIGN.values()], ids=[*public.HASHES, *FOREIGN])
 @pytest.mark.parametrize("keys", COLUMNS.values(), ids=COLUMNS)
 def test_hash_column(keys: Any, kind: tuple[int, int, int], level: int) -> None:
@@ -366,7 +365,6 @@ DIGEST_COLUMNS: list[tuple[str, tuple[int, ...], Any, int | None]] = [
 ]
 
 
-@pytest.mark.sampled(29)
 @pytest.mark.parametrize(("name", "setting", "dtype", "width"), DIGEST_COLUMNS)
 @pytest.mark.parametrize("keys", COLUMNS.values(), ids=COLUMNS)
 def test_digest_columns(

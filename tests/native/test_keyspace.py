@@ -110,7 +110,6 @@ def churn(seed: int, key_count: int) -> None:
     assert seen(spaces[0]) == seen(reference.Keyspace())
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(("seed", "key_count"), [(1, 9), (2, 80), (3, 500), (4, 5000)])
 def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, key_count: int) -> None:
     before = swept()

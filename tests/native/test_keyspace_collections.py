@@ -129,7 +129,6 @@ def churn(seed: int, most: int) -> None:
             assert seen(copy, at) == wanted
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize(("seed", "most"), [(1, 3), (2, 12), (3, 90), (4, 400), (5, 1500)])
 def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, most: int) -> None:
     before = swept()

@@ -263,7 +263,6 @@ def column(module: ModuleType, keys: Any) -> Any:
 KEYS: list[Any] = [*range(-40, 40), *(f"user:{i}" for i in range(60)), "", 2**64 - 1, b"\xff"]
 
 
-@pytest.mark.sampled(13)
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("power", [0, 1, 5])
 @pytest.mark.parametrize("fraction", [False, True])
@@ -288,7 +287,6 @@ def test_implementations_look_up_alike(simd: str, kind: int, power: int, fractio
         assert found[0] == found[1]
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("nodes", [9, 65_534, 65_535])
 def test_the_top_bits_of_the_hash_are_the_partition(simd: str, nodes: int) -> None:
     """Cells of 16 bits, and of 32 where there are more nodes than 16 bits can tell apart."""

@@ -52,7 +52,6 @@ def indices(groups: int, voters: int, kind: str) -> NDArray[np.uint64]:
 # --- many groups ---------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled(24)
 @pytest.mark.parametrize("voters", VOTERS)
 @pytest.mark.parametrize("kind", ["any", "ties", "signs"])
 def test_committed_is_the_quorum_th_largest(simd: str, voters: int, kind: str) -> None:
@@ -117,7 +116,6 @@ def test_joint_is_the_smaller_of_both(simd: str, voters: int, others: int) -> No
             assert out.tolist() == want
 
 
-@pytest.mark.sampled(12)
 @pytest.mark.parametrize("voters", VOTERS)
 def test_votes(simd: str, voters: int) -> None:
     rng = np.random.default_rng(voters)

@@ -96,7 +96,6 @@ def ring_of(implementation: Implementation, counts: list[int], seed: int = 0) ->
     return implementation.ring.Table(0, seed, 0, named(len(counts)), counts)
 
 
-@pytest.mark.sampled(60)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(12))
@@ -130,7 +129,6 @@ def test_implementations_on_rings(simd: str, seed: int, spread: int, by_dc: bool
     assert [want.names(plain, key) for key in texts] == names
 
 
-@pytest.mark.sampled(10)
 @pytest.mark.parametrize("total", [1, 2, 3, 4, 5, 8, 9, 16, 17, 40, 255])
 def test_rows_of_every_width(simd: str, total: int) -> None:
     one, two = IMPLEMENTATIONS["native"], IMPLEMENTATIONS["reference"]
@@ -199,7 +197,6 @@ def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any
 reference_rows = cache(partial(rows_on_a_placer, "reference"))
 
 
-@pytest.mark.sampled(30)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(6))

@@ -90,7 +90,6 @@ def test_implementations_build_the_same_table(kind: int) -> None:
         assert replicas(native, one, KEYS, wanted) == replicas(reference, two, KEYS, wanted)
 
 
-@pytest.mark.sampled(51)
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("size", [1, 2, 15, 16, 17, 1023, 1024, 1025, 5000])
 def test_every_instruction_level_gives_the_same_owners(simd: str, kind: int, size: int) -> None:
@@ -106,7 +105,6 @@ def test_every_instruction_level_gives_the_same_owners(simd: str, kind: int, siz
     assert owners(native, table, texts) == owners(reference, other_table, texts)
 
 
-@pytest.mark.sampled(7)
 @pytest.mark.parametrize("points", [1, 2, 3, 7, 64, 1000, 40_000, 300_000])
 def test_tables_of_every_size_find_the_successor(simd: str, points: int) -> None:
     """Also keys that hit a token exactly, and its neighbours on both sides."""

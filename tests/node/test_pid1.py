@@ -26,9 +26,7 @@ def test_a_program_that_imports_ringleader_keeps_its_signals() -> None:
     subprocess.run([*UNSHARE, sys.executable, "-c", code], check=True, timeout=30)
 
 
-@pytest.mark.parametrize(
-    "delay_s", [0, *(pytest.param(it, marks=pytest.mark.soak) for it in (0.1, 0.3, 0.6, 1, 4))]
-)
+@pytest.mark.parametrize("delay_s", [0, 0.1, 0.3, 0.6, 1, 4])
 @pytest.mark.parametrize("mode", ["store", "class"])
 def test_sigterm_stops_a_node_that_starts_or_waits_for_peers(
     tmp_path: Path, mode: str, delay_s: float

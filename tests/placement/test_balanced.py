@@ -356,7 +356,6 @@ def test_replicas_are_even_where_each_zone_or_datacenter_holds_one(policy: Repli
     assert max(hashed.values()) > 1.1 * max(shares.values())
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("policy", "zones", "most"),
     [
@@ -457,7 +456,6 @@ def test_few_nodes_in_zones_in_any_order(seed: int, vnodes: int, most: float, en
     assert against_the_feasible(ring, policy) < end
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize(
     ("policy", "zones", "vnodes", "most"),
     [

@@ -71,7 +71,6 @@ def under_load(work: Callable[[], object], check: Callable[[], object]) -> None:
             in_child(check)
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
 def test_a_locator_that_is_changing(kind: Kind) -> None:
     is_table = kind.name == "Partitions"

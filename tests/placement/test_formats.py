@@ -72,7 +72,6 @@ def test_ketama_hashes_as_published() -> None:
     assert ring.space.bits == 32
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("weights", [[1] * 10, [1] * 3, [3, 1, 4, 1, 5], [100, 300, 25]])
 def test_ketama_is_what_uhashring_says(weights: list[int], sized: Callable[[int], int]) -> None:
     uhashring = pytest.importorskip("uhashring")

@@ -298,7 +298,6 @@ def resealed(data: bytes) -> bytes:
     return data[:-4] + crc32c(data[:-4]).to_bytes(4, "little")
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
 @settings(max_examples=60)
 @given(data=st.data())
@@ -470,7 +469,6 @@ def test_no_nodes(kind: Kind) -> None:
         empty.get_nodes("k", 1)
 
 
-@pytest.mark.sampled(4)
 @of_kinds(CHANGING)
 def test_readers_see_whole_states(kind: Kind, locator: Any) -> None:
     """While another thread adds and removes, every row has the nodes of one state."""

@@ -53,7 +53,6 @@ def test_to_no_nodes_and_back(kind: Kind) -> None:
     assert {locator[key] for key in KEYS} == set(NAMES[2:4])
 
 
-@pytest.mark.sampled(5)
 @of_kinds([kind for kind in KINDS if kind.name != "Partitions"])
 def test_a_reader_sees_the_old_nodes_or_the_new_ones(kind: Kind) -> None:
     lists = (NAMES[:3], NAMES[3:6])

@@ -16,7 +16,6 @@ from ringleader.limits import OBJECT_CALL_TIMEOUT_S
 
 KILLS = 200
 ITEMS = 1_000_000
-pytestmark = pytest.mark.soak
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 

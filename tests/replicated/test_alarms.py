@@ -169,7 +169,6 @@ def test_an_alarm_outlasts_a_restart_a_restore_and_a_new_signature(tmp_path: Pat
         assert asyncio.run(go_on(**options)) == ["first", "second!"]
 
 
-@pytest.mark.soak
 def test_alarms_ring_once_through_a_failover() -> None:
     keys = [str(number) for number in range(300)]
     with local_members(Bell) as members:

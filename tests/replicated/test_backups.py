@@ -54,7 +54,7 @@ VECTORS = Path(__file__).parents[1] / "vectors"
 #: Two shards, in which the tallies "a" and "b" have the totals 1 and 2.
 FROZEN = VECTORS / "backup-3.bin"
 NAMES = [f"tally {number}" for number in range(12)]
-both = pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
 @dataclass
@@ -496,7 +496,6 @@ def test_a_member_with_another_file_or_none_is_refused(tmp_path: Path) -> None:
         assert members["c"].get().value() == 5
 
 
-@pytest.mark.soak
 def test_a_member_of_the_old_cluster_is_refused(tmp_path: Path) -> None:
     with cluster(tmp_path / "old", "abc") as members:
         members["a"].get().add(5)
@@ -513,7 +512,6 @@ def test_a_member_of_the_old_cluster_is_refused(tmp_path: Path) -> None:
         assert members["c"].get().value() == 5
 
 
-@pytest.mark.soak
 @both
 def test_a_lost_disk_does_not_go_back_to_the_backup(tmp_path: Path, consensus: str) -> None:
     path = backup_of(5, tmp_path / "backup")
@@ -532,7 +530,6 @@ def test_a_lost_disk_does_not_go_back_to_the_backup(tmp_path: Path, consensus: s
         wait_for(lambda: read() == value.encode_result(6), "the data")
 
 
-@pytest.mark.soak
 @both
 def test_a_large_backup_under_load_causes_no_election(tmp_path: Path, consensus: str) -> None:
     with cluster(tmp_path, "abc", consensus=consensus) as members:
@@ -634,7 +631,6 @@ def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
     assert "number of shards from 2 to 1" in result.stderr
 
 
-@pytest.mark.soak
 def test_the_last_release_does_not_restore_objects_as_a_store(tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
     program = [sys.executable, "-m", "ringleader", *restore_arguments(tmp_path)]

@@ -203,7 +203,6 @@ def test_a_slow_query_holds_up_no_other_call(
         assert slow.result() == 1
 
 
-@pytest.mark.soak
 def test_a_long_query_through_a_follower_runs_once(tmp_path: Path, released: Any) -> None:
     """It takes longer than a command waits for a leader and then for a majority."""
     with running(tmp_path, cls=Account) as cluster:
@@ -355,7 +354,6 @@ class Edited:
         return self.sum
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_rolling_restart_changes_the_class_under_load(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus) as cluster:

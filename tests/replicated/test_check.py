@@ -99,7 +99,6 @@ def test_a_correct_class_passes(cls: type[Jobs], two_processes: None) -> None:
     check(cls, use_jobs, invariant=lambda jobs: len(jobs.running) <= 1, seeds=[1], steps=30)
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_correct_class_passes_with_many_seeds(consensus: str) -> None:
     check(Jobs, use_jobs, seeds=range(20), consensus=consensus)
@@ -210,7 +209,6 @@ def test_a_mistake_is_found(method: str, place: str, remedy: str) -> None:
     assert remedy in text
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize(
     ("method", "place", "remedy"),
     [
@@ -388,7 +386,6 @@ check(Board, lambda board, random: board.pin(Tag("a", Color.RED)), seeds=[3], st
 """
 
 
-@pytest.mark.soak
 def test_a_class_of_a_script_is_sent_to_other_processes(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT, "utf-8")
     done = subprocess.run(
@@ -426,7 +423,6 @@ def test_failover(start_members, consensus):
 """
 
 
-@pytest.mark.soak
 def test_the_fixture_starts_three_members_and_cleans_up(tmp_path: Path) -> None:
     (tmp_path / "test_counter.py").write_text(TEST_MODULE, "utf-8")
     (temporary := tmp_path / "temporary").mkdir()

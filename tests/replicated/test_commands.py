@@ -65,7 +65,6 @@ def test_status_and_upgrade_need_only_the_peer_port(
         assert re.search(r"commit\W+objects", screen)
 
 
-@pytest.mark.soak
 def test_add_replace_and_remove(tmp_path: Path) -> None:
     at = ("--dir", tmp_path / "a")
     with running(tmp_path) as cluster:

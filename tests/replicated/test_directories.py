@@ -18,7 +18,7 @@ from ringleader.errors import IdentityError, RingleaderError
 from ringleader.replicated import Unavailable, new_secret
 from ringleader.runtime.datadir.level import NEWEST
 
-BOTH = pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+BOTH = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 #: This is several election timeouts, in which members that may vote would find a leader.
 REFUSAL_S = 2.0
 
@@ -58,7 +58,6 @@ def test_two_lost_directories_do_not_begin_again(tmp_path: Path, consensus: str)
         assert cluster.start("b").get(timeout=TIMEOUT_S).add(15) == 130
 
 
-@pytest.mark.soak
 @BOTH
 def test_a_lost_directory_does_not_outvote_the_only_copy(tmp_path: Path, consensus: str) -> None:
     """Only a and b have the command. Then b loses its directory, and restarts beside c."""
@@ -73,7 +72,6 @@ def test_a_lost_directory_does_not_outvote_the_only_copy(tmp_path: Path, consens
         assert cluster.start("a").get(timeout=TIMEOUT_S).add(15) == 130
 
 
-@pytest.mark.soak
 def test_longer_members_do_not_begin_a_second_cluster(tmp_path: Path) -> None:
     with running(tmp_path, "a") as cluster:
         count_to_115(cluster)
@@ -83,7 +81,6 @@ def test_longer_members_do_not_begin_a_second_cluster(tmp_path: Path) -> None:
         assert cluster["a"].get().value() == 115
 
 
-@pytest.mark.soak
 def test_the_directory_of_another_cluster_does_not_vote(tmp_path: Path) -> None:
     with running(tmp_path / "other") as other:
         for _ in range(20):
@@ -96,7 +93,6 @@ def test_the_directory_of_another_cluster_does_not_vote(tmp_path: Path) -> None:
         assert cluster.start("a").get(timeout=TIMEOUT_S).add(15) == 130
 
 
-@pytest.mark.soak
 def test_a_refused_start_changes_nothing(tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         count_to_115(cluster)
@@ -113,7 +109,6 @@ def test_a_refused_start_changes_nothing(tmp_path: Path) -> None:
             assert files(tmp_path) == before
 
 
-@pytest.mark.soak
 def test_the_only_replica_is_never_refetched(tmp_path: Path) -> None:
     with running(tmp_path, "a") as cluster:
         count_to_115(cluster)
@@ -134,7 +129,6 @@ def test_a_directory_in_use_keeps_its_certificates(tmp_path: Path) -> None:
         assert files(tmp_path / "a" / "certificates") == before
 
 
-@pytest.mark.soak
 def test_the_last_release_is_neither_a_member_nor_a_peer(tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
     serve = [sys.executable, "-m", "ringleader", "serve"]

@@ -26,7 +26,7 @@ from ringleader.runtime.membership import standalone
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.start import listen
 
-BOTH = ["raft", pytest.param("paxos", marks=pytest.mark.soak)]
+BOTH = ["raft", "paxos"]
 
 
 def process_state() -> tuple[object, ...]:
@@ -179,7 +179,6 @@ def test_members_join_replace_and_leave_and_the_programs_still_start(
             cluster.start("d", "de", join=True)
 
 
-@pytest.mark.soak
 def test_one_member_grows_to_three_replicas(tmp_path: Path) -> None:
     with running(tmp_path, "a") as cluster:
         assert add(cluster.nodes["a"], 3) == 3
@@ -199,7 +198,6 @@ def test_one_member_grows_to_three_replicas(tmp_path: Path) -> None:
         assert cluster.start("b", "ba", join=True).runtime.own.http_port == 0
 
 
-@pytest.mark.soak
 def test_a_join_continues_after_a_crash(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with running(tmp_path, "a") as cluster:
         add(cluster.nodes["a"], 3)

@@ -38,10 +38,7 @@ from ringleader.replicated import (
 from ringleader.replicated import member as member_module
 from ringleader.services.objects.hosting import service
 
-BOTH = pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
-BOTH_IN_SOAK = pytest.mark.parametrize(
-    "consensus", [pytest.param(each, marks=pytest.mark.soak) for each in ("raft", "paxos")]
-)
+BOTH = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
 def shard(cluster: Cluster, name: str) -> Any:
@@ -91,7 +88,7 @@ def test_commands_apply_once_across_leader_changes(tmp_path: Path, consensus: st
         assert leads[-1].generation > first.generation
 
 
-@BOTH_IN_SOAK
+@BOTH
 @pytest.mark.parametrize("at_leader", [False, True])
 def test_calls_outlast_a_leader_whose_disk_hangs(
     tmp_path: Path, consensus: str, at_leader: bool
@@ -139,7 +136,7 @@ def test_without_a_majority(tmp_path: Path, consensus: str) -> None:
         assert notes in (["acknowledged", *some, "later", "last"] for some in ([], ["unknown"]))
 
 
-@pytest.mark.parametrize("replicas", [3, pytest.param(2, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("replicas", [3, 2])
 def test_the_first_call_waits_for_the_others_and_says_so(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -193,7 +190,7 @@ def test_a_leader_with_altered_code_is_the_one_reported(
         assert cluster[wrong].get().value.local() == 2
 
 
-@BOTH_IN_SOAK
+@BOTH
 def test_accept_when_all_replicas_differ(
     tmp_path: Path, consensus: str, skew: dict[str, int]
 ) -> None:
@@ -214,7 +211,7 @@ def test_accept_when_all_replicas_differ(
         assert cluster["c"].get().add(1) == 23
 
 
-@BOTH_IN_SOAK
+@BOTH
 def test_an_upgrade_under_load_fails_no_call(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus, shards=2) as cluster:
         cluster["a"].get("odd").note("unconvertible")
@@ -266,7 +263,7 @@ def test_a_member_with_another_class_stops(
         assert (cluster["a"].get().value(), cluster["a"].get().set_limit(1)) == (1, 1)
 
 
-@BOTH_IN_SOAK
+@BOTH
 def test_a_lost_disk_and_a_replacement_under_load(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus) as cluster, adding(cluster["a"]) as results:
         wait_for((tmp_path / "a" / "admin.key").exists, "the cluster map")
@@ -285,7 +282,7 @@ def test_a_lost_disk_and_a_replacement_under_load(tmp_path: Path, consensus: str
     assert sorted(results) == [*range(1, len(results) + 1)]
 
 
-@pytest.mark.parametrize("cls", [pytest.param(Counter, marks=pytest.mark.soak), ReplayedCounter])
+@pytest.mark.parametrize("cls", [Counter, ReplayedCounter])
 def test_members_without_a_replica_and_with_another_python(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cls: type
 ) -> None:
@@ -329,7 +326,7 @@ print("ended", flush=True)
 """
 
 
-@BOTH_IN_SOAK
+@BOTH
 def test_three_processes_survive_a_kill_and_end_on_ctrl_c(tmp_path: Path, consensus: str) -> None:
     cluster = Cluster(tmp_path)
     members = {name: cluster.addresses[name] for name in "abc"}
@@ -365,7 +362,6 @@ def test_the_class_can_be_rolled_back_after_a_failed_upgrade(tmp_path: Path) -> 
         assert cluster.start("a").get().note("back") == ["unconvertible", "back"]
 
 
-@pytest.mark.soak
 def test_a_member_that_joins_is_ready_only_with_its_replicas(tmp_path: Path) -> None:
     with running(tmp_path, "a", shards=2) as cluster:
         joined = cluster.start("b", listed="ab", join=True)
@@ -405,7 +401,6 @@ GIL_PROGRAM = (
 )
 
 
-@pytest.mark.soak
 def test_another_member_leads_while_an_application_holds_the_gil(tmp_path: Path) -> None:
     cluster, output = Cluster(tmp_path), tmp_path / "output"
     members = {name: cluster.addresses[name] for name in "abc"}

@@ -130,7 +130,6 @@ def test_the_quick_start(terminals: Terminals) -> None:
         assert member.returncode == 0
 
 
-@pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 def test_the_web_workers(terminals: Terminals) -> None:
     pytest.importorskip("fastapi")

@@ -118,7 +118,6 @@ def program(
             process.kill()
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("commit", [FIFTH, SIXTH])
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:

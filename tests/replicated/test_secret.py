@@ -95,7 +95,6 @@ def test_a_member_with_another_secret_gets_no_data(tmp_path: Path) -> None:
         cluster.stop()
 
 
-@pytest.mark.soak
 def test_three_rolling_restarts_rotate_the_secret(tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         old, new, total = cluster.common["secret"], new_secret(), 0

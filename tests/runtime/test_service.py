@@ -25,7 +25,7 @@ from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import ClusterListener, GroupOwner, Service, Worker
 
 
-@pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_counter_on_three_runtimes_survives_the_replacement_of_one(
     tmp_path: Path, consensus: str
 ) -> None:

@@ -5,7 +5,7 @@ tests/support/mutants.py says what a mutant is.
 
     python tests/sim/mutants.py                 each mutant with its seed: is it still caught?
     python tests/sim/mutants.py NAME ...        these only
-    python tests/sim/mutants.py --search NAME   if its seed misses it, record the first that does not
+    python tests/sim/mutants.py --search NAME   record a new seed, if the old one misses the bug
     python tests/sim/mutants.py --report        writes tests/sim/KNOWN_BUGS.md from what was found
 """
 

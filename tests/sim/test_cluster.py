@@ -41,7 +41,6 @@ def test_without_faults_everything_is_answered(consensus: str) -> None:
     assert all(machine.index == machines[0].index > 0 for machine in machines)
 
 
-@pytest.mark.sampled(12)
 @pytest.mark.parametrize("faults", [name for name in profiles.FAULTS if name != "none"])
 @pytest.mark.parametrize("profile", ["lan-3", "wan-3dc"])
 @pytest.mark.parametrize("consensus", FAMILIES)
@@ -50,7 +49,6 @@ def test_each_set_of_faults(consensus: str, faults: str, profile: str) -> None:
         cluster(faults, seed, profile, consensus=consensus, duration_us=10 * SECOND).run()
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_a_crash_between_persist_and_send(consensus: str) -> None:
     """Wherever in its steps a node dies, the group and the node come back."""
@@ -65,7 +63,6 @@ def test_a_crash_between_persist_and_send(consensus: str) -> None:
         assert group.checker.coverage["restarts"] == 1
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("comes_back", [True, False])
 @pytest.mark.parametrize(
     ("consensus", "config"), [("raft", RaftConfig()), ("paxos", PaxosConfig())]
@@ -157,7 +154,6 @@ def test_the_last_to_have_what_a_witness_knows_is_not_lost() -> None:
     group.run()
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_a_node_that_lost_its_disk_is_replaced(consensus: str) -> None:
     loss = profiles.LossFaults(disk_every_us=SECOND, disk_us=(1, SECOND // 4))

@@ -208,7 +208,6 @@ def test_numbers_as_people_read_them() -> None:
 # --- worlds -------------------------------------------------------------------------------------
 
 
-@pytest.mark.sampled(2)
 @BOTH
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_the_messages_of_a_commit(algorithm: Algorithm, nodes: int) -> None:

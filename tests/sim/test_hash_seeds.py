@@ -104,7 +104,6 @@ def test_a_snapshot_in_the_order_of_a_set_is_found():
     assert "two processes disagree on snapshot() after" in str(find(Unsorted))
 
 
-@pytest.mark.soak
 def test_the_process_id_is_not_blamed_on_the_hash_seed():
     class Pid(Names):
         def run(self, name):
@@ -113,7 +112,6 @@ def test_the_process_id_is_not_blamed_on_the_hash_seed():
     assert "even with the same hash seed" in str(find(Pid))
 
 
-@pytest.mark.soak
 def test_equal_sets_are_no_difference():
     findings = find(Names)
     assert (findings.ok, findings.unchecked) == (True, "")

@@ -31,7 +31,6 @@ BUGS = {
 MUTANTS = {name: Mutant(((file, old, new),)) for name, (file, old, new, _) in BUGS.items()}
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(4))
 def test_all_faults_between_slices(consensus: str, seed: int) -> None:
@@ -50,6 +49,4 @@ def test_an_injected_bug_is_found(bug: str) -> None:
         return said in run(changes, setting, seed).text
 
     for consensus in ("raft", "paxos"):
-        assert with_recorded_seed(
-            f"the bug in {consensus}", partial(is_found, consensus), range(20)
-        )
+        assert with_recorded_seed(f"the {consensus} bug", partial(is_found, consensus), range(20))

@@ -26,7 +26,6 @@ def preferring(
     )
 
 
-@pytest.mark.sampled(4)
 @pytest.mark.parametrize("faults", ["network", "crash", "network,crash,disk"])
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_leadership_settles_where_it_is_wanted(faults: str, seed: int) -> None:

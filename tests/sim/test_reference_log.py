@@ -31,8 +31,8 @@ def digest(settings: dict[str, object], pure: bool) -> list[object]:
     return answer
 
 
-@pytest.mark.parametrize("profile", [pytest.param("lan-3", marks=pytest.mark.soak), "wan-3dc"])
-@pytest.mark.parametrize("seed", [3, pytest.param(8, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("profile", ["lan-3", "wan-3dc"])
+@pytest.mark.parametrize("seed", [3, 8])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_both_forms_make_the_same_run(consensus: str, profile: str, seed: int) -> None:
     settings: dict[str, object] = {"seed": seed, "profile": profile, "consensus": consensus}

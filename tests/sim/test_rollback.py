@@ -26,7 +26,6 @@ def test_rolled_back_followers_are_repaired(
     assert report.coverage["disks rolled back"]
 
 
-@pytest.mark.soak
 @both
 @pytest.mark.parametrize("faults", ["network,crash,membership,rollback", "all,pieces,rollback"])
 @pytest.mark.parametrize("seed", seeds(range(6), soak=30))

@@ -48,7 +48,6 @@ def test_the_same_seed_gives_the_same_run(consensus: str) -> None:
     assert first.digest != other.digest
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_the_same_in_another_process(consensus: str) -> None:
     """Whatever the hashes of texts are there."""
@@ -65,7 +64,6 @@ def test_the_same_in_another_process(consensus: str) -> None:
     assert len(digests) == 1
 
 
-@pytest.mark.soak
 def test_many_seeds_in_processes() -> None:
     total = Total()
     digests = {}
@@ -193,7 +191,6 @@ class TestCommand:
         assert "two processes disagree on the snapshot of node" in failure["text"]
         assert failure["command"].startswith("ringleader simulate --first 1 --seeds 1 ")
 
-    @pytest.mark.soak
     def test_a_failure_is_shrunk_and_ends_with_1(self, monkeypatch: pytest.MonkeyPatch) -> None:
         from ringleader.cli import simulate
 

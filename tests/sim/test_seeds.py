@@ -7,9 +7,9 @@ from support.scale import seeds
 
 from ringleader.sim.runner import Settings, Total, run, run_many
 
-#: How many new seeds of Raft a soak runs. Multi-Paxos gets half as many.
+#: How many new seeds of Raft a search runs. Multi-Paxos gets half as many.
 SOAK_SEEDS = 400
-#: The seeds of `make test`. Together they reach all states below. If a change of the simulator
+#: The recorded seeds. Together they reach all states below. If a change of the simulator
 #: loses a state, add a seed that reaches it.
 RECORDED = {
     "raft": {"wan-3dc": [1, 2, 3], "wan-5dc": [1], "lan-3": [1], "lan-5": [1, 8]},

@@ -57,7 +57,6 @@ def broken(findings: Findings) -> int:
     return findings.smallest.failure.number
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_sound_machine_passes(consensus: str) -> None:
     findings = find(

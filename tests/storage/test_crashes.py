@@ -355,7 +355,6 @@ class Lives:
             model.check(wal.group(number).load())
 
 
-@pytest.mark.sampled(33)
 @pytest.mark.parametrize("seed", range(200 if not kernels.PURE else 3))
 def test_what_any_group_was_acknowledged_survives_every_crash(seed: int) -> None:
     lives = Lives(seed, HARSH)
@@ -363,7 +362,6 @@ def test_what_any_group_was_acknowledged_survives_every_crash(seed: int) -> None
     lives.check()
 
 
-@pytest.mark.sampled(6)
 @pytest.mark.parametrize("seed", range(40 if not kernels.PURE else 2))
 def test_what_failed_is_never_acknowledged_to_any_group(seed: int) -> None:
     lives = Lives(seed, replace(HARSH, sync_error_rate=0.02))
@@ -371,7 +369,6 @@ def test_what_failed_is_never_acknowledged_to_any_group(seed: int) -> None:
     lives.check()
 
 
-@pytest.mark.sampled(24)
 @pytest.mark.parametrize("how", ["flipped", *LOST_ENDS])
 @pytest.mark.parametrize("seed", range(150 if not kernels.PURE else 1))
 def test_damage_to_the_end_is_refused_and_changes_no_file(seed: int, how: str) -> None:
@@ -384,7 +381,6 @@ def test_damage_to_the_end_is_refused_and_changes_no_file(seed: int, how: str) -
     assert lives.disk.image() == before
 
 
-@pytest.mark.sampled(12)
 @pytest.mark.parametrize("seed", range(300 if not kernels.PURE else 1))
 def test_after_a_killed_process_any_lost_end_is_refused_or_harmless(seed: int) -> None:
     lives = Lives(seed, HARSH)
@@ -434,7 +430,6 @@ def test_spoiled_bytes_of_a_shared_log_are_refused_or_harmless() -> None:
     assert refused > seeds // 3
 
 
-@pytest.mark.sampled(50)
 @pytest.mark.parametrize("seed", range(300 if not kernels.PURE else 3))
 def test_what_was_acknowledged_survives_every_crash(seed: int) -> None:
     disk, model = lives(seed, HARSH)

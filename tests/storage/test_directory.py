@@ -878,7 +878,6 @@ while True:
 """
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("seed", range(2))
 def test_a_killed_process_loses_nothing_that_it_acknowledged(tmp_path: Path, seed: int) -> None:
     random = Random(seed)

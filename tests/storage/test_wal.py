@@ -596,7 +596,6 @@ def spelled(batch: Ready, before: State) -> list[State]:
     return steps
 
 
-@pytest.mark.sampled(1)
 @pytest.mark.parametrize("segment_bytes", [1, 400, 10**6])
 def test_what_stands_aside_at_every_byte(segment_bytes: int) -> None:
     """A crash between any two bytes leaves what is before them, in the order of the `Ready`; what

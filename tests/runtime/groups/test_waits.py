@@ -29,7 +29,6 @@ def reader() -> Origin:
     return origin
 
 
-@pytest.mark.sampled(11)
 @pytest.mark.parametrize("seed", range(12))
 def test_all_is_answered_while_links_break_for_good(consensus: str, seed: int) -> None:
     random = Random(seed)

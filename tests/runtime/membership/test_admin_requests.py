@@ -288,7 +288,6 @@ def wander(seed):
     assert not cluster.submit(ask.Rebalance()).changes
 
 
-@pytest.mark.sampled(13)
 @pytest.mark.parametrize("seed", range(40))
 def test_any_requests_come_to_an_end(seed):
     wander(seed)

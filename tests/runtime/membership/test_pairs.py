@@ -53,7 +53,6 @@ def pair_of_three(consensus):
 @pytest.mark.parametrize(
     "admin_request", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)]
 )
-@pytest.mark.sampled(4)
 def test_any_disk_may_be_lost_at_any_message(consensus, admin_request, victim):
     for at in range(9):
         world = pair_of_three(consensus)

@@ -61,9 +61,7 @@ LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
 
 
 # Nodes run on uvloop.
-@pytest.fixture(
-    params=[pytest.param(LOOPS["asyncio"], marks=pytest.mark.soak), LOOPS["uvloop"]], ids=LOOPS
-)
+@pytest.fixture(params=[LOOPS["asyncio"], LOOPS["uvloop"]], ids=LOOPS)
 def run(request: pytest.FixtureRequest) -> Callable[[Test], None]:
     """Runs a test's coroutine on each loop; nothing may be left of it."""
 

@@ -169,7 +169,6 @@ ACROSS_SHARDS = (
 OVER_ALL_KEYS = ("DBSIZE", "FLUSHDB", "KEYS {x}", "CLUSTER COUNTKEYSINSLOT {slot}")
 
 
-@pytest.mark.sampled(10)
 @pytest.mark.parametrize("level", [1, 5])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(12))

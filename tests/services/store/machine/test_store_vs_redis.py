@@ -555,7 +555,7 @@ def steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.usefixtures("steps")
-@pytest.mark.parametrize("count", [30, pytest.param(3000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [30, 3000])
 def test_random_commands_on_every_type(redis: Redis, count: int) -> None:
     first = 0 if count < 100 else random.randrange(2**32)
     for seed in range(first, first + count):

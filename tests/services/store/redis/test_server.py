@@ -535,7 +535,6 @@ class TestLimits:
 
         run(main())
 
-    @pytest.mark.sampled(1)
     def test_long_replies_that_were_waited_for(self, run: Callable[[Any], Any]) -> None:
         """A client that pipelines reads of long values, and reads late: few are under way, and
         all are answered."""
@@ -1211,7 +1210,6 @@ class TestRedisCli:
 
 @pytest.mark.needs("redis-benchmark")
 class TestRedisBenchmark:
-    @pytest.mark.sampled(1)
     @pytest.mark.parametrize("options", [(), ("-P", "16"), ("--cluster",), ("-3",)])
     def test_it_runs(self, options: tuple[str, ...]) -> None:
         def talk(port: int) -> None:

@@ -32,7 +32,7 @@ def finish(group: TransactionGroup, clients: list[Client]) -> None:
     assert [reply for it in clients for reply in it.got if type(reply) is not list] == []
 
 
-@pytest.mark.parametrize("rounds", [1, pytest.param(400, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("rounds", [1, 400])
 def test_two_clients_in_opposite_order_both_finish(rounds: int) -> None:
     group = TransactionGroup()
     commands = [[b"INCR", key(0)], [b"INCR", key(1)]]

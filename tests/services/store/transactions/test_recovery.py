@@ -51,11 +51,11 @@ class Trap:
         return lambda peer, request, done, _: call(peer, request, self._counting(node, done))
 
 
-@pytest.mark.parametrize("consensus", ["raft", pytest.param("paxos", marks=pytest.mark.soak)])
-@pytest.mark.parametrize("commits", [True, pytest.param(False, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("commits", [True, False])
 @pytest.mark.parametrize(
     ("victim", "leaders"),
-    [("a", "bcb"), ("b", "abc"), pytest.param("a", "abc", marks=pytest.mark.soak)],
+    [("a", "bcb"), ("b", "abc"), ("a", "abc")],
     ids=["coordinator", "leader", "both"],
 )
 def test_a_node_dies_at_each_step(consensus: str, commits: bool, victim: str, leaders: str) -> None:

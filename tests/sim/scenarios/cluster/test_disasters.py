@@ -15,7 +15,6 @@ def test_empty_volumes_bootstrap_no_second_cluster(seed: int) -> None:
     sound(settings(seed, faults="none"), EmptyVolumes)
 
 
-@pytest.mark.soak
 def test_a_takeover_does_not_wait_for_a_node_that_waits_for_a_leader() -> None:
     sound(settings(1197, faults="all,rollback"), LostMajority)
 

@@ -50,7 +50,6 @@ def test_two_nodes_with_single_replicas_form_a_cluster_although_one_is_lost() ->
     LostPartner(settings(1, faults="none", clients=0, nodes=2)).run()
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("level", [1, 4, 5, 6])
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=12))
 def test_an_upgrade_is_finished_under_faults(seed: int, level: int) -> None:

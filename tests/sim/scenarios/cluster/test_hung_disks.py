@@ -15,7 +15,6 @@ from ringleader.sim.runner import Settings
 from ringleader.sim.scenarios.cluster.scenario import HungDisk
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("kind", ["replace", "remove"])
 @pytest.mark.parametrize("step", [None, MoveStep.LEARN, MoveStep.SWAP, MoveStep.DELETE], ids=repr)
@@ -33,7 +32,6 @@ def test_a_leader_with_a_hung_disk_hands_over_an_idle_shard_that_moves(seed: int
     assert coverage["jobs done: replace"] == 1
 
 
-@pytest.mark.soak
 def test_disks_hang_for_good_among_other_faults(monkeypatch: pytest.MonkeyPatch) -> None:
     usual = FAULTS["all"]
     often = replace(usual, disk=replace(usual.disk, hang_every_us=2 * SECOND))

@@ -22,19 +22,16 @@ def test_a_rolled_back_node_is_repaired() -> None:
     assert with_recorded_seed("a rollback", rollbacks, range(5, 30))
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(range(4), soak=24))
 def test_rollbacks_among_other_faults(seed: int) -> None:
     sound(settings(seed, faults="all,rollback"))
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", [20057, 20153])
 def test_a_new_coordinator_that_still_misses_a_node_spoils_no_rebalance(seed: int) -> None:
     sound(settings(seed, faults="all,rollback", duration_us=8 * SECOND))
 
 
-@pytest.mark.soak
 def test_a_loss_that_no_fault_explains_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     class Unrecorded(set[str]):
         def add(self, member: str) -> None:

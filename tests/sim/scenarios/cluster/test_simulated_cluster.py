@@ -60,7 +60,6 @@ def sound(chosen: Settings, scenario: Subject = ClusterScenario) -> Report:
     return report
 
 
-@pytest.mark.soak
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 13), soak=24):
@@ -93,13 +92,11 @@ def test_the_status_shows_the_repair_of_a_target_that_votes() -> None:
     sound(Settings(30046, "wan-3dc", "all,rollback,pieces"))
 
 
-@pytest.mark.soak
 def test_a_repair_may_commit_long_after_its_node_is_back() -> None:
     """The map group had no leader for ten seconds after the repair was proposed."""
     sound(Settings(42101, "wan-3dc", "all,rollback,pieces,pipelines", consensus="paxos"))
 
 
-@pytest.mark.soak
 def test_a_node_that_restarts_in_its_process_closes_its_connections() -> None:
     """The simulated client waited for the answer of a runtime that had stopped."""
     sound(settings(216, faults="all,rollback", duration_us=12 * SECOND))
@@ -110,7 +107,6 @@ def test_overlapping_delays_keep_the_order_of_a_connection() -> None:
     sound(settings(1716, faults="all,rollback", duration_us=8 * SECOND))
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("is_unattended", [False, True])
 def test_a_refetch_ends_although_its_peers_have_left(is_unattended: bool) -> None:
     """The node waited for replicas that its old cluster map named."""
@@ -127,7 +123,6 @@ def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 
 
-@pytest.mark.sampled(10)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("step", MoveStep, ids=lambda step: step.name)
@@ -152,7 +147,6 @@ def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:
     assert sound(settings(2, faults="none"), Lagging).coverage["splits"]
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", [1, 4])
 @pytest.mark.parametrize("scenario", [Failing, Stuck])
 def test_the_status_tells_of_a_broken_replica(scenario: Subject, seed: int) -> None:

@@ -26,7 +26,6 @@ MUST_HAPPEN = (
 )
 
 
-@pytest.mark.soak
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 31), soak=60):

@@ -209,7 +209,6 @@ MISTAKES = {
 }  # fmt: skip
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_each_rule_is_needed(mistake: str, monkeypatch: pytest.MonkeyPatch) -> None:
     fault, *change = MISTAKES[mistake]

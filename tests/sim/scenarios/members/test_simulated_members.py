@@ -54,7 +54,6 @@ def test_the_promises_hold_and_everything_happens() -> None:
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds([1], soak=24))
 def test_the_promises_hold_across_datacenters(seed: int) -> None:
     chosen = settings(seed, "all,pieces,rollback")
@@ -69,7 +68,6 @@ def test_the_command_line_repeats_a_run() -> None:
     assert f"digest {sound(chosen).digest}" in result.output
 
 
-@pytest.mark.sampled(2)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_mutant_is_caught(name: str) -> None:
     assert not TABLE.check(name)

@@ -63,7 +63,6 @@ def test_a_few_seeds(consensus: str) -> None:
     assert total.coverage["commands repeated"]
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_many_seeds_reach_every_state(consensus: str) -> None:
     reached = set()
@@ -73,7 +72,6 @@ def test_many_seeds_reach_every_state(consensus: str) -> None:
     assert not MUST_REACH - reached
 
 
-@pytest.mark.soak
 def test_a_group_with_tiny_windows_works_off_its_backlog() -> None:
     """These runs have one block in flight at a time, between continents."""
     sound(Settings(5, "wan-3dc", duration_us=12_000_000, consensus="paxos"), [5, 6])
@@ -96,7 +94,6 @@ def test_the_command_line_repeats_a_run() -> None:
     assert "batches" in result.output
 
 
-@pytest.mark.sampled(3)
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_mutant_is_caught(name: str) -> None:
     assert not TABLE.check(name)

@@ -112,7 +112,6 @@ def test_a_false_reply_is_found(kind: Kind, lie: object, number: int) -> None:
         scenario.check()
 
 
-@pytest.mark.soak
 def test_the_command_replays_a_run_in_another_process() -> None:
     chosen = settings(3)
     command = [sys.executable, "-m", *chosen.command.split(), "--machine", "queues"]

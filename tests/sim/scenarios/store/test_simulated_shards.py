@@ -69,7 +69,6 @@ def sound(settings: Settings, seeds: Sequence[int]) -> Total:
 
 
 @pytest.mark.parametrize("consensus", FAMILIES)
-@pytest.mark.sampled(1)
 def test_seeds(consensus: str) -> None:
     reached = set()
     for profile, share in SHARES.items():

@@ -64,7 +64,7 @@ def sound(chosen: Settings) -> Report:
     ("chosen", "events"),
     [
         (range(1, 7), MUST_HAPPEN),
-        pytest.param(seeds(range(1, 101), soak=200), MUST_HAPPEN + RARE, marks=pytest.mark.soak),
+        (seeds(range(1, 101), soak=200), MUST_HAPPEN + RARE),
     ],
 )
 def test_the_invariants_hold_and_everything_happens(chosen: range, events: tuple[str, ...]) -> None:
@@ -141,7 +141,6 @@ def test_a_read_that_misses_all_writes_is_found(scenario: TransactionScenario, k
         scenario.check()
 
 
-@pytest.mark.soak
 def test_the_command_replays_a_run_in_another_process() -> None:
     chosen = settings(3)
     command = [sys.executable, "-m", *chosen.command.split(), "--machine", "transactions"]
