@@ -82,7 +82,7 @@ search: soak-set-up
 		-o faulthandler_timeout=0 $(ARGS)
 
 soak-set-up: build
-	@$(INSTALL) --group web
+	@$(INSTALL) --group web --group lint
 	@.ci/frameworks --install
 
 model: build

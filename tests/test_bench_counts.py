@@ -28,20 +28,16 @@ def judge(gate, monkeypatch, tmp_path):
     case = {"cycles": 1000, "instructions": 500, "why": "It began so."}
     record = {"toolchain": HERE, "cases": {"set": case, "get": case}}
     monkeypatch.setattr(gate, "RECORD", tmp_path / "recorded.json")
-    monkeypatch.setattr(gate.builds, "git", lambda *words: b"1234abc\n")
     gate.RECORD.write_text(json.dumps(record), encoding="utf-8")
 
     def run(cycles, *arguments, toolchain=HERE, recorded_here=None):
         def costs(of_set, of_get):
             return {"set": gate.Cost(of_set, 500), "get": gate.Cost(of_get, 500)}
 
-        def count_commit(name, cases):
-            assert name == "1234abc"
-            return costs(recorded_here, recorded_here)
-
         now = gate.Counts(costs(cycles, recorded_here or 1000), toolchain)
         monkeypatch.setattr(gate, "count", lambda *_: now)
-        monkeypatch.setattr(gate, "count_commit", count_commit)
+        again = costs(recorded_here, recorded_here)
+        monkeypatch.setattr(gate, "count_recording_commit", lambda cases: again)
         return gate.main(arguments)
 
     return run
@@ -60,6 +56,11 @@ def test_a_change_passes_once_it_is_recorded_with_its_reason(gate, judge):
     assert judge(1100, "--record", "It checks a quota.") == judge(1100) == 0
     cases = json.loads(gate.RECORD.read_text("utf-8"))["cases"]
     assert (cases["set"]["why"], cases["get"]["why"]) == ("It checks a quota.", "It began so.")
+
+
+def test_a_record_does_not_absorb_small_steps(judge):
+    assert judge(1020, "--record", "Another case has changed.") == 0
+    assert judge(1040) == 1
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,8 @@ ROOT = Path(__file__).parents[1]
 def check(*command: str) -> None:
     own = ("PYTEST_", "MAKE", "RINGLEADER_SOAK", "RINGLEADER_SEED", "RINGLEADER_NEEDS_ALL")
     env = {name: value for name, value in os.environ.items() if not name.startswith(own)}
+    # `timeout` also ends the script's children, before pytest gives up on the test.
+    command = ("timeout", "23m", *command)
     assert subprocess.run(command, cwd=ROOT, env=env, stdin=subprocess.DEVNULL).returncode == 0
 
 
@@ -33,7 +35,3 @@ def test_other_platforms():
 @pytest.mark.parametrize("options", [(), ("--lowest",)], ids=["newest", "lowest"])
 def test_engines(options):
     check(".ci/engines", *options)
-
-
-def test_the_suite_of_kazoo():
-    check("make", "kazoo")

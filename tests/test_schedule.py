@@ -94,6 +94,8 @@ def test_in_ci(): pass
 @pytest.mark.parametrize("case", ["a", "b c", "d"])
 def test_grid(case):
     assert case != os.environ.get("FAILS")
+    if case == os.environ.get("SKIPS"):
+        pytest.skip("needs Java")
 
 def test_old(): pass
 def test_not_allowed(): pytest.skip("needs root")
@@ -105,6 +107,7 @@ daily 1.0 - test_some.py::test_grid[a]
 soak  1.0 2020-01-01T00:00/0.1.0 test_some.py::test_old
 soak  1.0 2020-03-03T00:00/0.1.0 test_some.py::test_not_allowed
 """
+XDIST = ("-p", "xdist", "-n", "1", "--dist", "loadfile", "--no-loadscope-reorder")
 
 
 class Project:
@@ -148,7 +151,7 @@ def test_each_case_runs_in_one_tier_and_a_named_file_runs_whole(project):
     assert project.schedule.path.read_text("utf-8") == LINES
 
 
-@pytest.mark.parametrize("workers", [(), ("-p", "xdist", "-n", "1")], ids=["alone", "xdist"])
+@pytest.mark.parametrize("workers", [(), XDIST], ids=["alone", "xdist"])
 def test_pieces_of_the_soak_go_on_where_the_last_one_stopped(project, workers):
     piece = ("-m", SOAK, "--record", "--minutes", "0", *workers)
     assert project.run(*piece) == ["old"]
@@ -160,7 +163,15 @@ def test_pieces_of_the_soak_go_on_where_the_last_one_stopped(project, workers):
     assert project.due == ["not_allowed"]
 
 
+def test_the_soak_orders_lines_and_not_files(project):
+    (project.folder / "test_more.py").write_text(SOURCE, encoding="utf-8")
+    with project.schedule.path.open("a", encoding="utf-8") as lines:
+        lines.write("soak 1.0 2020-01-15T00:00/0.1.0 test_more.py::test_new\n")
+    assert project.run("-m", SOAK, *XDIST)[:3] == ["old", "new", "grid[b c]"]
+
+
 def test_a_line_counts_only_if_all_its_cases_have_run(project):
+    project.run("-m", SOAK, "--record", "-k", "grid", SKIPS="d")
     assert project.run("-m", SOAK, "--record", "-k", "old or b") == ["old", "grid[b c]"]
     project.run("--record", "test_some.py::test_grid[d]", status=pytest.ExitCode.USAGE_ERROR)
     assert project.due == ["grid", "not_allowed"]

@@ -10,8 +10,11 @@ The exit status is 1 if a count has changed, and 2 if it cannot be taken. See be
 from __future__ import annotations
 
 import argparse
+import io
 import json
 import sys
+import tarfile
+import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -25,11 +28,22 @@ RECORD: Final = Path(__file__).with_name("recorded.json")
 CHANGE_MAX: Final = 0.03
 
 
-def count_commit(name: str, cases: Sequence[str]) -> dict[str, Cost]:
-    """Count another version of the package on this machine, with today's cases."""
+def count_commit(name: str, cases: Sequence[str], root: Path = ROOT) -> dict[str, Cost]:
+    """Count another version of the package on this machine, with the cases below `root`."""
     build = builds.locate(name)
     builds.ensure(build)
-    return count(build.path, cases).costs
+    return count(build.path, cases, root).costs
+
+
+def count_recording_commit(cases: Sequence[str]) -> dict[str, Cost]:
+    """Count the commit that last changed the record, with its own cases."""
+    if builds.git(ROOT, "rev-parse", "--is-shallow-repository").strip() != b"false":
+        raise CountError("That commit needs the whole history: git fetch --unshallow")
+    commit = builds.git(ROOT, "log", "-1", "--format=%h", "--", str(RECORD)).decode("ascii").strip()
+    archive = builds.git(ROOT, "archive", commit, "bench/__init__.py", "bench/counts")
+    with tempfile.TemporaryDirectory() as root, tarfile.open(fileobj=io.BytesIO(archive)) as files:
+        files.extractall(root, filter="data")
+        return count_commit(commit, cases, Path(root))
 
 
 def baseline(record: dict[str, Any], now: Counts) -> dict[str, Cost]:
@@ -37,14 +51,13 @@ def baseline(record: dict[str, Any], now: Counts) -> dict[str, Cost]:
     cases = [name for name in now.costs if name in record["cases"]]
     if record["toolchain"] == now.toolchain or not cases:
         return {name: Cost(*map(record["cases"][name].get, Cost._fields)) for name in cases}
-    commit = builds.git(ROOT, "log", "-1", "--format=%h", "--", str(RECORD)).decode("ascii").strip()
     others = [name for name, it in now.toolchain.items() if record["toolchain"].get(name) != it]
     print(
-        f"The record is from a machine that differs in: {', '.join(others)}. So commit {commit}, "
-        "which recorded it, is counted here too.",
+        f"The record is from a machine that differs in: {', '.join(others)}. So the commit that "
+        "recorded it is counted here too.",
         flush=True,
     )
-    return count_commit(commit, cases)
+    return count_recording_commit(cases)
 
 
 def compare(now: dict[str, Cost], before: dict[str, Cost]) -> list[str]:
@@ -61,11 +74,15 @@ def compare(now: dict[str, Cost], before: dict[str, Cost]) -> list[str]:
 
 
 def recorded(record: dict[str, Any], now: Counts, changed: list[str], why: str) -> dict[str, Any]:
-    """Return the record of today's counts, in which each changed case has the new reason."""
-    cases = {
-        name: {**cost._asdict(), "why": why if name in changed else record["cases"][name]["why"]}
-        for name, cost in now.costs.items()
-    }
+    """Return the new record. The other cases keep their counts, so that small steps add up."""
+    cases = {}
+    for name, cost in now.costs.items():
+        if name in changed:
+            cases[name] = {**cost._asdict(), "why": why}
+        elif record["toolchain"] == now.toolchain:
+            cases[name] = record["cases"][name]
+        else:
+            cases[name] = record["cases"][name] | cost._asdict()
     return {"toolchain": now.toolchain, "cases": cases}
 
 

@@ -74,8 +74,8 @@ def cost_of(profile: str, operations: int) -> Cost:
     return Cost(round(cycles / operations), round(events["Ir"] / operations))
 
 
-def count(package: Path, names: Sequence[str] = ()) -> Counts:
-    """Count these cases, or all, with the compiled package in the folder `package`."""
+def count(package: Path, names: Sequence[str] = (), root: Path = ROOT) -> Counts:
+    """Count these cases of `root`/bench, or all, with the compiled package in `package`."""
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC"))
     toolchain = {
         "python": sys.version,
@@ -87,11 +87,11 @@ def count(package: Path, names: Sequence[str] = ()) -> Counts:
     }
     costs = {}
     with tempfile.TemporaryDirectory() as folder:
-        source, include = Path(__file__).with_name("meter.c"), sysconfig.get_path("include")
+        source, include = root / "bench/counts/meter.c", sysconfig.get_path("include")
         flags = ("-O1", "-shared", "-fPIC", f"-I{include}")
         _output(*compiler, *flags, source, "-o", Path(folder, "meter.so"))
         env = {name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ}
-        env["PYTHONPATH"] = os.pathsep.join(map(str, (package, ROOT, folder)))
+        env["PYTHONPATH"] = os.pathsep.join(map(str, (package, root, folder)))
         env |= {"PYTHONHASHSEED": "0", "OPENBLAS_NUM_THREADS": "1"}
         program = (sys.executable, "-P", "-m", "bench.counts.cases")
         # Compiling the imports to bytecode would leave the memory in another state.

@@ -17,6 +17,7 @@ from cluster.cells import HELD, LONG_S, CellCluster, Client, greet
 from cluster.nemesis import Nemesis
 from cluster.processes import wait_until
 from kazoo.exceptions import ConnectionLoss, NoNodeError, SessionExpiredError
+from support.needs import give_up
 from support.scale import SEED, scaled
 
 from ringleader.sim.linearizability import Operation, RegisterModel, check
@@ -30,7 +31,7 @@ GONE = (ConnectionLoss, SessionExpiredError)
 @pytest.fixture(scope="module")
 def network() -> Iterator[wan.Wan]:
     if reason := wan.missing():
-        pytest.skip(reason)
+        give_up(reason)
     with wan.Wan(["a", "b", "c"], seed=SEED) as made:
         yield made
 

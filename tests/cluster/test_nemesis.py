@@ -5,11 +5,11 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
-import pytest
 from cluster import wan
 from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.processes import Cluster
+from support.needs import give_up
 from support.scale import SEED, scaled
 
 BALLAST_BYTES = 100_000
@@ -32,7 +32,7 @@ def test_kills_and_stops(tmp_path: Path, consensus: str) -> None:
 def test_kills_stops_and_cuts(tmp_path: Path, consensus: str) -> None:
     """A network namespace for each node, and a router that cuts single directions between them."""
     if reason := wan.missing():
-        pytest.skip(reason)
+        give_up(reason)
     with ExitStack() as stack:
         network = stack.enter_context(wan.Wan(["a", "b", "c"], seed=SEED))
         for pair in (("a", "b"), ("b", "c"), ("a", "c")):

@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.recorded_seeds import with_recorded_seed
 
 from ringleader.consensus.paxos import (
     Acceptor,
@@ -1070,14 +1071,15 @@ def test_mistakes_are_caught(mistake: str) -> None:
     """The runs that the algorithm survives find each of these."""
     how = dict(MISTAKES[mistake])
     system = how.pop("system", SYSTEMS[0])
-    tried = 2_000
-    for seed in range(tried):
+
+    def is_caught(seed: int) -> bool:
         try:
-            world = World(seed, system, **how)
-            world.suffer()
+            World(seed, system, **how).suffer()
         except Violation:
-            return
-    pytest.fail(f"not found in {tried} runs")
+            return True
+        return False
+
+    assert with_recorded_seed("a violation", is_caught, range(2_000))
 
 
 def decide(group: Group, value: bytes) -> set[bytes | None]:

@@ -95,7 +95,7 @@ class Selector:
         config.hook.pytest_deselected(items=left)
         items[:] = kept
         if config.option.markexpr == SOAK:
-            items.sort(key=self._last_pass)
+            items.sort(key=lambda item: self._last_pass(self.line_names[item]))
         else:
             # The longest files go first, so that no core idles at the end.
             cpu_s: dict[str, float] = defaultdict(float)
@@ -104,8 +104,27 @@ class Selector:
                     cpu_s[file_of(name)] += line.cpu_s
             items.sort(key=lambda item: -cpu_s[files[item.path]])
 
-    def _last_pass(self, item: pytest.Item) -> str:
-        return self.schedule.get(self.line_names[item], Line(DAILY)).passed
+    def _last_pass(self, line_name: str) -> str:
+        return self.schedule.get(line_name, Line(DAILY)).passed
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_xdist_make_scheduler(self, config: pytest.Config, log: Any) -> Any:
+        """In the soak, a worker takes the lines of a file that last passed in the same hour.
+
+        With whole files, one old line would take the file's fresh lines to the front too.
+        """
+        if config.option.markexpr != SOAK:
+            return None
+        from xdist.scheduler import LoadScopeScheduling
+
+        def scope_of(node_id: str) -> str:
+            path, _, rest = node_id.partition("::")
+            name = self.schedule.line_name(f"{self._below(config.rootpath / path)}::{rest}")
+            return f"{path} {self._last_pass(name).partition(':')[0]}"
+
+        scheduling = LoadScopeScheduling(config, log)
+        scheduling._split_scope = scope_of
+        return scheduling
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self, item: pytest.Item) -> None:
@@ -175,7 +194,7 @@ class Meter:
 
 
 class Recorder:
-    """Updates a line as soon as all its cases have ended, if some have passed and none failed."""
+    """Updates a line as soon as all its cases have passed."""
 
     def __init__(self, schedule: Schedule) -> None:
         self._schedule = schedule
@@ -185,12 +204,9 @@ class Recorder:
         if not hasattr(report, "line_name"):  # its worker has crashed, so its line never ends
             return
         (reports := self._reports[report.line_name]).append(report)
-        if report.when != "teardown":
-            return
-        calls = [it for it in reports if it.when == "call" and it.passed]
         has_ended = sum(it.when == "teardown" for it in reports) == report.case_count
-        if has_ended and calls and not any(it.failed for it in reports):
-            self._note(report.line_name, sum(it.cpu_s for it in calls))
+        if has_ended and all(it.passed for it in reports):
+            self._note(report.line_name, sum(it.cpu_s for it in reports if it.when == "call"))
 
     def _note(self, name: str, cpu_s: float) -> None:
         if name not in self._schedule and cpu_s <= DAILY_CPU_S_MAX:
