@@ -445,7 +445,8 @@ def _balanced_body(reader: Reader) -> SavedBalanced:
     if (tokens % np.uint64(TOKEN_UNIT)).any():
         raise FormatError(f"a token of a saved balanced ring is not a multiple of {TOKEN_UNIT}")
     if total:
-        ascends = tokens[1:] > tokens[:-1]
+        # Zones that were separate circles can have equal tokens, and one node can inherit both.
+        ascends = tokens[1:] >= tokens[:-1]
         ends = np.cumsum(counts[counts > 0], dtype=np.int64)[:-1]
         ascends[ends - 1] = True  # tokens of different nodes have no order
         if not ascends.all():
