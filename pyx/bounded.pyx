@@ -377,6 +377,8 @@ cdef class LoadsBase:
                     if slot != RL_BOUNDED_FULL:
                         self._add(state, slot, slot != owner)
                         return state.names[slot]
+            if state.view == NULL:  # the ring has lost its last node, so no slot was open
+                return self._acquire_slowly(key, None, None, None)
             raise NodesFull()
 
     def _nodes(self):

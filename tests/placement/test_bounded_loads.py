@@ -167,3 +167,50 @@ def test_bad_input_takes_nothing() -> None:
             loads.acquire(key, **options)
         assert len(loads) == loads.acquired == 0
     assert sharded.locator is ring
+
+
+@of_kinds([kind for kind in KINDS if kind.changes])
+@pytest.mark.parametrize("has_tenants", [False, True])
+@pytest.mark.parametrize("looks_first", [False, True])
+def test_the_loads_show_while_all_nodes_are_out(
+    kind: Kind, has_tenants: bool, looks_first: bool
+) -> None:
+    fleet = kind.make(NAMES[:3])
+    loads = BoundedLoads(ShuffleShards(fleet, 2) if has_tenants else fleet, margin=2)
+    tenant = "acme" if has_tenants else None
+    name = loads.acquire("key", tenant=tenant)
+    fleet.set_nodes([])
+    if looks_first:
+        assert loads.loads() == {name: 1}
+    with pytest.raises(errors.EmptyRingError, match="there are no nodes"):
+        loads.acquire("key", tenant=tenant)
+    assert (loads.loads(), loads.excess(), loads.capacities()) == ({name: 1}, {name: 1}, {})
+    fleet.set_nodes([name])
+    assert loads.acquire("key", tenant=tenant) == name
+    assert loads.loads() == {name: 2}
+
+
+def test_the_loads_show_while_all_nodes_are_drained() -> None:
+    ring = HashRing(["a", "b"])
+    loads = BoundedLoads(ring, margin=2)
+    name = loads.acquire("key")
+    ring.set_nodes({"a": 0, "b": 0})
+    assert loads.loads() == {"a": 0, "b": 0, name: 1}
+    assert (loads.excess(), loads.capacities()) == ({name: 1}, {"a": 0, "b": 0})
+    with pytest.raises(errors.EmptyRingError, match="none of the 2 nodes"):
+        loads.acquire("key")
+    loads.release(name)
+    assert (loads.excess(), len(loads)) == ({}, 0)
+
+
+def test_shuffle_shards_do_not_read_an_exclusion_again() -> None:
+    class Unreadable(Exclusion):
+        def __iter__(self) -> Any:
+            raise AssertionError("this takes O(excluded nodes)")
+
+    shards, down = ShuffleShards(NAMES, 4), Unreadable(NAMES[:3])
+    loads = BoundedLoads(shards, margin=100)
+    for key in range(50):
+        owner = shards.get_node(key % 5, key, exclude=NAMES[:3])
+        assert shards.get_node(key % 5, key, exclude=down) == owner
+        assert loads.acquire(key, tenant=key % 5, exclude=down) == owner

@@ -194,10 +194,13 @@ class LoadsBase:
                 if self._source_bound is not source:
                     continue
                 table = self._table
+                if table is None:  # the ring has lost its last node
+                    break
                 start = bisect_left(table._tokens, table._hash(data)) % len(table._owners)
                 slot = self._find(table._owners, start)
                 self._add(slot, slot != table._owners[start])
                 return self._names[slot]
+        return self._acquire_slowly(key, None, None, None)
 
     def _nodes(self) -> tuple[Any, dict[str, int], tuple[int, ...], int, int]:
         self._update()

@@ -115,12 +115,15 @@ def weights_of(nodes: Sequence[Node]) -> list[float]:
     """The nodes' weights, of which one has to be positive."""
     weights = [node.weight for node in nodes]
     if not any(weights):
-        raise EmptyRingError(
-            f"none of the {len(weights)} nodes has a positive weight"
-            if weights
-            else "there are no nodes"
-        )
+        raise no_weight(len(weights))
     return weights
+
+
+def no_weight(count: int) -> EmptyRingError:
+    """The error for a locator with `count` nodes, of which none has a positive weight."""
+    return EmptyRingError(
+        f"none of the {count} nodes has a positive weight" if count else "there are no nodes"
+    )
 
 
 def bounded_nodes(table: Any, c: Fraction) -> Sequence[Node]:

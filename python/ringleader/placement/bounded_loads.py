@@ -22,8 +22,8 @@ from ringleader.placement.bounded import (
     check_locator,
     checked_bound,
     is_ring,
+    no_weight,
     shares_of,
-    weights_of,
     widening,
 )
 from ringleader.placement.exclusion import names_in
@@ -70,6 +70,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
 
     The locator may change at any time, as by `set_nodes`. Nodes that stay keep their loads, and new
     nodes begin at 0. A removed node keeps its load until it is released, but no longer counts in m.
+    While no node has a positive weight, only `acquire` raises `EmptyRingError`.
 
     It is thread-safe. If threads race, m may be that of the moment at which `acquire` began.
 
@@ -135,7 +136,8 @@ class BoundedLoads(kernels.bounded.LoadsBase):
             nodes = source.nodes
         elif isinstance(self._ring, TableLocator):
             nodes = bounded_nodes(source, self._c)
-        shares, whole = shares_of(weights_of(nodes), self._c)
+        weights = [node.weight for node in nodes]
+        shares, whole = shares_of(weights, self._c) if any(weights) else ([0] * len(nodes), 1)
         limits = [self._limit_of(node) if node.weight else 0 for node in nodes]
         before, old_names, _, present, loads = self._bound
         names = [node.name for node in nodes]
@@ -149,7 +151,7 @@ class BoundedLoads(kernels.bounded.LoadsBase):
                 slots[name] = len(names)
                 names.append(name)
             mapping.append(slots[name])
-        table = source if self._shards is None and is_ring(self._ring) else None
+        table = source if self._shards is None and is_ring(self._ring) and any(weights) else None
         bounds = (shares, whole, self._margin, limits)
         self._bind(before, source, table, tuple(names), len(nodes), mapping, *bounds)
 
@@ -174,6 +176,8 @@ class BoundedLoads(kernels.bounded.LoadsBase):
         excluded = frozenset() if exclude is None else names_in(exclude)
         while True:
             source, slots, shares, all_shares, whole = self._nodes()
+            if not all_shares:
+                raise no_weight(len(shares))
             walk: Callable[[], Iterable[str]]
             if shards is None or tenant is None:
                 walk = partial(self._walk, source, key)

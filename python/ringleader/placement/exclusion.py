@@ -66,6 +66,8 @@ class Exclusion(frozenset[str]):
 
 def names_in(nodes: typing.Any) -> frozenset[str]:
     """The names in the argument `exclude`."""
+    if isinstance(nodes, Exclusion):  # it was checked when it was made
+        return nodes
     if isinstance(nodes, (str, bytes, Node)) or not isinstance(nodes, Iterable):
         raise NodeTypeError(
             f"exclude must be a collection of names, such as a set, not {type(nodes).__name__}"
