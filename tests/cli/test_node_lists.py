@@ -13,7 +13,7 @@ from click.testing import Result
 from ringleader import Node
 from ringleader.cli.files import lines
 from ringleader.cli.rings.node_lists import parse_nodes
-from ringleader.errors import NodeError, RingleaderError
+from ringleader.errors import NodeError, RingleaderError, WeightError
 
 Run = Callable[..., Result]
 Refused = Callable[..., str]
@@ -46,10 +46,77 @@ def test_an_unclear_list_is_refused(text: str) -> None:
         parse_nodes(text)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "name,weight\na,1\nb,0.5\n",
+        '"Server","Weight"\r\n"a","1"\r\n"b","0,5"\r\n,\r\n',
+        "Weight;Host;\n1;a;\n;;\n0,50;b;\n",
+        "\tnode\tweight\n\ta\t1\n\tb\t.5 # new\n",
+        "# servers\nname, weight\na, 1.000\nb, 5e-1\n",
+        '"a"\n"b=0.5"\n',
+        "a,,\nb=0.5,,\n",
+    ],
+)
+def test_what_spreadsheets_write(text: str) -> None:
+    assert parse_nodes(text) == [Node("a"), Node("b", 0.5)]
+
+
+@pytest.mark.parametrize(
+    "names",
+    ["1,2,3", "1\n2", "a,b", "a,b,\nc,d", "[::1]:6379\n[fe80::1]\nfe80::", "a\nserver\nb[1]"],
+)
+def test_unusual_names_are_still_names(names: str) -> None:
+    assert [node.name for node in parse_nodes(names + "\n")] == names.replace(",", " ").split()
+
+
+@pytest.mark.parametrize(
+    ("text", "line"),
+    [
+        ("a,1\nb,2", 1),
+        ("a\nb,2", 2),
+        ("1,1\n2,2", 1),
+        ("a;1", 1),
+        ("a\t1", 1),
+        ("a,weight=2", 1),
+        ("# zones\na,eu\nb,us", 2),
+        ("a,eu\nb,", 1),
+        ("Server\na\nb", 1),
+        ("name,zone\na,eu", 1),
+        ("name,weight,zone\na,1,eu", 1),
+        ("Caches\nname,weight\na,1", 2),
+        ("name,weight\na,1\nb", 3),
+        ("name,weight\na,1,5", 2),
+        ("name,weight\na,1\nname,weight", 3),
+        ("name,weight\na,1\nTotal,1", 3),
+        ("name;weight\na;1.000", 2),
+        ('name,weight\na,"1,000"', 2),
+        ("a\n\n[web]\nb", 3),
+        ("[web:children]\nb", 1),
+        ("caches:\n  a", 1),
+        ("---\na", 1),
+        ("'a'\n'b'", 1),
+        ("a\n\u201cb\u201d", 2),
+        ('a\n"b', 2),
+    ],
+)
+def test_a_line_that_would_invent_a_node_is_named(text: str, line: int) -> None:
+    with pytest.raises((NodeError, WeightError), match=f"^line {line}: "):
+        parse_nodes(text + "\n")
+
+
+@pytest.mark.parametrize("count", [10, 1000, 100_000])
+def test_a_table_of_any_length(count: int) -> None:
+    rows = "".join(f"cache-{number},{number % 3}\n" for number in range(count))
+    nodes = parse_nodes("name,weight\n" + rows)
+    assert (len(nodes), nodes[-2]) == (count, Node(f"cache-{count - 2}", (count - 2) % 3))
+
+
 def test_random_text_gives_nodes_on_single_lines_or_an_error() -> None:
     rng = random.Random(1)
     for _ in range(3000):
-        text = "".join(rng.choices('ab1.,=# \t\r\n["\0é\ufeff', k=rng.randrange(10)))
+        text = "".join(rng.choices([*'ab1.,;=# \t\r\n["\0é\ufeff', "weight"], k=rng.randrange(12)))
+        text = rng.choice(["", "name,weight\n", "weight;name\n"]) + text
         with suppress(RingleaderError):
             assert all(set(node.name).isdisjoint(",\r\n") for node in parse_nodes(text))
 

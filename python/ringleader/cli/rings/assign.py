@@ -215,7 +215,8 @@ def _report(
     "--nodes-file",
     type=PATH,
     metavar="FILE",
-    help="Text file with a node on each line, as NAME or NAME=WEIGHT. A # begins a comment.",
+    help="Text file with a node on each line, as NAME or NAME=WEIGHT, or CSV with the header "
+    "name,weight. A # begins a comment.",
 )
 @click.option("--ring", "ring_file", metavar="FILE", help="Ring file: TOML, or a saved ring.")
 @click.option(

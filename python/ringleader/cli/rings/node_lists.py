@@ -1,13 +1,18 @@
 """Reads lists of nodes, as people type them and keep them in files.
 
 A misread list would place every key wrongly without any sign. So a list that can be read in two
-ways, such as `cache 600`, is refused.
+ways, such as `cache 600`, is refused. So is a table without a header: the number in `cache,600` may
+be a weight, a port or a second node.
 """
 
 from __future__ import annotations
 
 import codecs
+import csv
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
 
 from ringleader.errors import FormatError, LimitError, NodeError, WeightError
 from ringleader.limits import NODES_FILE_BYTES_MAX
@@ -16,6 +21,20 @@ from ringleader.placement import Node
 _COMMENT = re.compile(r"(^|\s)#.*")
 _NUMBER = re.compile(r"[0-9]+(\.[0-9]*)?")
 _FORM = "write NAME or NAME=WEIGHT, with a comma or a newline between two nodes"
+_TABLE = "a table must begin with the header name,weight"
+_WEIGHT_HEADINGS = ("weight", "weights")
+_NAME_HEADING = re.compile(
+    r"(?i)(node|server|host|machine|instance|backend|shard)([ _-]?(name|id))?s?|names?|address|ip"
+)
+_TOTAL = re.compile(r"(?i)((grand |sub)?totals?|sum):?")
+#: A number as a spreadsheet may show it.
+_CELL_NUMBER = re.compile(r"[-+]?[.,]?[0-9]+([.,][0-9]*)?([eE][-+]?[0-9]+)? ?%?")
+_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
+#: Quotes, sections of INI files, keys and rules of YAML, tags, cells, and invisible characters.
+_MARKUP = re.compile(
+    r"""^['\[{}<]|[':]$|^[-=_*]+$|[",|\t\u2018\u2019\u201c\u201d\u200b\u2060\ufeff]"""
+)
+_IPV6 = re.compile(r"(?i)\[[0-9a-f.]*(:[0-9a-f.]*){2,}(%\w+)?\](:[0-9]+)?|[0-9a-f:]*::")
 
 
 def parse_nodes(text: str) -> list[Node]:
@@ -54,29 +73,137 @@ def read_nodes(path: str) -> list[Node]:
         return parse_nodes(data.decode("utf-16" if is_wide else "utf-8") + "\n")
     except UnicodeDecodeError:
         raise FormatError(f"{path} is not text in UTF-8") from None
-    except (NodeError, WeightError) as error:
+    except (NodeError, WeightError, LimitError) as error:
         raise type(error)(f"{path}: {error}") from None
 
 
 def _of_lines(text: str) -> list[Node]:
+    lines = {
+        number: line
+        for number, whole in enumerate(re.split(r"\r\n?|\n", text), 1)
+        if (line := _COMMENT.sub("", whole)).replace(",", "").replace(";", "").strip()
+    }
+    first = next(iter(lines), 0)
+    with _at_line(first):
+        table = _Table.under(lines[first]) if lines else None
+    if table is not None:
+        del lines[first]
     nodes = []
-    for number, whole in enumerate(re.split(r"\r\n?|\n", text), 1):
-        line = _COMMENT.sub("", whole).strip()
-        try:
-            if "," not in line and len(line.split()) > 1:
-                raise NodeError(f"{line[:80]!r} has several words; {_FORM}")
-            nodes += [_node(item.strip()) for item in line.split(",") if item.strip()]
-        except (NodeError, WeightError) as error:
-            raise type(error)(f"line {number}: {error}") from None
+    for number, line in lines.items():
+        with _at_line(number):
+            nodes += _of_line(line, number == first) if table is None else [table.node(line)]
+    if table is None and _has_columns(list(lines.values())):
+        raise NodeError(f"line {first}: {_headless(lines[first])}")
     if not nodes:
         raise NodeError("the list names no node")
     return nodes
 
 
+@contextmanager
+def _at_line(number: int) -> Iterator[None]:
+    """Name the line in an error of the block."""
+    try:
+        yield
+    except (NodeError, WeightError, LimitError) as error:
+        raise type(error)(f"line {number}: {error}") from None
+
+
+def _cells(line: str, delimiter: str = ",") -> list[str]:
+    """Split a line as CSV, and remove its quotes and the spaces around each cell."""
+    try:
+        (row,) = csv.reader(
+            [line.strip(" ")], delimiter=delimiter, skipinitialspace=True, strict=True
+        )
+    except csv.Error:
+        raise NodeError(f"{line.strip()[:80]!r} is not valid CSV; check its quotes") from None
+    return [cell.strip() for cell in row]
+
+
+def _of_line(line: str, is_first: bool) -> list[Node]:
+    """Parse a line of a list that has no header."""
+    items = [item for item in _cells(line) if item]
+    if len(items) == 1 and len(items[0].split()) > 1 and not {",", '"'} & set(line):
+        raise NodeError(f"{items[0][:80]!r} has several words; {_FORM}")
+    numbers = [item for item in items[1:] if _CELL_NUMBER.fullmatch(item)]
+    are_names = len(items) > 2 and all(item.isdigit() for item in items)  # as in `1,2,3`
+    if (numbers and not are_names) or ";" in line:
+        raise NodeError(_headless(line))
+    if any(item.lower().partition("=")[0] in _WEIGHT_HEADINGS for item in items[1:]):
+        raise NodeError(f"{line.strip()[:80]!r} is not a list of nodes; {_FORM}; {_TABLE}")
+    if is_first and items and _NAME_HEADING.fullmatch(items[0]):
+        raise NodeError(
+            f"{items[0]!r} may be a header or a node; put a # before a header, "
+            f"and write a node of that name as {items[0]}=1"
+        )
+    return [_checked(_node(item)) for item in items]
+
+
+def _has_columns(lines: list[str]) -> bool:
+    """Whether all lines have equally many cells, as in a table of servers and their zones."""
+    if len(lines) < 2:
+        return False
+    rows = [_cells(line) for line in lines]
+    is_even = len({len(row) for row in rows}) == 1
+    filled = ([cell for cell in row if cell] for row in rows)
+    return is_even and any("=" not in cell for row in filled for cell in row[1:])
+
+
+def _headless(line: str) -> str:
+    return f"{line.strip()[:80]!r} looks like a row of a table; {_FORM}; {_TABLE}"
+
+
+class _Table(NamedTuple):
+    """The delimiter of a table of names and weights, and the positions of these two columns."""
+
+    delimiter: str
+    name: int
+    weight: int
+
+    @classmethod
+    def under(cls, line: str) -> _Table | None:
+        """Return the table of which `line` is the header, or None if it has no column `weight`."""
+        delimiter = next((each for each in "\t;" if each in line.strip()), ",")
+        headings = {at: cell.lower() for at, cell in enumerate(_cells(line, delimiter)) if cell}
+        weights = [at for at, heading in headings.items() if heading in _WEIGHT_HEADINGS]
+        if not weights:
+            return None
+        if len(headings) != 2 or len(weights) != 1:
+            raise NodeError(
+                f"the header {line.strip()[:80]!r} must have two columns, the names and `weight`; "
+                "for zones and other settings, pass a ring file with --ring"
+            )
+        (name,) = headings.keys() - weights
+        return cls(delimiter, name, weights[0])
+
+    def node(self, line: str) -> Node:
+        """Parse a row."""
+        cells = {at: cell for at, cell in enumerate(_cells(line, self.delimiter)) if cell}
+        if cells.keys() != {self.name, self.weight}:
+            raise NodeError(f"{line.strip()[:80]!r} must have a name and a weight, as the header")
+        name, weight = cells[self.name], cells[self.weight]
+        if _TOTAL.fullmatch(name):
+            raise NodeError(f"{name!r} looks like the sum of a table; remove that row")
+        if _THOUSANDS.fullmatch(weight) and ("," in weight or self.delimiter != ","):
+            raise WeightError(
+                f"node {name!r}: the weight {weight!r} may have a thousands separator or decimals; "
+                "leave the separator out, or add a fourth decimal"
+            )
+        return _checked(_weighted(name, weight.replace(",", ".")))
+
+
+def _checked(node: Node) -> Node:
+    """Refuse a name that is a piece of another format."""
+    if _MARKUP.search(node.name) and not _IPV6.fullmatch(node.name):
+        raise NodeError(f"{node.name[:80]!r} does not look like the name of a node; {_FORM}")
+    return node
+
+
 def _node(item: str) -> Node:
     name, equals, weight = item.rpartition("=")
-    if not equals:
-        return Node(item)
+    return _weighted(name, weight) if equals else Node(item)
+
+
+def _weighted(name: str, weight: str) -> Node:
     try:
         value = float(weight)
     except ValueError:
