@@ -1,23 +1,23 @@
 """A counter on three processes, with `Driver`, a log on disk, and a transport of its own.
 
-docs/reference/driver.md explains it. It has no authentication, so it listens on loopback only.
-"""
+docs/reference/driver.md explains it. It has no authentication, so it listens on loopback only."""
 
 import argparse
 import asyncio
 import secrets
+import signal
 import sys
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
+from functools import partial
 
-from ringleader.consensus import Driver, Raft, load_core
+from ringleader.consensus import Driver, Raft, aio, load_core
 from ringleader.consensus.raft import wire
 from ringleader.errors import FormatError
 from ringleader.storage.directory import Directory
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import GroupStorage
 
-HOST, VOTERS = "127.0.0.1", (1, 2, 3)
-TICK_SECONDS = 0.05
+HOST, VOTERS, TICK_SECONDS = "127.0.0.1", (1, 2, 3), 0.05
 FRAME_BYTES_MAX = 2**22  # four times the entries of one message (`Config.max_block_bytes`)
 MESSAGE, ADD, GET = b"m", b"a", b"g"  # the first byte of a frame that a node receives
 
@@ -68,58 +68,60 @@ class Peers:
         while True:
             with suppress(OSError):
                 reader, self.writers[peer] = await asyncio.open_connection(HOST, port)
-                await reader.read(1)  # The peer sends nothing here, so this waits for the end.
-            if peer in self.writers:
-                self.writers.pop(peer).close()
+                try:
+                    await reader.read(1)  # The peer sends nothing here, so this waits for the end.
+                finally:
+                    self.writers.pop(peer).close()
             await asyncio.sleep(TICK_SECONDS)
 
 
 async def answer(driver, kind, body):
     """Return the outcome of a client's request, and the total if the request was applied."""
-    outcomes = asyncio.Queue()
     if kind == ADD and len(body) == 8:  # Check a command before it reaches the log.
-        driver.propose([body], outcomes.put_nowait)
+        outcome = await aio.propose(driver, [body])
     elif kind == GET:
-        driver.read(outcomes.put_nowait)
+        outcome = await aio.read(driver, lambda: driver.machine.total)
     else:
         raise FormatError("a frame is neither a message nor a request")
-    outcome = await outcomes.get()
-    if outcome.kind != "applied":
-        return outcome.kind
-    return f"applied {outcome.results[0] if kind == ADD else driver.machine.total}"
+    return f"applied {outcome.results[0]}" if outcome.kind == "applied" else outcome.kind
+
+
+async def on_connection(driver, reader, writer):
+    with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
+        try:
+            while frame := await read_frame(reader):
+                if frame[:1] == MESSAGE:
+                    driver.receive(wire.decode(frame[1:]))
+                else:
+                    write_frame(writer, (await answer(driver, frame[:1], frame[1:])).encode())
+                    await writer.drain()
+        except FormatError as error:
+            print(f"node {driver.core.id} closes a connection: {error}", file=sys.stderr)
 
 
 async def serve(me, path, ports):
-    disk = Directory(path)
-    asyncio.get_running_loop().add_reader(disk.fileno(), disk.poll)
-    storage = GroupStorage(disk, LogIdentity("counter", me))
-    core = load_core(Raft, me, VOTERS, storage, seed=secrets.randbits(31))
-    peers = Peers()
-    driver = Driver(
-        core, storage, peers, Counter(), forward=False, snapshot_bytes=1024, keep_entries=16
-    )
-
-    async def on_connection(reader, writer):
-        with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
-            try:
-                while frame := await read_frame(reader):
-                    if frame[:1] == MESSAGE:
-                        driver.receive(wire.decode(frame[1:]))
-                    else:
-                        write_frame(writer, (await answer(driver, frame[:1], frame[1:])).encode())
-                        await writer.drain()
-            except FormatError as error:
-                print(f"node {me} closes a connection: {error}", file=sys.stderr)
-
-    async def tick():
-        while driver.failed is None:
+    loop, peers, stop = asyncio.get_running_loop(), Peers(), asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        loop.add_signal_handler(number, stop.set)
+    with ExitStack() as shutdown:  # Its steps run in reverse order.
+        disk = shutdown.enter_context(Directory(path))
+        loop.add_reader(disk.fileno(), disk.poll)
+        shutdown.callback(loop.remove_reader, disk.fileno())
+        storage = GroupStorage(disk, LogIdentity("counter", me))
+        core = load_core(Raft, me, VOTERS, storage, seed=secrets.randbits(31))
+        settings = {"forward": False, "snapshot_bytes": 1024, "keep_entries": 16}
+        driver = Driver(core, storage, peers, Counter(), **settings)
+        shutdown.callback(driver.close)
+        server = await asyncio.start_server(partial(on_connection, driver), HOST, ports[me])
+        shutdown.callback(server.close)
+        for peer in set(VOTERS) - {me}:
+            shutdown.callback(loop.create_task(peers.stay_connected(peer, ports[peer])).cancel)
+        while not stop.is_set():
             driver.tick()
+            if driver.failed is not None:
+                raise driver.failed
             storage.mark()
             await asyncio.sleep(TICK_SECONDS)
-        raise driver.failed
-
-    await asyncio.start_server(on_connection, HOST, ports[me])
-    await asyncio.gather(tick(), *(peers.stay_connected(n, ports[n]) for n in VOTERS if n != me))
 
 
 async def ask(request, port):
@@ -160,8 +162,6 @@ if __name__ == "__main__":
             asyncio.run(serve(args.node, f"counter-{args.node}", ports))
         except OSError as error:  # A `StorageError` is an `OSError` too.
             sys.exit(f"node {args.node} stops: {error}")
-        except KeyboardInterrupt:
-            pass  # All that the node acknowledged is on disk already.
     elif args.action == "get":
         print(asyncio.run(call(GET, ports)))
     elif abs(args.number) < 2**63:

@@ -368,6 +368,7 @@ PAGES = (
                     Entry("ringleader.consensus.Membership", ALL),
                 ),
             ),
+            Section("With asyncio", (Entry("ringleader.consensus.aio", ALL),)),
             Section("Settings", (Entry("ringleader.consensus.config.CoreConfig"),)),
             Section(
                 "The log",

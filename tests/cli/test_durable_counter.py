@@ -26,7 +26,7 @@ def test_the_page_quotes_the_example() -> None:
     assert quotes
     source = EXAMPLE.read_text(encoding="utf-8")
     for quote in quotes:
-        assert any(textwrap.indent(quote, " " * depth) in source for depth in (4, 8)), quote
+        assert any(textwrap.indent(quote, " " * depth) in source for depth in (0, 4, 8)), quote
 
 
 @pytest.mark.parametrize("algorithm", ["Raft", "MultiPaxos"])
@@ -96,4 +96,13 @@ def test_the_counter_survives_kills(
     nodes[behind].send_signal(signal.SIGINT)
     errors = nodes[behind].communicate(timeout=30)[1].decode().splitlines()
     assert [line.split(":")[0] for line in errors] == [f"node {behind} closes a connection"] * 3
-    assert nodes[behind].returncode == 0
+    assert nodes.pop(behind).returncode == 0
+
+    # A node shuts down in order while a client is connected.
+    for number, node in nodes.items():
+        with socket.create_connection(("127.0.0.1", ports[number]), timeout=30) as connection:
+            connection.sendall(b"\0\0\0\1" + example["GET"])
+            assert connection.recv(1)
+            node.terminate()
+            assert node.communicate(timeout=30) == (b"", b"")
+        assert node.returncode == 0

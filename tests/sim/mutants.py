@@ -867,8 +867,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             DRIVER,
             (
-                'self._tickets.pop(ticket).done(Outcome("unknown", leader=self.core.leader))',
-                'self._tickets.pop(ticket).done(Outcome("refused", leader=self.core.leader))',
+                'None)) is not None:\n                self._tell(proposal.done, Outcome("unknown",',
+                'None)) is not None:\n                self._tell(proposal.done, Outcome("refused",',
             ),
         ),
     ),

@@ -65,6 +65,8 @@ cdef class Driver:
     cdef public int64_t patience_ticks
     cdef public object failed
     cdef public object on_wake
+    cdef bint _strict_callbacks
+    cdef object _notices
     cdef bint _pumping
     cdef int64_t _unwritten
     cdef object _on_durable
@@ -99,6 +101,10 @@ cdef class Driver:
     cdef _step(self, message)
     @cython.locals(since=int64_t, applied=int64_t, payloads=int64_t)
     cpdef pump(self)
+    @cython.final
+    cdef _announce(self)
+    @cython.final
+    cdef _tell(self, callback, value)
     @cython.final
     cdef bint _has_ready(self) except -1
     @cython.final

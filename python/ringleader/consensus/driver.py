@@ -15,10 +15,11 @@ and the disk calls the callback of `Storage.write`. For large states, see `conse
 from __future__ import annotations
 
 import heapq
+import operator
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from operator import attrgetter
+from functools import partial
 from typing import Any, Protocol, cast
 
 from ringleader.consensus.core import CoreBase
@@ -27,7 +28,8 @@ from ringleader.consensus.interface import StateMachine as StateMachine
 from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.interface import check_recovered
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
-from ringleader.consensus.membership import ConfChange, NodeId
+from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.notices import Notices
 from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, paced
 from ringleader.consensus.ready import (
     BytesSource,
@@ -117,7 +119,7 @@ class Storage(Protocol):
 
 
 class Outcome:
-    """The outcome of a proposal or a read.
+    """The outcome of a proposal, a read or a change of members.
 
     kind        "applied": the commands took effect, and `results` has one result for each. For a
                 read: reading the state machine now is linearizable.
@@ -188,7 +190,7 @@ class _Proposals:
         elif self.count == 2 or self.later[-1].first <= proposal.first:
             self.later.append(proposal)
         else:
-            insort(self.later, proposal, key=attrgetter("first"))
+            insort(self.later, proposal, key=operator.attrgetter("first"))
 
     def reached_by(self, index: int) -> _Proposal | None:
         """Return the oldest proposal if it begins at `index` or earlier."""
@@ -224,6 +226,10 @@ def _ignore(ready: Ready) -> None:
     """Take the report of a durable write for a driver that has stopped."""
 
 
+def _end_change(core: Core, done: Done, kind: str) -> None:
+    done(Outcome(kind, leader=None if kind == "applied" else core.leader))
+
+
 def _is_core_base(core: Any) -> bool:
     """Whether `core` is a `CoreBase` whose `has_ready` no subclass has replaced."""
     return isinstance(core, CoreBase) and type(core).has_ready is CoreBase.has_ready
@@ -240,9 +246,16 @@ class Driver:
         keep_entries: entries to keep before a snapshot's index, for lagging followers.
         patience_ticks: timeout. An unanswered read then ends as refused, a proposal as unknown.
         pacer: spreads long work over the turns of an event loop; see `consensus.pacing`.
+        on_leader: called with the leader's id whenever this node learns of another leader. It gets
+            None when the node no longer knows one, or when the driver stops.
+        on_members: called with the first `Membership`, and with each later one that is in force at
+            the last applied entry. If several changes are applied at once, it gets only the last.
+        strict_callbacks: let an exception in a callback pass through the driver, which may stop it.
+            This is for programs whose state is unknown after such an exception.
 
     If the storage or the state machine fails, its state is unknown. The driver then stops for good,
-    and `failed` holds the error.
+    and `failed` holds the error. An exception in a callback, such as `done` or `on_leader`, does
+    not stop it, and goes to the logger `ringleader.consensus`. Callbacks may call the driver.
     """
 
     def __init__(
@@ -257,6 +270,9 @@ class Driver:
         keep_entries: int = 1024,
         patience_ticks: int = 50,
         pacer: Pacer | None = None,
+        on_leader: Callable[[NodeId | None], object] | None = None,
+        on_members: Callable[[Membership], object] | None = None,
+        strict_callbacks: bool = False,
     ) -> None:
         check_recovered(core, storage)
         self.core = core
@@ -273,6 +289,11 @@ class Driver:
         self.failed: BaseException | None = None
         #: Set while the group rests and gets no ticks; see `consensus.quiescence`.
         self.on_wake: Callable[[], None] | None = None
+        self._strict_callbacks = strict_callbacks
+        #: None until somebody waits for a notice, so that other drivers do not look for any.
+        self._notices: Notices | None = None
+        if on_leader is not None or on_members is not None:
+            self._notices = Notices(on_leader, on_members)
         self._pumping = False
         self._unwritten = 0
         #: `_durable`, bound once. `_fail` ends this cycle of references.
@@ -319,7 +340,8 @@ class Driver:
     def is_idle(self) -> bool:
         """Whether no request, write or slice of work is pending."""
         asked = self._proposals.count or self._tickets or self._reads or self._reads_ready
-        return not (asked or self._unwritten or self._resumes)
+        changes = self._notices is not None and self._notices.changes
+        return not (asked or changes or self._unwritten or self._resumes)
 
     def close(self) -> None:
         """Stop for good, as after a failure. Pending proposals end as unknown, reads as refused."""
@@ -382,7 +404,7 @@ class Driver:
         before this method returns."""
         self.wake()
         if self.failed is not None:
-            done(Outcome("refused"))
+            self._tell(done, Outcome("refused"))
             return
         is_typed = self.core is self._typed
         proposal = _new_proposal(
@@ -395,11 +417,11 @@ class Driver:
             proposal.term = self._log()._c_last_term()
         except NotLeader as error:
             if not self.forward or error.leader is None or len(self._tickets) >= DRIVER_PENDING_MAX:
-                done(Outcome("refused", leader=error.leader))
+                self._tell(done, Outcome("refused", leader=error.leader))
                 return
             self._tickets[self.core.forward(commands)] = proposal
         except ProposalRefused:
-            done(Outcome("refused", leader=self.core.leader))
+            self._tell(done, Outcome("refused", leader=self.core.leader))
             return
         else:
             self._expect(proposal)
@@ -409,7 +431,7 @@ class Driver:
         """Request a linearizable read. When `done` gets "applied", read the state machine."""
         self.wake()
         if self.failed is not None or len(self._reads) >= DRIVER_PENDING_MAX:
-            done(Outcome("refused"))
+            self._tell(done, Outcome("refused"))
             return
         self._sequence += 1
         # The seed keeps a reply from before a restart from matching a new read.
@@ -419,7 +441,7 @@ class Driver:
             self.core.read_index(context)
         except (NotLeader, ProposalRefused):
             del self._reads[context]
-            done(Outcome("refused", leader=self.core.leader))
+            self._tell(done, Outcome("refused", leader=self.core.leader))
             return
         self.pump()
 
@@ -430,10 +452,23 @@ class Driver:
         core = self.core
         return self.failed is None and core.has_lease and core.last_applied >= core.commit
 
-    def change_config(self, change: ConfChange) -> int:
-        """Propose a membership change, and return its log index; see `Raft.change_config`."""
+    def change_config(self, change: ConfChange, done: Done | None = None) -> int:
+        """Propose a membership change, and return its log index; see `Raft.change_config`.
+
+        Unless the core refuses the change with an exception, `done(outcome)` is called once.
+        "applied" means that the new members are in force on this node, and that a joint
+        configuration has ended, unless the change asked to stay in it.
+        """
         self.wake()
-        index = self.core.change_config(change)
+        core = self.core
+        if done is not None and self.failed is not None:
+            raise ProposalRefused(f"this driver has stopped: {self.failed}")
+        index = core.change_config(change)
+        if done is not None:
+            if self._notices is None:
+                self._notices = Notices(None, None)
+            deadline = core.now + self.patience_ticks
+            self._notices.expect(core, change, index, deadline, partial(_end_change, core, done))
         self.pump()
         return index
 
@@ -464,6 +499,32 @@ class Driver:
             payloads = self._log()._c_payload_size(since + 1, applied + 1)
             if payloads + ENTRY_BYTES * (applied - since) > self.snapshot_bytes:
                 self.take_snapshot()
+        if self._notices is not None:
+            self._announce()
+
+    def _announce(self) -> None:
+        """Give the notices that are due. Each is chosen after the last has returned, because a
+        callback may change what is due."""
+        notices: Any = self._notices
+        while (notice := notices.next(self.core, self.failed is not None)) is not None:
+            self._tell(notice[0], notice[1])
+
+    def _tell(self, callback: Callable[[Any], object], value: Any) -> None:
+        """Call a callback of the application."""
+        if self._strict_callbacks:
+            callback(value)
+            return
+        try:
+            callback(value)
+        except BaseException as error:  # asyncio's CancelledError is no Exception
+            # A callback that calls the driver can meet the failure of the disk or the machine.
+            if error is self.failed or isinstance(error, (KeyboardInterrupt, SystemExit)):
+                raise
+            import logging  # it is slow to import
+
+            logging.getLogger("ringleader.consensus").exception(
+                "The callback %r of a driver raised an exception. The driver goes on.", callback
+            )
 
     def _has_ready(self) -> bool:
         if self.core is self._typed:
@@ -557,9 +618,9 @@ class Driver:
             if self._proposals.count and self._terms_stay:
                 self._settle_lost(term)
         while self._reads_ready and self._reads_ready[0][0] <= last:
-            heapq.heappop(self._reads_ready)[3](Outcome("applied"))
+            self._tell(heapq.heappop(self._reads_ready)[3], Outcome("applied"))
         while self._after_steps:
-            self._after_steps.pop()()
+            self._tell(operator.call, self._after_steps.pop())
 
     def _settle(self, entries: Entries, results: Sequence[Any]) -> None:
         """Report the outcome of each proposal that `entries` decides."""
@@ -578,21 +639,23 @@ class Driver:
             if begin < first:
                 # The leader reported its index after that entry was applied here.
                 self._proposals.drop_oldest()
-                proposal.done(Outcome("unknown"))
+                self._tell(proposal.done, Outcome("unknown"))
                 continue
             end = min(proposal.first + proposal.count - 1, last)
             term = entries._c_term(end)
             if term != proposal.term and not self._terms_stay:
                 # A later leader proposed this command again, or another. The term does not tell.
                 self._proposals.drop_oldest()
-                proposal.done(Outcome("unknown", leader=self.core.leader))
+                self._tell(proposal.done, Outcome("unknown", leader=self.core.leader))
                 continue
             if term != proposal.term:
                 # One of its entries was overwritten, but earlier ones may have taken effect.
                 # Checking `end` is enough, because terms never decrease along the log.
                 self._proposals.drop_oldest()
                 own = proposal.results or entries.term(begin) == proposal.term
-                proposal.done(Outcome("unknown" if own else "refused", leader=self.core.leader))
+                self._tell(
+                    proposal.done, Outcome("unknown" if own else "refused", leader=self.core.leader)
+                )
                 continue
             start = begin - first if places is None else places[begin]
             if begin == end:
@@ -602,7 +665,7 @@ class Driver:
             if len(proposal.results) < proposal.count:
                 break  # the rest comes with the next entries
             self._proposals.drop_oldest()
-            proposal.done(_applied_outcome(proposal.results))
+            self._tell(proposal.done, _applied_outcome(proposal.results))
 
     def _settle_lost(self, term: int) -> None:
         """An entry of `term` is committed, so pending proposals of earlier terms never will be."""
@@ -612,7 +675,7 @@ class Driver:
         self._proposals = _Proposals([it for it in self._proposals.all() if it.term >= term])
         for proposal in lost:
             kind = "unknown" if proposal.results else "refused"
-            proposal.done(Outcome(kind, leader=self.core.leader))
+            self._tell(proposal.done, Outcome(kind, leader=self.core.leader))
 
     def _fail(self, error: BaseException) -> None:
         """Stop for good, and end all pending proposals and reads."""
@@ -624,32 +687,34 @@ class Driver:
         readers += [item[3] for item in self._reads_ready]
         self._proposals, self._tickets, self._reads, self._reads_ready = _Proposals(), {}, {}, []
         for proposal in waiting:
-            proposal.done(Outcome("unknown"))
+            self._tell(proposal.done, Outcome("unknown"))
         for done in readers:
-            done(Outcome("refused"))
+            self._tell(done, Outcome("refused"))
+        if self._notices is not None:
+            self._announce()
 
     def _skip_to(self, index: int) -> None:
         """End the requests up to `index`, whose entries a snapshot has replaced."""
         while (proposal := self._proposals.reached_by(index)) is not None:
             self._proposals.drop_oldest()
-            proposal.done(Outcome("unknown"))
+            self._tell(proposal.done, Outcome("unknown"))
         while self._reads_ready and self._reads_ready[0][0] <= index:
-            heapq.heappop(self._reads_ready)[3](Outcome("applied"))
+            self._tell(heapq.heappop(self._reads_ready)[3], Outcome("applied"))
 
     def _expect(self, proposal: _Proposal) -> None:
         if proposal.count:
             self._proposals.add(proposal)
         else:
-            proposal.done(Outcome("applied"))
+            self._tell(proposal.done, Outcome("applied"))
 
     def _place(self, placed: Placed) -> None:
         proposal = self._tickets.pop(placed.ticket, None)
         if proposal is None:
             return
         if not placed.index:
-            proposal.done(Outcome("refused", leader=self.core.leader))
+            self._tell(proposal.done, Outcome("refused", leader=self.core.leader))
         elif placed.index <= self.core.last_applied:
-            proposal.done(Outcome("unknown"))
+            self._tell(proposal.done, Outcome("unknown"))
         else:
             proposal.first, proposal.term = placed.index, placed.term
             self._expect(proposal)
@@ -659,9 +724,9 @@ class Driver:
         if done is None:
             return
         if not read.index:
-            done(Outcome("refused", leader=self.core.leader))
+            self._tell(done, Outcome("refused", leader=self.core.leader))
         elif read.index <= self.core.last_applied and self._slices is self._steps is None:
-            done(Outcome("applied"))
+            self._tell(done, Outcome("applied"))
         else:
             self._sequence += 1
             heapq.heappush(self._reads_ready, (read.index, self._sequence, asked, done))
@@ -671,15 +736,17 @@ class Driver:
         self._timeouts_due = now + self.patience_ticks
         old = now - self.patience_ticks
         for context in [key for key, (asked, _) in self._reads.items() if asked <= old]:
-            self._reads.pop(context)[1](Outcome("refused", leader=self.core.leader))
+            if context in self._reads:  # an earlier callback may have closed the driver
+                self._tell(self._reads.pop(context)[1], Outcome("refused", leader=self.core.leader))
         self._refuse_behind(old)
         for ticket in [key for key, asked in self._tickets.items() if asked.asked <= old]:
-            self._tickets.pop(ticket).done(Outcome("unknown", leader=self.core.leader))
+            if (proposal := self._tickets.pop(ticket, None)) is not None:
+                self._tell(proposal.done, Outcome("unknown", leader=self.core.leader))
         late = [each for each in self._proposals.all() if each.asked <= old]
         if late:
             self._proposals = _Proposals([it for it in self._proposals.all() if it.asked > old])
             for proposal in late:
-                proposal.done(Outcome("unknown", leader=self.core.leader))
+                self._tell(proposal.done, Outcome("unknown", leader=self.core.leader))
 
     def _refuse_behind(self, old: int) -> None:
         """Refuse the reads from tick `old` or earlier that still wait for entries to be applied. A
@@ -689,7 +756,7 @@ class Driver:
             self._reads_ready = [item for item in self._reads_ready if item[2] > old]
             heapq.heapify(self._reads_ready)
             for done in behind:
-                done(Outcome("refused", leader=self.core.leader))
+                self._tell(done, Outcome("refused", leader=self.core.leader))
 
     # --- work in slices ----------------------------------------------------------------------
 

@@ -156,7 +156,7 @@ class ReplicaRegistry:
             number, core, storage, transport, machine,
             forward=False, snapshot_bytes=sizes.snapshot_bytes_min,
             keep_entries=sizes.keep_entries_max, patience_ticks=self.config.patience_ticks,
-            pacer=self._pacer,
+            pacer=self._pacer, strict_callbacks=True,
         )  # fmt: skip
         replica = self.running[number] = (owner.make_replica if owner else Replica)(
             number,

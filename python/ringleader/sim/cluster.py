@@ -118,6 +118,7 @@ class Cluster(World):
             None if node.is_witness else node.machine,
             keep_entries=self.keep_entries,
             pacer=SimPacer(node) if self._is_paced else None,
+            strict_callbacks=True,
         )
 
     # --- the run -----------------------------------------------------------------------------

@@ -106,7 +106,7 @@ class Node:
         transport = _Transport(
             port, group.tally, group.algorithm.encode if group.counts_bytes else None
         )
-        self.driver = Driver(self.core, storage, transport, Columns())
+        self.driver = Driver(self.core, storage, transport, Columns(), strict_callbacks=True)
         group.network.attach(node, self.receive)
         self.up = True
         self.ticker: Ticker | None = None

@@ -66,11 +66,11 @@ class _Driver(Driver):
                 self.process.checker.planned(command)
         super().propose(commands, done)
 
-    def change_config(self, change: ConfChange) -> int:
+    def change_config(self, change: ConfChange, done: Done | None = None) -> int:
         """Propose a membership change, and let the checker verify that it is safe."""
         core: Any = self.core
         old = core.membership
-        index = super().change_config(change)
+        index = super().change_config(change, done)
         self.process.checker.proposed(self.number, core, old, change)
         return index
 
