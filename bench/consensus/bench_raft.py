@@ -91,6 +91,22 @@ def ours(
     return Contestant(name, run, count, kind, prepare=lap.prepare, answers=answers)
 
 
+def peer(
+    start: Callable[[list[str], dict[str, str]], Program],
+    name: str,
+    command: Built,
+    lap: tuple[int, int, int],
+    environment: dict[str, str] = ENV,
+) -> Contestant | Absent:
+    """A contestant that is a program. `lap` has the nodes, the batch and the proposals."""
+    if isinstance(command, str):
+        return Absent(name, command)
+    contestant, count = start(command, environment).contestant(name, *lap), lap[2]
+    assert contestant.answers is not None
+    assert contestant.answers() == (count, crc32c(b"".join(payloads(count)))), name
+    return replace(contestant, kind="ours") if name.startswith("ringleader") else contestant
+
+
 def only_bytes(nodes: int, batch: int, count: int) -> Contestant:
     """No consensus: a loop in C cuts each batch into bytes objects, once for each node."""
     commands = payloads(batch)
@@ -121,17 +137,6 @@ def test_propose_to_applied(
         lap = Lap(make(nodes, machine, raft(), eager_commit=eager), batch, count)
         return ours(name, lap, count, kind, settle=not eager)
 
-    def peer(
-        name: str, command: Built, count: int, environment: dict[str, str] = ENV
-    ) -> Contestant | Absent:
-        if isinstance(command, str):
-            return Absent(name, command)
-        program = start(command, environment)
-        contestant = program.contestant(name, nodes, batch, count)
-        assert contestant.answers is not None
-        assert contestant.answers() == (count, crc32c(b"".join(payloads(count)))), name
-        return replace(contestant, kind="ours") if name.startswith("ringleader") else contestant
-
     contestants: list[Contestant | Absent] = [
         group("ringleader", LoopGroup, Columns),
         group(BYTES_OBJECTS, LoopGroup, Commands),
@@ -139,14 +144,15 @@ def test_propose_to_applied(
         group(DRIVER, DriverGroup, Columns),
         group("ringleader, with `Driver` and `bytes` objects", DriverGroup, Commands),
         group("ringleader, announcing each commit", LoopGroup, Columns, eager=True),
-        peer(LIBRAFT, raft_peers.libraft(), count),
-        peer("etcd raft", raft_peers.etcd(), count),
+        peer(start, LIBRAFT, raft_peers.libraft(), (nodes, batch, count)),
+        peer(start, "etcd raft", raft_peers.etcd(), (nodes, batch, count)),
         *raft_peers.UNBUILT,
     ]
     if not HEADLINES:  # One batch of 1,024 takes it almost a second.
         command = [sys.executable, str(raft_peers.HERE / "raft_loop.py")]
         pure = {**ENV, "RINGLEADER_PURE": "1"}
-        contestants.append(peer("ringleader, plain Python", command, max(batch, count // 20), pure))
+        lap = (nodes, batch, max(batch, count // 20))
+        contestants.append(peer(start, "ringleader, plain Python", command, lap, pure))
     goals: list[Goal] = []
     if batch in GOALS and nodes == 3:
         goals = [AtMost(GOALS[batch]), AtMost(GOALS[batch], BYTES_OBJECTS)]

@@ -5,10 +5,12 @@
 // same on every node, or the program ends.  Each lap has a group of its own, which has applied as
 // many entries before as are then measured.
 //
-// Storage is the library's MemoryStorage, and a message arrives as soon as it is sent.
+// Storage is the library's MemoryStorage, and a message arrives as soon as it is sent.  With
+// -encode, it is marshalled and unmarshalled on its way.
 package main
 
 import (
+	"flag"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -23,6 +25,8 @@ import (
 const payloadBytes = 64
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+var encodes = flag.Bool("encode", false, "send each message as bytes")
 
 type node struct {
 	raw     *raft.RawNode
@@ -83,6 +87,12 @@ func work(nodes []*node) {
 					must(n.storage.SetHardState(ready.HardState))
 				}
 				for _, message := range ready.Messages {
+					if *encodes {
+						data, err := message.Marshal()
+						must(err)
+						message = raftpb.Message{}
+						must(message.Unmarshal(data))
+					}
 					must(nodes[message.To-1].raw.Step(message))
 				}
 				for i := range ready.CommittedEntries {
@@ -114,6 +124,7 @@ func propose(nodes []*node, payloads [][]byte, batch int) {
 }
 
 func main() {
+	flag.Parse()
 	raft.SetLogger(&raft.DefaultLogger{Logger: log.New(io.Discard, "", 0)})
 	for {
 		var count, batch, proposals int

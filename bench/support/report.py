@@ -41,6 +41,7 @@ TITLES = {
     "raft": "A Raft group in one process",
     "decree": "One value, by single-decree Paxos",
     "paxos": "A Multi-Paxos group in one process",
+    "wire": "Messages of Raft and Multi-Paxos as bytes",
     "sim": "The simulator",
     "wal": "The log of a node",
 }

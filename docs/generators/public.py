@@ -425,7 +425,8 @@ PAGES = (
                 (
                     Entry("ringleader.consensus.raft.messages", ALL),
                     Entry("ringleader.consensus.raft.wire", "encode decode"),
-                    Entry("ringleader.consensus.wire", "Codec"),
+                    Entry("ringleader.consensus.wire"),
+                    Entry("ringleader.consensus.wire.Codec", "encode decode"),
                 ),
             ),
             Section(

@@ -71,6 +71,7 @@ __all__ = [
     "slots",
     "snapshot",
     "uuids",
+    "wire",
     "writer",
 ]
 
@@ -116,6 +117,7 @@ if TYPE_CHECKING:
         slots,
         snapshot,
         uuids,
+        wire,
         writer,
     )
 
@@ -153,6 +155,7 @@ KERNELS = (
     "slots",
     "snapshot",
     "uuids",
+    "wire",
     "writer",
 )
 #: Kernels without C code for this operating system. Their reference implementations are used.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from ringleader.consensus import repair
-from ringleader.consensus.message import Message
 from ringleader.consensus.raft import messages as m
 from ringleader.consensus.wire import MESSAGE_BYTES_MAX, VERSION, Codec
 
@@ -31,22 +30,7 @@ CODEC = Codec(
     },
 )
 KINDS = CODEC.kinds
-
-
-def encode(message: Message) -> bytes:
-    """Encode `message`.
-
-    Raises:
-        FormatError: it is not a Raft message, or a field is out of range.
-    """
-    return CODEC.encode(message)
-
-
-def decode(data: bytes) -> Message:
-    """Decode one message, in O(len(data)) time and memory.
-
-    Raises:
-        VersionError: a newer version wrote it.
-        FormatError: the data is truncated, corrupt, not a Raft message, or has an invalid block.
-    """
-    return CODEC.decode(data)
+#: `encode(message)` returns a message as bytes. It is `Codec.encode` for this core's messages.
+encode = CODEC.encode
+#: `decode(data)` returns the message in these bytes. It is `Codec.decode` for this core's messages.
+decode = CODEC.decode

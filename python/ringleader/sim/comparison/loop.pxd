@@ -30,6 +30,7 @@ cdef class LoopGroup:
     cdef readonly list cores
     cdef readonly CoreBase leader
     cdef dict _by_id
+    cdef object _encode, _decode
 
     @cython.locals(
         core=CoreBase,
@@ -51,6 +52,7 @@ cdef class DriverGroup:
     cdef list _sent
     cdef list _outcomes
     cdef object _done
+    cdef object _encode, _decode
 
     cpdef send(self, messages)
     @cython.locals(driver=Driver, message=Message, to=Py_ssize_t)

@@ -1,8 +1,8 @@
 """Runs a consensus group in one thread with no I/O, to measure the cost of the cores alone.
 
 In a `LoopGroup`, a loop handles each `Ready`, and the core's log is the only storage. In a
-`DriverGroup`, each core has a `Driver` and a `MemoryStorage`. Messages are not encoded. The state
-machine counts the commands and computes their CRC32C.
+`DriverGroup`, each core has a `Driver` and a `MemoryStorage`. With a `codec`, each message is
+encoded and decoded on its way. The state machine counts the commands and computes their CRC32C.
 
 The module is compiled, so that the interpreter's time is not measured. The loops around libraft and
 etcd's raft are compiled too (bench/consensus/peer_*).
@@ -19,6 +19,7 @@ from typing import Any
 from ringleader.consensus.driver import Driver, Outcome, Recovered
 from ringleader.consensus.log import Entries
 from ringleader.consensus.ready import BytesSource, Snapshot, SnapshotSource
+from ringleader.consensus.wire import Codec
 from ringleader.hashing import crc32c
 from ringleader.sim.comparison.algorithms import Algorithm
 from ringleader.storage.memory import MemoryStorage
@@ -86,8 +87,11 @@ class LoopGroup:
         count: int,
         machine: type[Machine],
         algorithm: Algorithm,
+        codec: Codec | None = None,
         **settings: Any,
     ) -> None:
+        self._encode: Any = None if codec is None else codec.encode
+        self._decode: Any = None if codec is None else codec.decode
         voters = range(1, count + 1)
         config = algorithm.config(**settings)
         self.machines = [machine() for _ in voters]
@@ -115,6 +119,8 @@ class LoopGroup:
                         machine.apply(ready.committed)
                     core.advance(ready)
                     for message in ready.messages:
+                        if self._encode is not None:
+                            message = self._decode(self._encode(message))
                         other = self._by_id[message.to]
                         other.step(message)
 
@@ -145,8 +151,11 @@ class DriverGroup:
         count: int,
         machine: type[Machine],
         algorithm: Algorithm,
+        codec: Codec | None = None,
         **settings: Any,
     ) -> None:
+        self._encode: Any = None if codec is None else codec.encode
+        self._decode: Any = None if codec is None else codec.decode
         voters = range(1, count + 1)
         config = algorithm.config(**settings)
         self.machines = [machine() for _ in voters]
@@ -179,6 +188,8 @@ class DriverGroup:
     def work(self) -> None:
         """Deliver the messages one by one, until none is left."""
         for message in self._sent:  # the list grows meanwhile
+            if self._encode is not None:
+                message = self._decode(self._encode(message))
             to = message.to
             driver = self.drivers[to - 1]
             driver.receive(message)

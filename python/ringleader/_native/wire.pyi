@@ -1,0 +1,19 @@
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from typing_extensions import disjoint_base
+
+def simd_supported() -> int: ...
+def simd() -> int: ...
+def simd_force(level: int) -> None: ...
+
+@disjoint_base
+class CodecBase:
+    def _open(
+        self,
+        layouts: Iterable[tuple[int, Callable[..., Any], Sequence[str], str]],
+        block_class: Any,
+        bytes_max: int,
+    ) -> None: ...
+    def encode(self, message: Any) -> bytes: ...
+    def decode(self, data: bytes) -> Any: ...
