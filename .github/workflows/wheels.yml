@@ -1,6 +1,7 @@
 # Wheels for every platform in [tool.cibuildwheel], and the sdist.  Run by hand or by a tag.
 # It runs on real machines what .ci/platforms runs in emulators: each wheel's tests, and then a
-# comparison of the owners, saved rings and logs of all platforms.
+# comparison of the owners, saved rings and logs of all platforms.  If all of that passes for a tag,
+# the wheels and the sdist are attached to the tag's release.
 name: wheels
 on:
   workflow_dispatch:
@@ -83,3 +84,32 @@ jobs:
         with:
           name: sdist
           path: dist/*.tar.gz
+  release:
+    if: github.ref_type == 'tag'
+    needs: [wheels, read, sdist]
+    runs-on: ubuntu-latest
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+      TAG: ${{ github.ref_name }}
+    steps:
+      - uses: actions/download-artifact@v6
+        with:
+          pattern: wheels-*
+          path: dist
+          merge-multiple: true
+      - uses: actions/download-artifact@v6
+        with:
+          name: sdist
+          path: dist
+      - name: The tag names the package's version
+        run: ls "dist/ringleader-${TAG#v}.tar.gz"
+      - name: Attach the files, and create the release if there is none
+        run: |
+          if gh release view "$TAG" >/dev/null; then
+            gh release upload "$TAG" dist/* --clobber
+          else
+            gh release create "$TAG" dist/* --verify-tag --title "$TAG" --notes "See CHANGELOG.md."
+          fi
