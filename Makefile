@@ -43,7 +43,8 @@ BENCH_PYTHON ?= $(shell for p in python3.13 $(wildcard $(HOME)/.pyenv/versions/3
 KERNELS := python/ringleader/kernels.py
 CORES   := $(subst .,/,$(shell sed -n '/^COMPILED = /,/^$$/s/.*"\(.*\)",.*/\1/p' $(KERNELS)))
 SOURCES := setup.py $(KERNELS) $(CORES:%=python/%.py) \
-	$(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) $(shell find pyx python -name '*.pxd')
+	$(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) $(shell find pyx python -name '*.pxd') \
+	$(wildcard python/ringleader/pure.txt)
 TOOLS   := $(VENV)/.tools
 BUILT   := $(VENV)/.built
 BENCH   := .venv-bench
@@ -54,7 +55,7 @@ ALL_PEERS ?= $(filter --all --page --only --only=% --small,$(ARGS))
 # Python compiles the modules that it imports, which are a small part of those installed.
 INSTALL := $(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
 # An editable install that compiles nothing: pip would compile from scratch each time.
-EDITABLE := RINGLEADER_PURE=1 $(INSTALL) --no-build-isolation --editable
+EDITABLE := RINGLEADER_BUILD=skip $(INSTALL) --no-build-isolation --editable
 PYTEST  := $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Packages are downloaded while the extensions compile.
 SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
@@ -126,7 +127,7 @@ $(TOOLS): pyproject.toml
 
 $(BUILT): $(TOOLS) $(SOURCES)
 	@echo "Compiling the extensions. The first time, this takes about two minutes."
-	@$(VENV)/bin/python setup.py --quiet build_ext --inplace
+	@RINGLEADER_PURE=0 $(VENV)/bin/python setup.py --quiet build_ext --inplace
 	@touch $@
 
 $(VENV)/.demo: $(TOOLS)

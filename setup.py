@@ -1,10 +1,15 @@
 """How to compile the kernels (pyx/ over csrc/) and the consensus cores, which are plain Python.
 
-Everything static lives in pyproject.toml.  Three switches are read from the environment:
+Everything static lives in pyproject.toml.  These switches are read from the environment:
 
-    RINGLEADER_BUILD    release (default) | unoptimized | debug | trace | sanitize
-    RINGLEADER_PURE=1   compile nothing: the reference implementations need no compiler
-    RINGLEADER_CACHE    a folder in which builds of the same sources share generated C and objects
+    RINGLEADER_BUILD       release (default) | unoptimized | debug | trace | sanitize | skip
+    RINGLEADER_PURE=1      compile nothing: the reference implementations need no compiler
+    RINGLEADER_PURE=cores  compile only the kernels: the other modules run from their source
+    RINGLEADER_JOBS        how many compilers run at once; by default, as the CPUs and memory allow
+    RINGLEADER_CACHE       a folder where builds of the same sources share generated C and objects
+
+The package remembers RINGLEADER_PURE in the file `pure.txt`, which kernels.py reads. `skip` is for
+an editable install beside a build in place: it neither compiles nor touches that file.
 
 `python setup.py build_ext --inplace` compiles what changed, and only that.
 """
@@ -15,8 +20,10 @@ import ast
 import hashlib
 import os
 import re
+import runpy
 import shutil
 import sys
+import tempfile
 import zlib
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -29,16 +36,26 @@ import Cython
 import numpy
 from Cython.Build import cythonize
 from Cython.Compiler.Options import get_directive_defaults
-from setuptools import Extension, setup
+from setuptools import Distribution, Extension, setup
 from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
+from setuptools.errors import BaseError, CCompilerError
 
 BUILD = os.environ.get("RINGLEADER_BUILD", "release")
-VARIANTS = ("release", "unoptimized", "debug", "trace", "sanitize")
+VARIANTS = ("release", "unoptimized", "debug", "trace", "sanitize", "skip")
 if BUILD not in VARIANTS:
     sys.exit(f"setup.py: RINGLEADER_BUILD={BUILD!r} is not one of {', '.join(VARIANTS)}")
+PURE = os.environ.get("RINGLEADER_PURE") or "0"
+if PURE not in {"0", "1", "cores"}:
+    sys.exit(f"setup.py: RINGLEADER_PURE={PURE!r} is not 0, 1 or cores")
+#: pip also runs this file to ask for requirements and metadata, and an sdist needs no compiler.
+BUILDS = BUILD != "skip" and any(
+    re.fullmatch(r"build(_ext)?|bdist\w*|editable_wheel|install|develop", word) for word in sys.argv
+)
 
-JOBS = os.cpu_count() or 1
+#: The memory to allow for one compiler, and for pip and this process, in which Cython runs.
+COMPILER_BYTES = 256 * 2**20
+RESERVED_BYTES = 512 * 2**20
 #: Compiled once; each kernel takes out of it what it needs.
 C_SOURCES = sorted(path.as_posix() for path in Path("csrc").glob("*.c"))
 #: The public header of the C API, which is installed with the package.
@@ -61,6 +78,54 @@ def compiled_modules() -> list[str]:
     """The Python modules that are compiled as they stand."""
     return listed("kernels.py", "COMPILED")
 
+
+# --- the machine ---------------------------------------------------------------------------------
+
+
+def jobs() -> int:
+    """How many compilers may run at once. A container often has less than its host shows."""
+    if asked := os.environ.get("RINGLEADER_JOBS"):
+        if not re.fullmatch(r"[1-9][0-9]*", asked):
+            sys.exit(f"setup.py: RINGLEADER_JOBS={asked!r} is not a whole number of at least 1")
+        return int(asked)
+    cgroup = runpy.run_path("python/ringleader/_internal/cgroup.py")
+    memory = cgroup["read_limits"]().memory_bytes or cgroup["machine_memory_bytes"]()
+    return int(max(1, min(cgroup["usable_cpus"](), (memory - RESERVED_BYTES) // COMPILER_BYTES)))
+
+
+NO_COMPILER = """
+ringleader cannot be compiled, because a test of the C compiler has failed:
+
+    {error}
+
+Install a C compiler and Python's headers, and try again:
+
+    Debian, Ubuntu   sudo apt-get install gcc libc6-dev python3-dev
+    Fedora, RHEL     sudo dnf install gcc python3-devel
+    Alpine           apk add gcc musl-dev python3-dev
+    macOS            xcode-select --install
+    Windows          install Microsoft's C++ Build Tools
+
+Or set RINGLEADER_PURE=1 while you install. ringleader then runs as plain Python, much more slowly.
+"""
+
+
+def require_compiler() -> None:
+    """Exit unless an extension can be compiled and linked. Cython would first work for a minute."""
+    with tempfile.TemporaryDirectory() as folder:
+        source = Path(folder, "probe.c")
+        code = "#include <Python.h>\nPyMODINIT_FUNC PyInit_probe(void) { return NULL; }\n"
+        source.write_text(code, "utf-8")
+        command = build_ext(Distribution({"ext_modules": [Extension("probe", [str(source)])]}))
+        command.build_lib = command.build_temp = folder
+        try:
+            command.ensure_finalized()
+            command.run()
+        except (BaseError, CCompilerError, OSError) as error:
+            sys.exit(NO_COMPILER.format(error=error))
+
+
+JOBS = jobs()
 
 # --- flags ---------------------------------------------------------------------------------------
 
@@ -182,8 +247,22 @@ def shared(folder: str, *tools: object) -> Iterator[None]:
             shutil.rmtree(draft)
 
 
+def remember(package: Path) -> None:
+    """Record in a folder of the package what was compiled. A full build leaves no record."""
+    record = package / "pure.txt"
+    if PURE == "0":
+        record.unlink(missing_ok=True)
+    else:
+        record.write_text(PURE, "ascii")
+
+
 class BuildExt(build_ext):
     """Compiles csrc/ first, and only files that changed."""
+
+    def run(self) -> None:
+        super().run()
+        if self.inplace and BUILDS:
+            remember(Path("python/ringleader"))
 
     def build_extensions(self) -> None:
         compile_one = getattr(self.compiler, "_compile", None)
@@ -213,12 +292,15 @@ class BuildExt(build_ext):
 
 
 class BuildPy(build_py):
-    """Also installs the C files of `ringleader.get_c_sources()`, with their headers."""
+    """Also installs `pure.txt`, and the C files of `ringleader.get_c_sources()` with headers."""
 
     def run(self) -> None:
         super().run()
         if self.editable_mode:
+            if BUILDS and PURE == "1":  # without extensions, `BuildExt` does not run
+                remember(Path("python/ringleader"))
             return
+        remember(Path(self.build_lib, "ringleader"))
         folder = Path(self.build_lib, "ringleader", "csrc")
         folder.mkdir(parents=True, exist_ok=True)
         names = listed("capi.py", "C_SOURCES")
@@ -241,13 +323,14 @@ def extension(name: str, source: str, depends: list[str]) -> Extension:
 
 def extensions() -> list[Extension]:
     """One for each pyx/NAME.pyx, and for each module that is compiled as it stands."""
+    require_compiler()
     kernels = [
         extension(f"ringleader._native.{path.stem}", path.as_posix(), C_SOURCES + C_HEADERS)
         for path in sorted(Path("pyx").glob("*.pyx"))
     ]
     helpers = extension(HELPERS, "pyx/_cyutility.c", [])  # cythonize writes it
     # Run from source under the sanitizers, which are for memory that we manage.
-    names = compiled_modules() if BUILD != "sanitize" else []
+    names = compiled_modules() if BUILD != "sanitize" and PURE == "0" else []
     modules = [extension(name, f"python/{name.replace('.', '/')}.py", C_HEADERS) for name in names]
     generated = f"{build_base}/cython"
     both: dict[str, Any] = {
@@ -273,6 +356,10 @@ def extensions() -> list[Extension]:
 
 setup(
     cmdclass={"build_ext": BuildExt, "build_py": BuildPy},
-    ext_modules=[] if os.environ.get("RINGLEADER_PURE") == "1" else extensions(),
-    options={"build": {"build_base": build_base}, "build_ext": {"parallel": JOBS}},
+    ext_modules=extensions() if BUILDS and PURE != "1" else [],
+    options={
+        # A wheel gets all that is in `build_lib`, also what an earlier build has left there.
+        "build": {"build_base": build_base, "build_lib": f"{build_base}/lib-pure-{PURE}"},
+        "build_ext": {"parallel": JOBS},
+    },
 )

@@ -1,12 +1,18 @@
-"""Try an installed ringleader as its user would.  Usage: python installed.py library|commands"""
+"""Try an installed ringleader as its user would.
+
+Usage: python installed.py library|commands|pure=1|pure=cores
+"""
 
 from __future__ import annotations
 
+import os
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
+from functools import partial
+from importlib.machinery import EXTENSION_SUFFIXES
 from pathlib import Path
 
 import numpy as np
@@ -36,6 +42,19 @@ def library() -> None:
     done = subprocess.run([COMMAND, "demo"], capture_output=True, encoding="utf-8")
     assert done.returncode == 2, done
     assert 'pip install "ringleader[demo]"' in done.stderr, done
+
+
+def partly_compiled(has_kernels: bool) -> None:
+    """The installation has only what was asked for, and runs on it without being told."""
+    from ringleader.consensus.raft import core
+
+    assert "RINGLEADER_PURE" not in os.environ
+    suffix = EXTENSION_SUFFIXES[0]
+    folders = {path.parent.name for path in Path(ringleader.__file__).parent.rglob(f"*{suffix}")}
+    assert folders == ({"_native"} if has_kernels else set()), folders
+    assert core.__file__.endswith(".py")
+    assert ringleader.kernels.ring.__file__.endswith(suffix) == has_kernels
+    assert ringleader.HashRing(["a", "b", "c"])["user:1"] == "a"
 
 
 def free_base_port() -> int:
@@ -79,4 +98,9 @@ def commands() -> None:
 
 if __name__ == "__main__":
     assert Path(ringleader.__file__).is_relative_to(sys.prefix), ringleader.__file__
-    {"library": library, "commands": commands}[sys.argv[1]]()
+    {
+        "library": library,
+        "commands": commands,
+        "pure=1": partial(partly_compiled, has_kernels=False),
+        "pure=cores": partial(partly_compiled, has_kernels=True),
+    }[sys.argv[1]]()

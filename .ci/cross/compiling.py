@@ -21,10 +21,11 @@ from functools import cache
 from importlib.metadata import version
 from pathlib import Path
 
+from ringleader._internal.cgroup import usable_cpus
 from ringleader.kernels import COMPILED
 
 CHECKOUT = Path(__file__).resolve().parents[2]
-JOBS = int(os.environ.get("JOBS") or os.cpu_count() or 1)
+JOBS = int(os.environ.get("JOBS") or usable_cpus())
 HEADER_FOLDERS = [CHECKOUT / name for name in ("csrc", "pyx", "python/ringleader/include")]
 #: These flags and the next are those of setup.py.
 FLAGS = ["-std=c11", "-ffp-contract=off", "-fwrapv", "-fvisibility=hidden", "-g0", "-DNDEBUG"]

@@ -44,7 +44,7 @@ def require_kernels(user: str) -> None:
     if kernels.PURE:
         raise BuildError(
             f"{user} calls ringleader's compiled kernels, which RINGLEADER_PURE=1 turns off; "
-            "run without that variable"
+            "install and run ringleader without that variable"
         )
 
 

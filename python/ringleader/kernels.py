@@ -3,7 +3,8 @@
 Two environment variables change the selection:
 
 - `RINGLEADER_PURE=1` selects the reference implementations. `RINGLEADER_PURE=cores` selects the
-  kernels, but runs the consensus cores from their source.
+  kernels, but runs the consensus cores from their source. The default is the value with which
+  ringleader was installed, so it selects all that was compiled.
 - `RINGLEADER_SIMD=scalar|avx2|avx512` selects the kernels' instructions, and on ARM `scalar|neon`.
   The default is the widest that the CPU has.
 
@@ -75,8 +76,19 @@ __all__ = [
     "writer",
 ]
 
-_flag = os.environ.get("RINGLEADER_PURE", "")
-if _flag not in {"", "0", "1", "cores"}:
+
+def _installed_as() -> str:
+    """The value of RINGLEADER_PURE during the build, which setup.py records unless it is 0."""
+    path = os.path.join(os.path.dirname(__file__), "pure.txt")
+    try:  # unlike `open`, the loader also reads from a zip archive
+        return str(__spec__.loader.get_data(path), "ascii").strip()  # type: ignore[union-attr]
+    except (OSError, AttributeError):
+        return "0"
+
+
+_INSTALLED_AS = _installed_as()
+_flag = os.environ.get("RINGLEADER_PURE") or _INSTALLED_AS
+if _flag not in {"0", "1", "cores"}:
     raise SettingError(f"RINGLEADER_PURE={_flag!r} is not 0, 1 or cores")
 
 #: True when this process runs on the reference implementations.
@@ -175,8 +187,19 @@ def _refuse_old_numpy() -> None:
         ) from None
 
 
+def _not_installed() -> str:
+    """What to do if the environment asks for more compiled code than was installed."""
+    return (
+        f"ringleader was installed with RINGLEADER_PURE={_INSTALLED_AS}, but runs with "
+        f"RINGLEADER_PURE={_flag}; unset that variable, and to get all compiled modules also "
+        "reinstall ringleader (pip install --force-reinstall --no-cache-dir ringleader)"
+    )
+
+
 def _remedy(error: ImportError) -> str:
     """What has kept a kernel from loading, and what to do about it."""
+    if _INSTALLED_AS == "1":
+        return _not_installed()
     missing = (error.name or "") if isinstance(error, ModuleNotFoundError) else ""
     if "interpreter" in str(error).lower() or "more than once per process" in str(error):
         return (
@@ -365,10 +388,13 @@ def require_compiled(*modules: ModuleType) -> None:
     """Check that `modules` are compiled, so that nobody runs the slow source by mistake.
 
     Raises:
-        BuildError: one of `modules` was loaded from source, and RINGLEADER_PURE is not set.
+        BuildError: one of `modules` was loaded from source, although RINGLEADER_PURE does not ask
+            for that, and did not during the installation.
     """
     for module in modules:
         if not _RUNS_SOURCE and str(module.__file__).endswith(".py"):
+            if _INSTALLED_AS != "0":
+                raise BuildError(f"{module.__name__} is not compiled; {_not_installed()}")
             raise BuildError(
                 f"{module.__name__} is not compiled; reinstall ringleader "
                 "(pip install --force-reinstall ringleader), or set RINGLEADER_PURE=1 to use "

@@ -29,7 +29,7 @@ from ringleader.cli.cluster import readdress, settings
 from ringleader.runtime.peers import rpc, secret
 
 NOT_RUN = {
-    r"(sudo )?apt-get |pip |python3? -m (venv|pip) |export RINGLEADER_PURE": "it installs software",
+    r"(sudo )?apt-get |(RINGLEADER_PURE=\w+ )?pip |python3? -m (venv|pip) ": "it installs software",
     r"make |git clone |cd ringleader": "it makes or builds a clone",
     r"ringleader demo": "tests/cli/test_demo.py runs it",
     r"\.ci/frameworks --install|sudo \S+ -m bench": "it installs software, or needs root",

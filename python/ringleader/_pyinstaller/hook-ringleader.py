@@ -22,4 +22,4 @@ hiddenimports = [
     *collect_submodules("ringleader.limits"),
     *collect_submodules("ringleader.placement"),
 ]
-datas = collect_data_files("ringleader", includes=["**/*.lua", "node/console/static/*"])
+datas = collect_data_files("ringleader", includes=["pure.txt", "**/*.lua", "node/console/static/*"])

@@ -152,7 +152,8 @@ def demo(
     out = console(stderr=as_json, width=PLAIN_WIDTH)
     if kernels.PURE:
         out.print(
-            "RINGLEADER_PURE=1 is set, so everything runs as slow plain Python.", style="yellow"
+            "RINGLEADER_PURE=1 is in effect, so everything runs as slow plain Python.",
+            style="yellow",
         )
     if cluster:
         out.print(

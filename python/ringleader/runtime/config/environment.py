@@ -30,7 +30,7 @@ _ROWS: Final = SETTINGS | {row.key: row for row in VARIABLES}
 #: The variables that messages name for the keys that have none of their own.
 _INSTEAD: Final = {"password_env": "start.password", "nodes": "start.peers"}
 #: The variables of other parts of ringleader.
-_FOREIGN: Final = re.compile(r"PURE|SIMD|CACHE|TOKEN|SEQUENCER|SOAK|SEED|(LOCK|TEST|BENCH)_.*")
+_FOREIGN: Final = re.compile(r"PURE|SIMD|CACHE|JOBS|TOKEN|SEQUENCER|SOAK|SEED|(LOCK|TEST|BENCH)_.*")
 #: Kubernetes and Docker's links define such variables for a service whose name begins like ours.
 _INJECTED_NAME: Final = re.compile(r"(.*_)?(SERVICE_(HOST|PORT.*)|PORT_\d+_(TCP|UDP|SCTP).*)")
 _INJECTED_VALUE: Final = re.compile(r"(tcp|udp|sctp)://.*")
