@@ -95,6 +95,7 @@ def test_unusual_names_are_still_names(names: str) -> None:
         ("[web:children]\nb", 1),
         ("caches:\n  a", 1),
         ("---\na", 1),
+        ("a\nb\0", 2),
         ("'a'\n'b'", 1),
         ("a\n\u201cb\u201d", 2),
         ('a\n"b', 2),

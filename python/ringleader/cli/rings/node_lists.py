@@ -32,7 +32,7 @@ _CELL_NUMBER = re.compile(r"[-+]?[.,]?[0-9]+([.,][0-9]*)?([eE][-+]?[0-9]+)? ?%?"
 _THOUSANDS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
 #: Quotes, sections of INI files, keys and rules of YAML, tags, cells, and invisible characters.
 _MARKUP = re.compile(
-    r"""^['\[{}<]|[':]$|^[-=_*]+$|[",|\t\u2018\u2019\u201c\u201d\u200b\u2060\ufeff]"""
+    r"""^['\[{}<]|[':]$|^[-=_*]+$|[",|\x00-\x1f\u2018\u2019\u201c\u201d\u200b\u2060\ufeff]"""
 )
 _IPV6 = re.compile(r"(?i)\[[0-9a-f.]*(:[0-9a-f.]*){2,}(%\w+)?\](:[0-9]+)?|[0-9a-f:]*::")
 
