@@ -64,14 +64,18 @@ class Exclusion(frozenset[str]):
         return super().__new__(cls, names_in(nodes))
 
 
+_COLLECTIONS = frozenset({set, frozenset, list, tuple})
+
+
 def names_in(nodes: typing.Any) -> frozenset[str]:
     """The names in the argument `exclude`."""
-    if isinstance(nodes, Exclusion):  # it was checked when it was made
-        return nodes
-    if isinstance(nodes, (str, bytes, Node)) or not isinstance(nodes, Iterable):
-        raise NodeTypeError(
-            f"exclude must be a collection of names, such as a set, not {type(nodes).__name__}"
-        )
+    if type(nodes) not in _COLLECTIONS:
+        if isinstance(nodes, Exclusion):  # it was checked when it was made
+            return nodes
+        if isinstance(nodes, (str, bytes, Node)) or not isinstance(nodes, Iterable):
+            raise NodeTypeError(
+                f"exclude must be a collection of names, such as a set, not {type(nodes).__name__}"
+            )
     return frozenset([node if type(node) is str else _name_of(node) for node in nodes])
 
 
