@@ -3,7 +3,7 @@ from typing import Any
 
 from typing_extensions import disjoint_base
 
-BLOCK_ENTRIES_MAX: int
+from ringleader.limits import BLOCK_ENTRIES_MAX as BLOCK_ENTRIES_MAX
 
 def simd_supported() -> int: ...
 def simd() -> int: ...
