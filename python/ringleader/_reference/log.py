@@ -561,9 +561,8 @@ class Log:
         return self._entry(index)[0] & CONTROL_BIT != 0
 
     def find_control(self, lo: int) -> int:
-        start = index_of("lo", lo)
-        found = (at for at in range(self.first, self.last + 1) if at >= start)
-        return next((at for at in found if self.is_control(at)), 0)
+        start = max(index_of("lo", lo), self.first)
+        return next((at for at in range(start, self.last + 1) if self.is_control(at)), 0)
 
     def last_not_after(self, index: int, term: int) -> tuple[int, int]:
         at, of_term = index_of("index", index), term_of("term", term)
