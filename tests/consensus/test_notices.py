@@ -109,6 +109,14 @@ def test_a_disk_that_fails_inside_a_callback_is_no_error_of_the_callback():
     assert isinstance(node.driver.failed, StorageError)
 
 
+def test_a_callback_that_raises_the_failure_again_leaves_nobody_waiting():
+    node = Node().lead()
+    node.driver.propose([b"a"], lambda outcome: raising(node.driver.failed))
+    proposal, read = node.propose(b"b"), node.read()
+    node.driver.close()
+    assert kinds(proposal + read) == ["unknown", "refused"]
+
+
 def test_a_callback_may_close_the_driver_while_requests_time_out():
     node = Node().follow()
     node.driver.read(lambda outcome: node.driver.close())
@@ -214,6 +222,8 @@ def test_the_awaitable_forms(group):
             await group.until(aio.read(follower, partial(raising, KeyError())))
         with pytest.raises(RuntimeError, match="StopIteration"):
             await group.until(aio.read(follower, iter([]).__next__))
+        with pytest.raises(asyncio.CancelledError):
+            await group.until(aio.read(follower, partial(raising, asyncio.CancelledError())))
         outcome = await aio.read(group.drivers[4], pytest.fail)
         assert (outcome.kind, outcome.results) == ("refused", ())
         outcome = await aio.change_config(follower, ConfChange(learners=[4]))

@@ -50,7 +50,7 @@ async def read(driver: Driver, query: Callable[[], object]) -> Outcome:
             except StopIteration as error:  # a future cannot hold it
                 future.set_exception(RuntimeError(f"the query raised {error!r}"))
                 return
-            except Exception as error:
+            except BaseException as error:  # asyncio's CancelledError is no Exception
                 future.set_exception(error)
                 return
         _resolve(future, outcome)

@@ -514,11 +514,13 @@ class Driver:
         if self._strict_callbacks:
             callback(value)
             return
+        was_running = self.failed is None
         try:
             callback(value)
         except BaseException as error:  # asyncio's CancelledError is no Exception
             # A callback that calls the driver can meet the failure of the disk or the machine.
-            if error is self.failed or isinstance(error, (KeyboardInterrupt, SystemExit)):
+            is_failure = was_running and error is self.failed
+            if is_failure or isinstance(error, (KeyboardInterrupt, SystemExit)):
                 raise
             import logging  # it is slow to import
 
