@@ -12,7 +12,7 @@ from click.testing import Result
 
 from ringleader import Node
 from ringleader.cli.files import lines
-from ringleader.cli.rings.node_lists import parse_nodes
+from ringleader.cli.rings.node_lists import parse_nodes, read_nodes
 from ringleader.errors import NodeError, RingleaderError, WeightError
 
 Run = Callable[..., Result]
@@ -64,10 +64,22 @@ def test_what_spreadsheets_write(text: str) -> None:
 
 @pytest.mark.parametrize(
     "names",
-    ["1,2,3", "1\n2", "a,b", "a,b,\nc,d", "[::1]:6379\n[fe80::1]\nfe80::", "a\nserver\nb[1]"],
+    [
+        *("1,2,3", "1\n2", "a,b", "a,b,\nc,d", "server", "server,b", "a\nserver\nb[1]"),
+        *("[::1]:6379\n[fe80::1]\nfe80::", "[::1]:6379/0\n[fe80::1%br-0]", "[eu]a\n{eu}b"),
+    ],
 )
 def test_unusual_names_are_still_names(names: str) -> None:
-    assert [node.name for node in parse_nodes(names + "\n")] == names.replace(",", " ").split()
+    nodes = parse_nodes(names + "\n", is_file=True)
+    assert [node.name for node in nodes] == names.replace(",", " ").split()
+
+
+@pytest.mark.parametrize("names", ["a,b\nc,d", "server\nb"])
+def test_only_a_file_is_suspected_of_being_a_table(names: str, tmp_path: Path) -> None:
+    assert [node.name for node in parse_nodes(names)] == names.replace(",", " ").split()
+    (tmp_path / "servers").write_text(names, "utf-8")
+    with pytest.raises(NodeError, match="line 1: "):
+        read_nodes(str(tmp_path / "servers"))
 
 
 @pytest.mark.parametrize(
@@ -93,6 +105,8 @@ def test_unusual_names_are_still_names(names: str) -> None:
         ('name,weight\na,"1,000"', 2),
         ("a\n\n[web]\nb", 3),
         ("[web:children]\nb", 1),
+        ("[[servers]]\nb", 1),
+        ("[a, b]", 1),
         ("caches:\n  a", 1),
         ("---\na", 1),
         ("a\nb\0", 2),
@@ -103,7 +117,7 @@ def test_unusual_names_are_still_names(names: str) -> None:
 )
 def test_a_line_that_would_invent_a_node_is_named(text: str, line: int) -> None:
     with pytest.raises((NodeError, WeightError), match=f"^line {line}: "):
-        parse_nodes(text + "\n")
+        parse_nodes(text + "\n", is_file=True)
 
 
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
@@ -119,7 +133,8 @@ def test_random_text_gives_nodes_on_single_lines_or_an_error() -> None:
         text = "".join(rng.choices([*'ab1.,;=# \t\r\n["\0é\ufeff', "weight"], k=rng.randrange(12)))
         text = rng.choice(["", "name,weight\n", "weight;name\n"]) + text
         with suppress(RingleaderError):
-            assert all(set(node.name).isdisjoint(",\r\n") for node in parse_nodes(text))
+            nodes = parse_nodes(text, is_file=rng.random() < 0.5)
+            assert all(set(node.name).isdisjoint(",\r\n") for node in nodes)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -2,7 +2,8 @@
 
 A misread list would place every key wrongly without any sign. So a list that can be read in two
 ways, such as `cache 600`, is refused. So is a table without a header: the number in `cache,600` may
-be a weight, a port or a second node.
+be a weight, a port or a second node. A file may come from a spreadsheet, so it is also refused if
+its first line may be a header, or its lines may be rows.
 """
 
 from __future__ import annotations
@@ -32,12 +33,13 @@ _CELL_NUMBER = re.compile(r"[-+]?[.,]?[0-9]+([.,][0-9]*)?([eE][-+]?[0-9]+)? ?%?"
 _THOUSANDS = re.compile(r"[1-9][0-9]{0,2}[.,][0-9]{3}")
 #: Quotes, sections of INI files, keys and rules of YAML, tags, cells, and invisible characters.
 _MARKUP = re.compile(
-    r"""^['\[{}<]|[':]$|^[-=_*]+$|[",|\x00-\x1f\u2018\u2019\u201c\u201d\u200b\u2060\ufeff]"""
+    r"""^\[(.*\]|[^\]]*)$|^\{(.*\}|[^}]*)$|^['}<]|[':]$|^[-=_*]+$"""
+    r"""|[",|\x00-\x1f\u2018\u2019\u201c\u201d\u200b\u2060\ufeff]"""
 )
-_IPV6 = re.compile(r"(?i)\[[0-9a-f.]*(:[0-9a-f.]*){2,}(%\w+)?\](:[0-9]+)?|[0-9a-f:]*::")
+_IPV6 = re.compile(r"(?i)\[[0-9a-f.]*(:[0-9a-f.]*){2,}(%[\w.-]+)?\]|[0-9a-f:]*::")
 
 
-def parse_nodes(text: str) -> list[Node]:
+def parse_nodes(text: str, *, is_file: bool = False) -> list[Node]:
     """Parse nodes with optional weights: `a,b=2,c=0.5`, `a b=2 c=0.5`, or the lines of a file.
 
     Raises:
@@ -47,7 +49,7 @@ def parse_nodes(text: str) -> list[Node]:
     if re.match(r"""\s*(\[\s*["']|\{)""", text):
         raise NodeError(f"the list of nodes looks like JSON; {_FORM}")
     if "\n" in text or "\r" in text:
-        return _of_lines(text)
+        return _of_lines(text, is_file)
     words = text.split()
     if "," in text or len(words) < 2:
         return [_node(item.strip()) for item in text.split(",")]
@@ -70,14 +72,14 @@ def read_nodes(path: str) -> list[Node]:
         raise LimitError(f"{path}: a list of nodes may have at most {NODES_FILE_BYTES_MAX:,} bytes")
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        return parse_nodes(data.decode("utf-16" if is_wide else "utf-8") + "\n")
+        return parse_nodes(data.decode("utf-16" if is_wide else "utf-8") + "\n", is_file=True)
     except UnicodeDecodeError:
         raise FormatError(f"{path} is not text in UTF-8") from None
     except (NodeError, WeightError, LimitError) as error:
         raise type(error)(f"{path}: {error}") from None
 
 
-def _of_lines(text: str) -> list[Node]:
+def _of_lines(text: str, is_file: bool) -> list[Node]:
     lines = {
         number: line
         for number, whole in enumerate(re.split(r"\r\n?|\n", text), 1)
@@ -88,11 +90,13 @@ def _of_lines(text: str) -> list[Node]:
         table = _Table.under(lines[first]) if lines else None
     if table is not None:
         del lines[first]
+    may_have_rows = is_file and table is None and len(lines) > 1
     nodes = []
     for number, line in lines.items():
         with _at_line(number):
-            nodes += _of_line(line, number == first) if table is None else [table.node(line)]
-    if table is None and _has_columns(list(lines.values())):
+            may_be_header = may_have_rows and number == first
+            nodes += _of_line(line, may_be_header) if table is None else [table.node(line)]
+    if may_have_rows and _has_columns(list(lines.values())):
         raise NodeError(f"line {first}: {_headless(lines[first])}")
     if not nodes:
         raise NodeError("the list names no node")
@@ -119,7 +123,7 @@ def _cells(line: str, delimiter: str = ",") -> list[str]:
     return [cell.strip() for cell in row]
 
 
-def _of_line(line: str, is_first: bool) -> list[Node]:
+def _of_line(line: str, may_be_header: bool) -> list[Node]:
     """Parse a line of a list that has no header."""
     items = [item for item in _cells(line) if item]
     if len(items) == 1 and len(items[0].split()) > 1 and not {",", '"'} & set(line):
@@ -130,7 +134,7 @@ def _of_line(line: str, is_first: bool) -> list[Node]:
         raise NodeError(_headless(line))
     if any(item.lower().partition("=")[0] in _WEIGHT_HEADINGS for item in items[1:]):
         raise NodeError(f"{line.strip()[:80]!r} is not a list of nodes; {_FORM}; {_TABLE}")
-    if is_first and items and _NAME_HEADING.fullmatch(items[0]):
+    if may_be_header and items and _NAME_HEADING.fullmatch(items[0]):
         raise NodeError(
             f"{items[0]!r} may be a header or a node; put a # before a header, "
             f"and write a node of that name as {items[0]}=1"
@@ -140,8 +144,6 @@ def _of_line(line: str, is_first: bool) -> list[Node]:
 
 def _has_columns(lines: list[str]) -> bool:
     """Whether all lines have equally many cells, as in a table of servers and their zones."""
-    if len(lines) < 2:
-        return False
     rows = [_cells(line) for line in lines]
     is_even = len({len(row) for row in rows}) == 1
     filled = ([cell for cell in row if cell] for row in rows)
