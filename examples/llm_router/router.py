@@ -187,10 +187,7 @@ class Router:
 
     async def status(self, request: web.Request) -> web.Response:
         """Answer with the requests in flight on each server, also on those that have left."""
-        try:
-            return web.json_response(self.loads.loads())
-        except EmptyRingError:
-            return failure(503, "No server is available.")
+        return web.json_response(self.loads.loads())
 
     async def counts(self, request: web.Request) -> web.Response:
         """Answer with the attempts so far, and those that found their usual server too busy."""

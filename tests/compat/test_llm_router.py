@@ -249,7 +249,7 @@ async def test_a_request_outlives_the_last_server(fleet: Fleet) -> None:
     fleet.list()
     await until(lambda: len(fleet.ring) == 0)
     async with fleet.http.get("/status") as status:
-        assert status.status == 503
+        assert [*(await status.json()).values()] == [1]
     fleet.finish.set()
     assert await answer.read() == b"done"
 

@@ -439,9 +439,9 @@ def test_a_removed_node_keeps_what_it_holds_until_it_is_released() -> None:
 def test_refusals_of_counters() -> None:
     ring = HashRing()
     loads = BoundedLoads(ring)
-    for call in (lambda: loads.acquire("k"), loads.loads, loads.capacities):
-        with pytest.raises(EmptyRingError):
-            call()
+    with pytest.raises(EmptyRingError):
+        loads.acquire("k")
+    assert loads.loads() == loads.capacities() == {}
     ring.add_node("a")
     assert loads.acquire("k") == "a"
     with pytest.raises(KeyTypeError):
