@@ -77,6 +77,14 @@ def simd(request: pytest.FixtureRequest) -> Iterator[str]:
     kernels.force_simd(before)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _frozen_heap() -> Iterator[None]:
+    """Keep what a file leaves alive out of later collections, which would take over a second."""
+    yield
+    gc.collect()
+    gc.freeze()
+
+
 @pytest.fixture
 def sized() -> Callable[[int], int]:
     """Numbers of keys that the reference implementations can handle too (RINGLEADER_PURE=1)."""
