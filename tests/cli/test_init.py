@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from cryptography import x509
 
 from ringleader.cli.app import app
-from ringleader.cli.deploy import forecast
+from ringleader.cli.deploy import editing, forecast
 from ringleader.limits import MEMORY_WARNING_PART
 from ringleader.node import sizing
 from ringleader.runtime.config.parse import load_config
@@ -138,6 +138,57 @@ def test_the_needs_are_the_least_without_a_warning(run, folder, data):
         assert (total - forecast.node_used_bytes(data) >= low) == is_enough
 
 
+@pytest.mark.parametrize("data", [1000, 4 * 10**9])
+@pytest.mark.parametrize("nodes", [1, 4])
+def test_the_memory_is_shown_with_its_parts(run, data, nodes):
+    words = "init", "orders", *(f"eu=10.0.1.{n},nodes={nodes}" for n in (1, 2, 3)), f"--data={data}"
+    needs = predicted(run, *words)["machines"]["eu-1"]
+    assert sum(needs["memory_parts"].values()) == needs["memory_bytes"]
+    assert needs["memory_parts"]["data"] == needs["data_bytes"]
+    assert min(needs["memory_parts"].values()) > 0
+    assert "operating system" in run(*words, "--dry-run").stdout
+
+
+def test_a_new_datacenter_gets_a_warning(run, folder):
+    assert run("init", "orders", "--add=us=10.0.2.2").stderr == ""
+    said = run("init", "orders", "--add=uss=10.0.2.3").stderr
+    assert "uss is a new datacenter (did you mean 'us'?)" in said
+    assert "--remove uss-1" in said
+
+
+def test_comments_outlast_a_replacement_and_a_restore(run, folder):
+    file = folder / "cluster.toml"
+    text = file.read_text("utf-8").replace("shards = 3", "shards = 3 # few")
+    for name in ("eu-1", "us-1"):
+        text = text.replace(
+            f'[[nodes]]\nname = "{name}"', f'# rack {name}\n[[nodes]]\nname = "{name}"'
+        )
+    text += '\n# hourly\n[backup]\nnodes = [\n  # near\n  "eu-1",\n]  # who\ndir = "/srv/saved"\n'
+    file.write_text(text, "utf-8")
+    run("init", "orders", "--replace=eu-1=10.0.1.2")
+    run("init", "orders", "--for-restore", "--shards=6")
+    now = (folder / "eu-2/cluster.toml").read_text("utf-8")
+    assert now.endswith('# hourly\n[backup]\n# near\nnodes = ["eu-2"]  # who\ndir = "/srv/saved"\n')
+    assert "shards = 6  # few\n" in now
+    assert '# rack us-1\n[[nodes]]\nname = "us-1"' in now
+    assert "eu-1" not in now
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'backup = { nodes = ["a"], dir = "#x" } # note\n[[nodes]]\nname = "a"\n',
+        'backup.nodes = ["a"] # note\r\nbackup.dir = "#x"\r\n[[nodes]]\r\nname = "a"',
+        'nodes = [{ name = "a" }]\n[backup] # note\ndir = """\n#x"""\n"nodes" = ["a"]\n',
+        '# note\n[[nodes]]\nname = "a"\n',
+    ],
+)
+def test_any_way_to_write_the_file_keeps_its_comments(text):
+    settings = {"backup": {"nodes": ["b"], "dir": "#x"}, "nodes": [{"name": "a"}, {"name": "b"}]}
+    result = editing.edited(text, settings)
+    assert (tomllib.loads(result), result.count("# note")) == (settings, 1)
+
+
 def test_several_nodes_share_a_machine_but_no_shard(run, tmp_path):
     words = [f"eu=db{n}.example.com,nodes=3" for n in (1, 2, 3)]
     assert predicted(run, "init", "big", *words)["survives"] == {"machines": 1, "datacenters": 0}
@@ -216,6 +267,11 @@ def test_a_replacement_gets_a_new_name_and_the_duties_of_the_old_node(run, folde
         ("new eu=a us=b --users ue", "no datacenter 'ue'"),
         ("new eu=a us=b ap=c --users eu --round-trips eu-us=1", "no round trip for ap-eu"),
         ("new eu=a us=b --users eu --round-trips eu-us=nan", "a number of ms"),
+        ("orders --rebuild", "is not empty"),
+        ("new --rebuild eu=h", "leave them out"),
+        ("new --rebuild --renew", "does not go with --rebuild"),
+        ("new --config orders/cluster.toml", "needs --rebuild"),
+        ("new --rebuild --config orders/cluster.toml", "has a cluster map"),
         ("orders --users eu", "for a new cluster"),
         ("orders --add eu=10.0.2.1", "has the node us-1 already"),
         ("orders --replace eu-1", "also give the new host"),

@@ -4,7 +4,9 @@ The machine is a folder, and no program runs. cluster/test_operations.py has rea
 """
 
 import os
+import shutil
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,8 +16,10 @@ if sys.platform != "linux":
     pytest.skip("The command needs Linux.", allow_module_level=True)
 
 from ringleader.cli.cluster import installed
-from ringleader.cli.deploy import folders, installing
+from ringleader.cli.deploy import folders, installing, units
 from ringleader.errors import RefusedError
+from ringleader.runtime.config.parse import load_config
+from ringleader.runtime.datadir import identity, permit
 
 MACHINES = "eu=127.0.0.1,nodes=2", "eu=127.0.0.2", "eu=127.0.0.3"
 
@@ -33,28 +37,31 @@ def machine(no_syncs, run, tmp_path, monkeypatch):
         found.commands.append(" ".join(command))
         if found.error:
             raise RefusedError(found.error)
-        return ""
+        return found.answers.get(command[0], "")
 
     found = SimpleNamespace(etc=tmp_path / "etc", data=tmp_path / "data", commands=[], error="")
+    found.answers = {"systemctl": "SubState=running\nStatusText=ready\n"}
     user = SimpleNamespace(pw_uid=os.getuid(), pw_gid=os.getgid())
     (tmp_path / "units").mkdir()
     monkeypatch.setattr(installed, "SETTINGS", found.etc)
     monkeypatch.setattr(installing, "UNITS", tmp_path / "units")
-    monkeypatch.setattr(installing, "_run", call)
+    monkeypatch.setattr(units, "run", call)
+    monkeypatch.setattr(installing.Installation, "_being_user", lambda self: nullcontext())
     monkeypatch.setattr(installing.pwd, "getpwnam", lambda name: user)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     prepare(run, "orders", found.data)
     assert run("install", "orders/eu-1").exit_code == 0
-    (found.data / "eu-1").mkdir()
-    (found.data / "eu-1/identity.json").touch()
+    load_config("orders/eu-1/cluster.toml").check_identity(found.data / "eu-1", "eu-1")
+    identity.update(found.data / "eu-1", {identity.STATE: None})
     return found
 
 
 def test_all_nodes_of_the_machine_are_checked_and_started(machine):
-    units = "ringleader@eu-1.service ringleader@eu-2.service"
-    assert [it.partition(" --node ")[2] or it for it in machine.commands] == [
+    both = "ringleader@eu-1.service", "ringleader@eu-2.service"
+    assert [it.partition(" --node ")[2] or it for it in machine.commands if " show " not in it] == [
         *("eu-1 --check", "eu-2 --check", "systemctl daemon-reload"),
-        *(f"systemctl enable {units}", f"systemctl reload-or-restart {units}"),
+        f"systemctl enable {' '.join(both)}",
+        *(f"systemctl reload-or-restart {unit}" for unit in both),
     ]
     modes = {it.name: it.stat().st_mode & 0o777 for it in machine.etc.iterdir()}
     assert (modes["password"], modes["node.key"], modes["cluster.toml"]) == (0o600, 0o600, 0o644)
@@ -63,7 +70,9 @@ def test_all_nodes_of_the_machine_are_checked_and_started(machine):
 def test_a_renewal_keeps_a_password_that_was_changed_on_the_machine(run, machine, tmp_path):
     (machine.etc / "password").write_text("changed\n", "utf-8")
     run("init", "orders", "--renew")
-    assert "password was edited on this machine" in run("install", "orders/eu-2").stderr
+    result = run("install", "orders/eu-2")
+    assert (result.exit_code, "Installed" in result.output) == (1, False)
+    assert f"edited on this machine: {machine.etc / 'password'}" in result.stderr
     assert (machine.etc / "password").read_text("utf-8") == "changed\n"
     assert (machine.etc / "node.pem").read_bytes() == (
         tmp_path / "orders/eu-1/node.pem"
@@ -73,6 +82,50 @@ def test_a_renewal_keeps_a_password_that_was_changed_on_the_machine(run, machine
         run("init", "orders")
         assert run("install", "orders/eu-1").stderr == ""
         assert (machine.etc / "password").read_text("utf-8") == password
+
+
+def test_only_the_first_installation_and_new_let_the_nodes_found_a_cluster(run, refused, machine):
+    def granted():
+        return [permit.is_granted(machine.data / name) for name in ("eu-1", "eu-2")]
+
+    assert granted() == [True, True]
+    assert "belongs to a cluster" in refused("install", "orders/eu-1", "--new")
+    shutil.rmtree(machine.data)
+    assert (run("install", "orders/eu-1").exit_code, granted()) == (0, [False, False])
+    assert (run("install", "orders/eu-1", "--new").exit_code, granted()) == (0, [True, True])
+    assert "systemctl restart ringleader@eu-1.service" in machine.commands
+
+
+def test_backups_show_that_a_machine_has_been_installed_before(run, machine, tmp_path, monkeypatch):
+    monkeypatch.setattr(folders.Sources, "_unit", lambda *_: "")  # it refuses backups in /tmp
+    with open("orders/cluster.toml", "a", encoding="utf-8") as file:
+        file.write(f'[backup]\nnodes = ["eu-1"]\ndir = "{tmp_path}/saved"\n')
+    run("init", "orders")
+    (tmp_path / "saved/eu-1").mkdir(parents=True)
+    (tmp_path / "saved/eu-1/orders-20261228T010000Z-0123abcd.backup").touch()
+    for folder in (machine.data, machine.etc):
+        shutil.rmtree(folder)
+    assert run("install", "orders/eu-1", "--overwrite").exit_code == 0
+    assert [permit.is_granted(machine.data / name) for name in ("eu-1", "eu-2")] == [False, True]
+
+
+def test_the_files_of_an_earlier_setup_are_replaced_only_on_request(run, refused, machine):
+    shutil.rmtree(machine.data)
+    (machine.etc / folders.RECORD).unlink()
+    (machine.etc / "password").write_bytes(b"old")
+    assert "give --overwrite" in refused("install", "orders/eu-1")
+    assert "Installed eu-1, eu-2." in run("install", "orders/eu-1", "--overwrite").stdout
+    assert (machine.etc / "password").read_bytes() == Path("orders/password").read_bytes()
+    old = machine.etc / "password.old"
+    assert (old.read_bytes(), old.stat().st_mode & 0o777) == (b"old", 0o600)
+
+
+def test_the_error_of_a_node_that_fails_is_shown(run, machine):
+    machine.answers["systemctl"] = "SubState=auto-restart\nStatusText=\n"
+    machine.answers["journalctl"] = "Started.\nError: no port\nringleader@eu-1.service: Failed.\n"
+    result = run("install", "orders/eu-1")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "eu-1 has failed: no port\neu-2 has" in result.stderr
 
 
 def test_the_operators_own_files_are_installed_as_secrets(run, refused, machine):

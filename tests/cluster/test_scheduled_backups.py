@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 import re
+import shutil
 import time
 from pathlib import Path
 
 import kazoo.security
+import pytest
+from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
+
+from ringleader.cli.app import app
+from ringleader.runtime.membership.map.effective import stored_map
+
+pytestmark = pytest.mark.soak
 
 
 def metric(cluster: CellCluster, node: str, name: str) -> float | None:
@@ -56,6 +64,25 @@ def test_backups_are_taken_pruned_kept_through_failures_and_restored(tmp_path: P
         assert cluster.call("eu-1", "GET", "key") == b"value"
 
 
+def test_a_cluster_that_is_founded_anew_keeps_the_backups_of_the_old_one(tmp_path: Path) -> None:
+    schedule = {"nodes": ["eu-1"], "dir": str(tmp_path), "interval_s": 2, "keep": 1}
+    with CellCluster(tmp_path / "c", {"eu": 1}, {"backup": schedule}) as cluster:
+        cluster.start()
+        wait_until(lambda: verified(cluster, "eu-1"), "the first backup", step=0.3)
+        cluster.stop("eu-1")
+        old, before = sorted(tmp_path.glob("eu-1/*.backup")), verified(cluster, "eu-1")
+        id = stored_map(cluster.nodes["eu-1"].directory).head.founding_id
+        assert (
+            f"test ({id}) at "
+            in CliRunner().invoke(app, ["backup", str(old[-1]), "--verify"]).stdout
+        )
+        shutil.rmtree(cluster.nodes["eu-1"].directory)
+        cluster.start()
+        wait_until(lambda: verified(cluster, "eu-1") >= before + 2, "two more backups", step=0.3)
+        assert all(map(Path.exists, old))
+        assert f"of an earlier cluster or release, up to {old[-1].name}" in cluster.run("status")[1]
+
+
 def test_a_restart_remembers_the_newest_backup(tmp_path: Path) -> None:
     offset_s = (int(time.time()) - 3600) % 86_400  # the next period is 23 hours away
     schedule = {"nodes": ["eu-1"], "dir": str(tmp_path), "offset_s": offset_s}
@@ -71,9 +98,6 @@ def test_a_restart_remembers_the_newest_backup(tmp_path: Path) -> None:
 
 def test_the_error_of_the_command_is_reported_and_deletes_nothing(tmp_path: Path) -> None:
     (tmp_path / "eu-1").mkdir()
-    older = {tmp_path / "eu-1" / f"test-2020010{day}T000000Z.backup" for day in (1, 2)}
-    for path in older:
-        path.touch()
     schedule = {"nodes": ["eu-1"], "dir": str(tmp_path / "later"), "interval_s": 2, "keep": 1}
     with CellCluster(tmp_path / "c", {"eu": 1}, {"backup": schedule, "locks": {}}) as cluster:
         cluster.start()
@@ -81,6 +105,10 @@ def test_the_error_of_the_command_is_reported_and_deletes_nothing(tmp_path: Path
         cluster.client("eu-1").create("/private", acl=acl)
         cluster.healthy("eu-1")
         assert cluster.call("eu-1", "ACL", "SETUSER", "default", "off") == b"OK"
+        id = stored_map(cluster.nodes["eu-1"].directory).head.founding_id
+        older = {tmp_path / "eu-1" / f"test-2020010{day}T000000Z-{id}.backup" for day in (1, 2)}
+        for path in older:
+            path.touch()
         key_file = cluster.nodes["eu-1"].directory / "admin.key"
         key = key_file.read_bytes()
         key_file.write_bytes(b"damaged")

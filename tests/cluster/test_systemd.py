@@ -1,7 +1,8 @@
-"""A node tells systemd when it is ready. A socket of the test stands in for systemd."""
+"""A node tells systemd that it is ready and alive. A socket of the test stands in for systemd."""
 
 from __future__ import annotations
 
+import asyncio
 import configparser
 import os
 import socket
@@ -12,7 +13,7 @@ from cluster.cells import CellCluster
 from cluster.processes import START_SECONDS_MAX
 from support import deploy
 
-from ringleader.node import systemd
+from ringleader.node import serve, systemd
 
 
 def test_the_unit_shows_the_status_and_does_not_wait_for_a_majority() -> None:
@@ -32,6 +33,37 @@ def test_each_field_is_one_line_and_a_missing_socket_is_no_error(
         assert manager.recv(100) == b"STATUS=two lines\n"
 
 
+def test_the_watchdog_is_fed_and_is_off_while_the_data_loads(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def load(*arguments: object, **options: object) -> None:
+        assert manager.recv(100) == b"WATCHDOG_USEC=0\n"
+        raise OSError
+
+    async def beats() -> list[bytes]:
+        feeding = asyncio.create_task(systemd.feed_watchdog())
+        found = [await asyncio.to_thread(manager.recv, 100) for _ in range(3)]
+        feeding.cancel()
+        return found
+
+    on = b"WATCHDOG_USEC=60000\nWATCHDOG=1\n"
+    monkeypatch.setenv("NOTIFY_SOCKET", path := str(tmp_path / "s"))
+    monkeypatch.setenv("WATCHDOG_USEC", "60000")
+    monkeypatch.setattr(serve, "Node", load)
+    monkeypatch.setattr(systemd.faulthandler, "enable", lambda: None)
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(path)
+        manager.settimeout(START_SECONDS_MAX)
+        monkeypatch.setenv("WATCHDOG_PID", "0")
+        asyncio.run(systemd.feed_watchdog())  # the watchdog is another process's
+        monkeypatch.setenv("WATCHDOG_PID", str(os.getpid()))
+        with pytest.raises(OSError):  # noqa: PT011
+            serve._build()
+        assert manager.recv(100) == on
+        assert asyncio.run(beats()) == [on, b"WATCHDOG=1\n", b"WATCHDOG=1\n"]
+
+
+@pytest.mark.soak
 def test_a_node_is_ready_only_with_a_majority(tmp_path: Path) -> None:
     name = f"ringleader-test-{os.getpid()}"
     with (

@@ -26,6 +26,7 @@ from ringleader.runtime.lifecycle.environment import provisional
 #: 2026-12-28, at midnight UTC.
 MIDNIGHT = 1_798_416_000
 HOUR = 3600
+ID = "0123abcd"
 
 
 def parsed(backup: object, service: str = "") -> ClusterConfig:
@@ -80,10 +81,12 @@ def test_nodes_take_turns_at_fixed_times(node: str, hours: list[int]) -> None:
 
 
 def test_only_the_oldest_of_the_own_backups_are_deleted(tmp_path: Path) -> None:
-    folder = BackupFolder(tmp_path, "a", "orders")
+    folder = BackupFolder(tmp_path, "a", "orders", ID)
     paths = [folder.prepare(MIDNIGHT + hour * HOUR) for hour in (0, 1, 2, 3, 999)]
-    assert paths[1] == tmp_path / "a" / "orders-20261228T010000Z.backup"
-    names = ("kept.backup", "orders-2-20201228T010000Z.backup", "orders-20209999T010000Z.backup")
+    assert paths[1] == tmp_path / "a" / f"orders-20261228T010000Z-{ID}.backup"
+    earlier = ["orders-20201228T010000Z.backup", "orders-20211228T010000Z-ffffffff.backup"]
+    names = ["kept.backup", f"orders-2-20201228T010000Z-{ID}.backup", *earlier]
+    names.append(f"orders-20209999T010000Z-{ID}.backup")
     others = [tmp_path / "a" / name for name in (*names, f"{paths[0].name}.gz")]
     unfinished = tmp_path / "a" / f".{paths[0].name}.0badcafe.partial"
     for path in (*paths, *others, unfinished):
@@ -92,11 +95,12 @@ def test_only_the_oldest_of_the_own_backups_are_deleted(tmp_path: Path) -> None:
     folder.prune(2, now_s)
     assert {*(tmp_path / "a").iterdir()} == {*paths[2:], *others}
     assert folder.backups(now_s)[0] == (MIDNIGHT + 3 * HOUR, paths[3], 4)
+    assert [it.name for it in folder.earlier()] == earlier
 
 
 def test_a_missing_directory_is_not_created(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="is no directory"):
-        BackupFolder(tmp_path / "unmounted", "a", "orders").prepare(MIDNIGHT)
+        BackupFolder(tmp_path / "unmounted", "a", "orders", ID).prepare(MIDNIGHT)
     assert not [*tmp_path.iterdir()]
 
 
@@ -180,12 +184,13 @@ def test_a_backup_is_late_until_its_command_succeeds_also_after_a_restart(
     monkeypatch.setattr(schedule_module, "_POLL_S", 0.001)
     monkeypatch.setattr(schedule_module, "BACKUP_RETRY_S", 0.01)
     given = {"nodes": ["a"], "dir": str(tmp_path), "command": ["cp", "{file}", "../vault/"]}
-    config, folder, host = parsed(given), BackupFolder(tmp_path, "a", "c"), Host()
+    config, folder, host = parsed(given), BackupFolder(tmp_path, "a", "c", ID), Host()
 
     def status_after_start(holds: Any) -> Any:
         async def follow() -> Any:
             (service := ScheduledBackups()).attach(runtime := Mock(config=config, host=host))
             runtime.name, service._is_ready = "a", lambda: False
+            service._founding_id = lambda: ID
             await service.start()
             while not holds(status := service.status()["backups"]):
                 await asyncio.sleep(0.001)

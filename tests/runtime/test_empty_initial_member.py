@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
+import re
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -15,7 +18,7 @@ from ringleader.limits import CELL_GROUP
 from ringleader.node.node import Node
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.parse import parse_config
-from ringleader.runtime.datadir import disks, identity, level, prior_cluster
+from ringleader.runtime.datadir import disks, identity, level, permit, prior_cluster
 from ringleader.runtime.datadir.refetch import record_lost_directory
 from ringleader.runtime.membership.map import bootstrap, map_file
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -51,6 +54,32 @@ async def settle(node: Node) -> None:
         await asyncio.sleep(0)
         while node.agent_host.agent.replicas._is_saving:
             await asyncio.sleep(0.01)
+
+
+def test_an_installed_node_founds_its_cluster_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(prior_cluster, "LISTEN_S", 0)
+    config, directory = dataclasses.replace(file(1), is_installed=True), tmp_path / "n1"
+
+    async def test() -> None:
+        permit.grant(directory)
+        async with life(config, directory) as node:
+            await settle(node)
+            assert (node.admission.disks.state, permit.is_granted(directory)) == (
+                disks.MEMBER,
+                False,
+            )
+        shutil.rmtree(directory)
+        async with life(config, directory) as node:
+            await settle(node)
+            assert (node.admission.disks.state, node.admission.disks.initial_disks) == (
+                disks.NEW,
+                (),
+            )
+            assert re.search("data is gone.*n1 --restore.*n1 --new", node.waiting)
+
+    asyncio.run(test())
 
 
 def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: Path) -> None:

@@ -131,6 +131,29 @@ def test_a_node_waits_for_its_name(dns: dict[str, str], first: str, ending: str)
     run(test())
 
 
+@pytest.mark.parametrize(
+    ("peer", "bind", "is_refused"),
+    [(ELSEWHERE, "", True), (ELSEWHERE, "own.test", False), (HOST, "", False), ("", "", False)],
+)
+def test_a_name_on_loopback_is_refused_only_if_a_peer_is_elsewhere(
+    dns: dict[str, str], peer: str, bind: str, is_refused: bool
+) -> None:
+    async def test() -> None:
+        dns["own.test"], dns["peer.test"] = HOST, peer
+        own, logger = NodeConfig("a", "", "", "own.test", 1, 2, 0, bind=bind), Mock()
+        nodes = own, NodeConfig("b", "", "", "peer.test", 1, 2, 0)
+        waiting = asyncio.create_task(name_wait.wait(own, logger, asyncio.Event(), nodes=nodes))
+        if is_refused:
+            await until(lambda: logger.warning.called)
+            with pytest.raises(OSError, match=f"loopback address {HOST}.*/etc/hosts"):
+                await sockets.check_reachable(own, nodes)
+            assert not waiting.done()
+            dns["peer.test"] = HOST
+        assert await waiting
+
+    run(test())
+
+
 # --- both families ------------------------------------------------------------------------------
 
 

@@ -59,7 +59,11 @@ def run(spec: NodeSpec, fit: Callable[[ClusterConfig], ClusterConfig] = lambda i
             spec, logger, replicated_services, build=_build, while_serving=beside,
             fit=lambda config: _fitted(fit(config), spec.directory, logger),
         )  # fmt: skip
-        return 0 if await runner.run(stop) else 1
+        watchdog = asyncio.create_task(systemd.feed_watchdog(), name="watchdog")
+        try:
+            return 0 if await runner.run(stop) else 1
+        finally:
+            watchdog.cancel()
 
     with asyncio.Runner(loop_factory=new_loop) as loop:
         return loop.run(main())
@@ -87,6 +91,7 @@ def _fitted(config: ClusterConfig, directory: Path, logger: logs.Logger) -> Clus
     return found.config
 
 
+@systemd.watchdog_paused()
 def _build(*arguments: Any, **options: Any) -> Node:
     """Build a `Node`, and exempt the data that it has loaded from garbage collection."""
     if gc.get_freeze_count():  # free the node that ran at the former address

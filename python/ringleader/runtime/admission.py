@@ -22,7 +22,7 @@ from ringleader.runtime import refetch_check
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.datadir import disks, identity, level, prior_cluster
+from ringleader.runtime.datadir import disks, identity, level, permit, prior_cluster
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups import rejoin
@@ -114,6 +114,7 @@ class Admission:
             # The data comes from other nodes: a new directory does not mean a new cluster.
             self.level.made_at, self.level.is_known = level.FIRST, True
         cell = config.cell or written.file_cell
+        self._has_permit = written.is_installed and permit.is_granted(directory)
         self.disks = Disks(
             directory,
             name,
@@ -122,6 +123,7 @@ class Admission:
             cell=cell.replicas if cell else (),
             has_all_records=self.level.made_at > level.FIRST,
             is_new=is_new,
+            may_found=self._has_permit or not written.is_installed,
             nodes=[node.name for node in written.nodes],
             on_report=self._on_disk_report,
         )
@@ -239,6 +241,10 @@ class Admission:
     @property
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
+        if self.disks.state == disks.NEW and not self.disks.may_found:
+            abouts = filter(None, self._peers.abouts().values())
+            if not any(it.state == disks.MEMBER for it in abouts):
+                return permit.explain(self.name, self.directory)
         if self._evidence and not (self.disks.state == disks.LOST and self.config.epoch):
             return prior_cluster.explain(
                 self.name, self._evidence, is_embedded=self.written.is_embedded
@@ -357,6 +363,9 @@ class Admission:
             self._registry.router.error_suffix = ""
             self._peers.announce()
         self.level.is_known |= self.disks.state != disks.NEW
+        if self._has_permit and self.disks.state != disks.NEW:
+            self._has_permit = False
+            permit.revoke(self.directory)
         is_certain = (
             self.disks.state == disks.LOST or self.host.wall_s() > self.started_s + QUIET_WAIT_S
         )

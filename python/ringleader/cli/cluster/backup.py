@@ -177,6 +177,7 @@ def backup(
     from ringleader.node.backup.file import Backup
     from ringleader.node.backup.salvage import salvage
     from ringleader.runtime.backup.file import BackupFile
+    from ringleader.runtime.membership.map.effective import stored_map
     from ringleader.runtime.peers.admin import read_key
 
     if key_file is not None:
@@ -209,6 +210,8 @@ def backup(
                 cluster_of(directory, None, secrets=True) if file is None else _client_config(file)
             )
             with writing(path) as writer:
+                if directory and (map := stored_map(Path(directory))):
+                    writer.founding_id = map.head.founding_id
                 download = Download(
                     config,
                     writer,
@@ -329,6 +332,8 @@ def restore(
         print_json(_summary(saved) | own)
         return
     click.echo(f"{_describe(saved)}\nRestored {name} in {directory}.")
+    if not _summary(saved)["keys"]:
+        click.echo("warning: this backup has no keys. If you expect some, restore an earlier one.")
     for warning in warnings:
         click.echo(f"warning: {warning}.")
     if warnings:
@@ -454,6 +459,7 @@ def _summary(saved: BackupFile) -> dict[str, Any]:
         "id": saved.id.hex(),
         "bytes": saved.total_bytes,
         "cluster": manifest.cluster,
+        "founding_id": manifest.founding_id or None,
         "began": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(manifest.began)),
         "shards": manifest.shards,
         "keys": sum(part.count for part in manifest.parts if part is not cell),
@@ -482,8 +488,9 @@ def _describe(saved: BackupFile) -> str:
     content = f"{items} in {' and '.join(places)}"
     if not saved.service:
         content += f", {locks}"
+    founding = f" ({facts['founding_id']})" if facts["founding_id"] else ""
     message = (
-        f"{saved.path}: verified: {facts['cluster']} at {facts['began']}, "
+        f"{saved.path}: verified: {facts['cluster']}{founding} at {facts['began']}, "
         f"{content}, {facts['bytes']:,} bytes."
     )
     for each in facts["databases"]:

@@ -20,6 +20,12 @@ def cluster_file() -> Path | None:
     return path if os.path.exists(path := SETTINGS / CLUSTER_FILE) else None
 
 
+def is_cluster_file(file: str) -> bool:
+    """Return whether this is the cluster file that `ringleader install` has put in place."""
+    is_same = os.path.realpath(file) == os.path.realpath(SETTINGS / CLUSTER_FILE)
+    return is_same and os.path.exists(SETTINGS / NODES_FILE)
+
+
 def node_directory(file: Path) -> Path | None:
     """Return the directory of that node under a cluster file's `data_dir` which has the newest
     admin key. Unlike the file, it knows the nodes that joined later.

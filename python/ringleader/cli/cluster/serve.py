@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import errno
 import os
@@ -21,6 +22,7 @@ from ringleader.cli.cluster import installed
 from ringleader.cli.cluster.options import FOUND_HELP, default_directory, find_cluster
 from ringleader.cli.cluster.serve_class import class_options, refuse_without_class, run_member
 from ringleader.limits import OBJECT_CLIENTS_MAX
+from ringleader.node import systemd
 
 if TYPE_CHECKING:
     from ringleader.runtime.config.cluster import ClusterConfig
@@ -133,6 +135,8 @@ def serve(
         raise click.UsageError(
             "Give only one: --refetch is for a node that held data, --new for one that never did."
         )
+    if not check:
+        systemd.pause_watchdog()
     # structlog loads these, and 4 MB with them, for colored tracebacks, which a node never writes.
     with _hidden("rich.console", "rich.pretty"):
         from ringleader.node import serve as process
@@ -163,6 +167,7 @@ def _check(spec: NodeSpec, *, is_reload: bool) -> tuple[list[str], str]:
     from ringleader.node import check, reload, sizing
     from ringleader.runtime.membership.map import effective
     from ringleader.runtime.monitor import certificates
+    from ringleader.runtime.net import sockets
     from ringleader.runtime.net.tls import TlsContexts
     from ringleader.runtime.users import Users
 
@@ -174,6 +179,12 @@ def _check(spec: NodeSpec, *, is_reload: bool) -> tuple[list[str], str]:
     node, found = config.node(name), certificates.require_certificate(config, name)
     TlsContexts.of(config.tls)
     ignored = []
+    try:
+        asyncio.run(sockets.check_reachable(node, config.nodes))
+    except OSError as error:
+        if not is_reload:  # a running node keeps its ports
+            raise ClusterFileError(str(error.strerror)) from None
+        ignored.append(str(error.strerror))
     has_data = check.check_directory(config, name, data, is_refetch=spec.refetch)
     if has_data and (why := reload.foreseen_refusal(config, data)):
         if is_reload:
@@ -247,7 +258,7 @@ def _node(
         if (folder / local.FILE_NAME).exists() and not (folder / identity.FILE_NAME).exists():
             file, directory = str(folder / local.FILE_NAME), None
     if file is not None:
-        config = load_config(file)
+        config = replace(load_config(file), is_installed=installed.is_cluster_file(file))
         if name is None:
             names = ", ".join(standalone.local_node_names(config))
             raise click.UsageError(f"Give --node with one of the nodes of {file}: {names}.")

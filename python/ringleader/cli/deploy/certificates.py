@@ -5,13 +5,14 @@ The keys are on the curve P-256, which the TLS library of every client accepts.
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from cryptography import x509
-from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
@@ -75,6 +76,29 @@ class Signer:
         return authority.sign(
             self._key, self._own.subject, public, subject, serial, valid, alternatives
         )
+
+
+def only_certificates(pem: bytes) -> bytes:
+    """Return the certificates in a PEM file, without anything else that it has."""
+    found = x509.load_pem_x509_certificates(pem)
+    return b"".join(it.public_bytes(serialization.Encoding.PEM) for it in found)
+
+
+def names(pem: bytes) -> list[str]:
+    """Return the DNS names and IP addresses for which a certificate is valid."""
+    values = (it.value for it in x509.load_pem_x509_certificate(pem).extensions)
+    found = (name for it in values if isinstance(it, x509.SubjectAlternativeName) for name in it)
+    return [str(it.value) for it in found if isinstance(it, x509.DNSName | x509.IPAddress)]
+
+
+def is_signed_by(pem: bytes, trusted_pem: bytes) -> bool:
+    """Return whether one of these authorities has signed a certificate, or one of its chain."""
+    for authority_certificate in x509.load_pem_x509_certificates(trusted_pem):
+        for certificate in x509.load_pem_x509_certificates(pem):
+            with contextlib.suppress(ValueError, TypeError, InvalidSignature):
+                certificate.verify_directly_issued_by(authority_certificate)
+                return True
+    return False
 
 
 def expiry(pem: bytes) -> datetime:

@@ -12,19 +12,23 @@ All but the sources and the machines' keys is derived anew each time. No key is 
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
 import shutil
 import tempfile
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from importlib import resources
 from pathlib import Path
 from typing import Final
 
+from ringleader._internal.text import decoded
 from ringleader.cli.cluster.installed import CLUSTER_FILE, NODES_FILE
 from ringleader.cli.deploy import certificates
+from ringleader.cli.deploy.editing import edited
 from ringleader.cli.deploy.forecast import MEMORY_PERCENT, node_percent
 from ringleader.cli.deploy.inventory import Inventory, Machine, Table, document
 from ringleader.errors import ClusterFileError, RefusedError
@@ -53,6 +57,8 @@ EXTRA: Final = "extra"
 RECORD: Final = "installed.json"
 #: The files of a machine that everybody may read. All others are for the nodes' user alone.
 PUBLIC: Final = (CLUSTER_FILE, NODES_FILE, CA, CERT, UNIT)
+#: The names that none of the operator's own files may have.
+RESERVED: Final = frozenset({*PUBLIC, PASSWORD, KEY, CA_KEY, RECORD})
 
 _HEAD: Final = (
     "# The cluster's settings. After an edit, run `ringleader init` on the operator's folder, and\n"
@@ -60,6 +66,11 @@ _HEAD: Final = (
     "# the cluster began: `ringleader cluster` changes them."
 )
 _HAPROXY: Final = """\
+global
+    default-path config
+    user haproxy
+    group haproxy
+
 defaults
     mode tcp
     timeout connect 1s
@@ -86,19 +97,28 @@ def files_in(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in paths}
 
 
+def recorded(settings: Path) -> dict[str, str]:
+    """Return the content of `RECORD` in a machine's directory of settings, by the files' paths."""
+    with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
+        return dict(json.loads((settings / RECORD).read_bytes()))
+    return {}
+
+
 @dataclass
 class Sources:
     """What the operator's folder is derived from.
 
     Attributes:
         settings: the content of the cluster file.
-        files: the password and the authority, by the names of their files.
+        files: the password, the authority and the operator's own files, by their paths.
+        text: the cluster file as the operator wrote it, or "" for a new one.
     """
 
     folder: Path
     settings: Table
     inventory: Inventory
     files: dict[str, bytes]
+    text: str = ""
 
     @classmethod
     def new(cls, folder: Path, settings: Table, inventory: Inventory) -> Sources:
@@ -125,8 +145,11 @@ class Sources:
         read_passwords(folder / PASSWORD)
         names = [PASSWORD, CA, *[CA_KEY] * (folder / CA_KEY).exists()]
         files = {name: (folder / name).read_bytes() for name in names}
+        if (folder / EXTRA).exists():
+            files |= {f"{EXTRA}/{name}": it for name, it in files_in(folder / EXTRA).items()}
         settings, inventory = read_toml(folder / CLUSTER_FILE), Inventory.read(folder / NODES_FILE)
-        return cls(folder, settings, inventory, files)
+        text = decoded((folder / CLUSTER_FILE).read_bytes())
+        return cls(folder, settings, inventory, files, text)
 
     def config(self) -> ClusterConfig:
         """Return the checked settings. Raise ClusterFileError if they are invalid."""
@@ -139,12 +162,12 @@ class Sources:
 
         A machine gets a new certificate if it lacks one, or with `renew`.
         """
-        config, inventory, path = self.config(), self.inventory, self.folder / CLUSTER_FILE
-        is_same = path.exists() and read_toml(path) == self.settings  # then its comments stay
-        text = path.read_bytes() if is_same else document(_HEAD, self.settings).encode()
-        shared = {CLUSTER_FILE: text, PASSWORD: self.files[PASSWORD], CA: self.files[CA]}
-        extra = files_in(self.folder / EXTRA) if (self.folder / EXTRA).exists() else {}
-        if taken := extra.keys() & {*PUBLIC, PASSWORD, KEY, CA_KEY, RECORD}:
+        config, inventory, text = self.config(), self.inventory, self.text
+        if tomllib.loads(text) != self.settings:
+            text = edited(text, self.settings) if text else document(_HEAD, self.settings)
+        shared = {CLUSTER_FILE: text.encode(), PASSWORD: self.files[PASSWORD], CA: self.files[CA]}
+        extra = {Path(path).name: it for path, it in self.files.items() if "/" in path}
+        if taken := extra.keys() & RESERVED:
             raise RefusedError(f"{self.folder / EXTRA / min(taken)}: give this file another name")
         if b"PRIVATE KEY" in self.files[CA] or b"BEGIN CERTIFICATE" not in self.files[CA]:
             raise RefusedError(
@@ -212,12 +235,13 @@ def _for_others(config: ClusterConfig, nodes: Sequence[NodeConfig]) -> Iterator[
     for dc in dict.fromkeys(node.dc for node in nodes):
         ways = config.round_trips
         near = sorted(nodes, key=lambda it: (it.dc != dc, ways.get(frozenset((dc, it.dc)), 0)))
-        servers = (
+        servers = [
             f"    server {it.name} {_address(it.host_for_clients, it.port)}"
             + f" port {it.http_port}" * (it.http_port != CLIENT_PORT + HTTP_PORT_OFFSET)
             + " backup" * (it.dc != dc)
             for it in near
-        )
+        ]
+        dc = dc or "all"  # a cluster file need not name datacenters
         yield f"clients/{dc}.haproxy.cfg", _HAPROXY + "\n".join(servers) + "\n"
         stores = ",".join(_address(it.host_for_clients, it.port) for it in near)
         locks = ",".join(_address(it.host_for_clients, it.locks_port) for it in near)

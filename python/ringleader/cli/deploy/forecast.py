@@ -16,6 +16,7 @@ import math
 from bisect import bisect_left
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Final
 
 from rich.console import RenderableType
@@ -25,7 +26,12 @@ from ringleader.cli.cluster.screens import counted
 from ringleader.cli.deploy.inventory import Machine
 from ringleader.cli.rings.amounts import format_bytes, format_seconds
 from ringleader.cli.tables import TABLE_STYLE
-from ringleader.limits import MEMORY_NODE_BYTES_MIN, MEMORY_WARNING_PART, SHARD_SNAPSHOT_DIVISOR
+from ringleader.limits import (
+    MEMORY_DATA_FACTOR,
+    MEMORY_NODE_BYTES_MIN,
+    MEMORY_WARNING_PART,
+    SHARD_SNAPSHOT_DIVISOR,
+)
 from ringleader.node import sizing
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.timing import quorum_ms
@@ -40,6 +46,14 @@ TRAFFIC_FACTOR: Final = 1.25
 _MIB: Final = 2**20
 #: The size of a disk on which the log may take all the room that it wants.
 _LARGE_DISK: Final = 2**62
+#: The parts of a machine's memory, and how the screen names them.
+_PARTS: Final = {
+    "data": "data",
+    "growth": "growth from the warning to the limit",
+    "snapshots": "snapshots, log and allocator, at worst",
+    "buffers": "program and full buffers",
+    "system": "operating system",
+}
 
 RoundTrips = Mapping[frozenset[str], float]
 
@@ -54,11 +68,16 @@ class Latency:
 
 @dataclass(frozen=True)
 class Needs:
-    """What one machine holds, and what it needs for that, in bytes."""
+    """What one machine holds, and what it needs for that, in bytes.
+
+    Attributes:
+        memory_parts: what `memory_bytes` is for, by the keys of `_PARTS`.
+    """
 
     data_bytes: int
     memory_bytes: int
     disk_bytes: int
+    memory_parts: dict[str, int]
 
 
 @dataclass(frozen=True)
@@ -148,6 +167,15 @@ def node_disk_bytes(data_bytes: int) -> int:
     return node_used_bytes(data_bytes) + math.ceil(free)
 
 
+def _memory_parts(config: ClusterConfig, machine: Machine, held: Sequence[int]) -> dict[str, int]:
+    """Return what a machine needs its memory for, given the data of each of its nodes."""
+    each = node_memory_bytes(config, max(held))
+    limits = math.ceil(max(held) / MEMORY_WARNING_PART) * len(held)
+    nodes, with_copies = each * len(held), int(limits * MEMORY_DATA_FACTOR)
+    totals = 0, sum(held), limits, with_copies, nodes, math.ceil(each * 100 / node_percent(machine))
+    return {key: high - low for key, (low, high) in zip(_PARTS, pairwise(totals), strict=True)}
+
+
 def predict(
     config: ClusterConfig, machines: Sequence[Machine], data_bytes: int, writes_bytes_per_s: float
 ) -> Forecast:
@@ -157,9 +185,8 @@ def predict(
         held = [
             data_bytes * len(config.layout.of(it.name)) // config.shards for it in machine.nodes
         ]
-        memory_bytes = node_memory_bytes(config, max(held)) * 100 / node_percent(machine)
-        disk_bytes = sum(map(node_disk_bytes, held))
-        needs[machine.name] = Needs(sum(held), math.ceil(memory_bytes), disk_bytes)
+        parts, disk_bytes = _memory_parts(config, machine, held), sum(map(node_disk_bytes, held))
+        needs[machine.name] = Needs(sum(held), sum(parts.values()), disk_bytes, parts)
     places = {node.name: (node.dc, node.host) for node in config.nodes}
     groups = [*config.layout.shards, *filter(None, [config.cell])]
     losses = [tolerance([places[name] for name in group.replicas]) for group in groups]
@@ -210,6 +237,12 @@ def screen(it: Forecast) -> Iterator[RenderableType]:
     table = _table("machine", "data", "memory", "disk")
     for name, own in it.machines.items():
         table.add_row(name, *map(format_bytes, (own.data_bytes, own.memory_bytes, own.disk_bytes)))
+    yield table
+    name, largest = max(it.machines.items(), key=lambda pair: pair[1].memory_bytes)
+    yield ""
+    table = _table(f"memory of {name}", "reserved")
+    for key, words in _PARTS.items():
+        table.add_row(words, format_bytes(largest.memory_parts[key]))
     yield table
     yield (
         f"\nWrites of {format_bytes(it.writes_bytes_per_s)}/s need {_bits(it.link_bytes_per_s)} "

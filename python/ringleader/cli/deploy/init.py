@@ -9,11 +9,13 @@ import click
 from click.core import ParameterSource
 
 from ringleader.cli.as_json import json_option
+from ringleader.cli.cluster.installed import CLUSTER_FILE, SETTINGS
 from ringleader.limits import SHARDS_MAX, VOTERS_MAX
 
 #: The options that describe a new cluster, and those that change the folder of an existing one.
 _NEW = ("users", "round_trips", "replicas", "data", "writes", "as_json")
 _LATER = ("add", "replace", "remove", "renew", "for_restore")
+_REBUILD = ("rebuild", "file")
 
 
 @click.command()
@@ -79,6 +81,19 @@ _LATER = ("add", "replace", "remove", "renew", "for_restore")
     help="Make the cluster file describe a new cluster of the present machines, which is to begin "
     "with a backup. After a split, also give --shards.",
 )
+@click.option(
+    "--rebuild",
+    is_flag=True,
+    help="Make FOLDER from the cluster that runs on this machine, if the folder is lost or the "
+    "cluster was made by hand. Run this as root.",
+)
+@click.option(
+    "--config",
+    "file",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help=f"With --rebuild: the cluster file.  [default: {SETTINGS / CLUSTER_FILE}]",
+)
 @click.option("--dry-run", is_flag=True, help="Show the result, and write nothing.")
 @json_option
 def init(folder: Path, machines: tuple[str, ...], **options: Any) -> None:
@@ -99,14 +114,26 @@ def init(folder: Path, machines: tuple[str, ...], **options: Any) -> None:
     Later, run the command without machines to add, replace or remove one, to renew the
     certificates, or to pass an edit of FOLDER/cluster.toml or FOLDER/password on to the machines'
     folders. They also get the files that you put into FOLDER/extra, which `install` makes readable
-    only for the nodes. The command never replaces a key or the password in FOLDER, and never
-    contacts the cluster.
+    only for the nodes. The command never replaces a key or the password in FOLDER, and keeps the
+    comments in cluster.toml. It changes nothing in the cluster.
+
+    A rebuilt folder has the cluster's settings, password and present nodes. No machine has the key
+    of the certificate authority, so the folder gets a new one, which ca.pem has beside the old. The
+    command prints the steps that change to it while the cluster serves.
     """
     context = click.get_current_context()
+    rebuild, file = (options.pop(key) for key in _REBUILD)
+    if file and not rebuild:
+        raise click.UsageError("--config needs --rebuild.")
+    if rebuild and machines:
+        raise click.UsageError("--rebuild finds the machines by itself: leave them out.")
     unfit = _LATER if machines else (*_NEW, *["shards"] * (not options["for_restore"]))
+    unfit += _LATER * rebuild
     for each in context.command.params:
         source = context.get_parameter_source(each.name or "")
         if each.name in unfit and source is not ParameterSource.DEFAULT:
+            if rebuild:
+                raise click.UsageError(f"{each.opts[0]} does not go with --rebuild.")
             raise click.UsageError(
                 f"{each.opts[0]} is for an existing folder: leave out the machines."
                 if machines
@@ -117,7 +144,10 @@ def init(folder: Path, machines: tuple[str, ...], **options: Any) -> None:
     own = {
         key: value for key, value in options.items() if key not in (_LATER if machines else _NEW)
     }
-    if machines:
+    if rebuild:
+        wanted = options["tls_names"], options["days"]
+        preparing.rebuild(folder, file or SETTINGS / CLUSTER_FILE, *wanted, dry_run=own["dry_run"])
+    elif machines:
         preparing.create(folder, machines, **own)
     else:
         preparing.change(folder, **own)

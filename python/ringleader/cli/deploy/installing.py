@@ -9,6 +9,7 @@ last installation has left it. So a password that was changed on the machine sta
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import hashlib
 import json
@@ -16,28 +17,30 @@ import os
 import pwd
 import shlex
 import shutil
-import subprocess
 import sys
 import sysconfig
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import click
 
 from ringleader.cli.cluster import installed
 from ringleader.cli.cluster.installed import CLUSTER_FILE, NODES_FILE
-from ringleader.cli.deploy.folders import CA, KEY, PUBLIC, RECORD, UNIT, files_in
+from ringleader.cli.deploy import certificates, units
+from ringleader.cli.deploy.folders import CA, CERT, KEY, PUBLIC, RECORD, UNIT, files_in, recorded
 from ringleader.cli.deploy.inventory import Inventory
 from ringleader.cli.progress import working
-from ringleader.errors import RefusedError
+from ringleader.errors import ClusterFileError, RefusedError
+from ringleader.node.backup.folder import BackupFolder
 from ringleader.runtime.config import node_file
-from ringleader.runtime.config.cluster import PORTS, ClusterConfig, NodeConfig
+from ringleader.runtime.config.cluster import PORTS, ClusterConfig, NodeConfig, Tls
 from ringleader.runtime.config.parse import load_config
-from ringleader.runtime.datadir import identity
+from ringleader.runtime.config.tables import listed
+from ringleader.runtime.datadir import identity, permit
 from ringleader.runtime.monitor.certificates import require_certificate
 from ringleader.runtime.net import sockets
 from ringleader.storage import durable
@@ -55,7 +58,10 @@ class Installation:
         RefusedError, ClusterFileError: the folder is unusable.
     """
 
-    def __init__(self, given: Path) -> None:
+    def __init__(self, given: Path, *, overwrites: bool, keeps_certificate: bool) -> None:
+        self._overwrites = overwrites
+        #: The files that were edited on this machine, and have not been replaced.
+        self._kept: list[Path] = []
         self._folder = folder = _folder_of(given)
         machine, *others = Inventory.read(folder / NODES_FILE).machines
         if others or not (folder / KEY).exists():
@@ -71,6 +77,8 @@ class Installation:
         self._files = {installed.SETTINGS / name: it for name, it in files if name != UNIT}
         unit = (folder / UNIT).read_text("utf-8").replace(_PROGRAM, shlex.join(self._program))
         self._files[UNITS / UNIT] = unit.encode()
+        if keeps_certificate:
+            self._files |= _present_certificate()
         for path, content in self._files.items():
             if path.name in PUBLIC and b"PRIVATE KEY" in content:
                 raise RefusedError(
@@ -89,12 +97,17 @@ class Installation:
     def _has_data(self, node: NodeConfig) -> bool:
         return (self._config.directory(node.name) / identity.FILE_NAME).exists()
 
+    def _has_cluster(self, node: NodeConfig) -> bool:
+        """Return whether a node has more than the directory with which it waits for a cluster."""
+        directory = self._config.directory(node.name)
+        return self._has_data(node) and identity.restored(directory) is not None
+
     def _can_start(self, node: NodeConfig) -> bool:
         return self._is_initial(node) or self._has_data(node)
 
     # --- checks ---------------------------------------------------------------------------------
 
-    def check(self, *, joins: bool, restores: bool) -> None:
+    def check(self, *, joins: bool, restores: bool, is_new: bool) -> None:
         """Refuse what cannot work on this machine."""
         if sys.platform != "linux" or os.geteuid() != 0:
             raise RefusedError("run this as root, on the Linux machine that the folder is for")
@@ -108,30 +121,37 @@ class Installation:
                         f"{node.name} was removed, move {self._config.directory(node.name)} away"
                     )
         self._check_authority()
-        try:
-            sockets.check_port(named.listen, 0)
-        except OSError as error:
+        self._check_address(self._config.node(named.name) if self._is_initial(named) else named)
+        edited, record = self._edited(), recorded(installed.SETTINGS)
+        foreign = [str(path) for path in edited if str(path) not in record]
+        if foreign and not any(map(self._has_data, self._nodes)):
             raise RefusedError(
-                f"{named.name} cannot listen on {named.listen}: {error.strerror}. Is this its "
-                "machine? If so, and it is behind NAT, give the node a `bind` address"
-            ) from error
+                f"this machine has other versions of {listed(foreign)}, which no installation has "
+                "put there: give --overwrite to replace them"
+            )
+        if (restores or is_new) and not all(map(self._is_initial, self._nodes)):
+            raise RefusedError(
+                f"{named.name} is not in the cluster file: make the machines' folders anew with "
+                "`ringleader init --for-restore`"
+            )
+        for node in self._nodes if is_new else ():
+            if self._has_cluster(node):
+                raise RefusedError(
+                    f"{node.name} belongs to a cluster: leave out --new. To give up its data, stop "
+                    f"it, and move {self._config.directory(node.name)} away"
+                )
         if joins and self._is_initial(named):
             raise RefusedError(f"{named.name} is in the cluster file: leave out --join")
         if restores:
-            if not all(map(self._is_initial, self._nodes)):
-                raise RefusedError(
-                    f"{named.name} is not in the cluster file: make the machines' folders anew "
-                    "with `ringleader init --for-restore`"
-                )
             for node in filter(self._has_data, self._nodes):
                 raise RefusedError(
-                    f"{node.name} has data: stop it, and move {self._config.directory(node.name)} "
-                    "away"
+                    f"a restore replaces nothing: stop {node.name}, and move "
+                    f"{self._config.directory(node.name)} away"
                 )
-            if (path := installed.SETTINGS / CLUSTER_FILE) in self._edited():
+            if (path := installed.SETTINGS / CLUSTER_FILE) in edited:
                 raise RefusedError(
                     f"{path} was edited on this machine: make those edits in the operator's "
-                    "folder, and delete the file"
+                    "folder, and give --overwrite"
                 )
         elif not joins and not any(map(self._can_start, self._nodes)):
             raise RefusedError(
@@ -139,8 +159,25 @@ class Installation:
                 "of the cluster, and then the command that it prints"
             )
 
+    def _check_address(self, node: NodeConfig) -> None:
+        """Refuse a node that cannot listen where its peers expect it."""
+        try:
+            sockets.check_port(node.listen, 0)
+        except OSError as error:
+            raise RefusedError(
+                f"{node.name} cannot listen on {node.listen}: {error.strerror}. Is this its "
+                "machine? If so, and it is behind NAT, give the node a `bind` address"
+            ) from error
+        try:
+            asyncio.run(sockets.check_reachable(node, self._config.nodes))
+        except OSError as error:
+            source = CLUSTER_FILE if self._is_initial(node) else NODES_FILE
+            raise RefusedError(
+                f"{error.strerror} in the operator's {source}, and run `ringleader init` again"
+            ) from error
+
     def _check_authority(self) -> None:
-        """Refuse the folder of another cluster on a machine that has data."""
+        """Refuse, on a machine that has data, a certificate that its peers would not accept."""
         path = installed.SETTINGS / CA
         if path.exists() and any(map(self._has_data, self._nodes)):
             old, new = (
@@ -152,32 +189,40 @@ class Installation:
                     f"{self._folder} is of another cluster, because it has none of the "
                     f"authorities in {path}"
                 )
-
-    def _recorded(self) -> dict[str, str]:
-        with contextlib.suppress(FileNotFoundError, ValueError, TypeError):
-            return dict(json.loads((installed.SETTINGS / RECORD).read_bytes()))
-        return {}
+        if (file := installed.cluster_file()) and any(map(self._has_data, self._nodes)):
+            trusted = _present_tls(file).ca
+            cert = self._files[installed.SETTINGS / CERT]
+            if trusted and not certificates.is_signed_by(cert, Path(trusted).read_bytes()):
+                raise RefusedError(
+                    f"the cluster does not trust the authority of {self._folder / CERT} yet: first "
+                    "install each machine's folder with --keep-certificate, and give the new "
+                    "ca.pem to all clients"
+                )
 
     def _edited(self) -> list[Path]:
+        """Return the files that are to be kept, because they were edited on this machine."""
+        return [] if self._overwrites else self._differing()
+
+    def _differing(self) -> list[Path]:
         """Return the files that are neither as they were installed, nor as the folder has them."""
-        recorded = self._recorded()
+        record = recorded(installed.SETTINGS)
         return [
             path
             for path, content in self._files.items()
             if path.exists()
-            and _digest(path.read_bytes()) not in (recorded.get(str(path)), _digest(content))
+            and _digest(path.read_bytes()) not in (record.get(str(path)), _digest(content))
         ]
 
     # --- changes --------------------------------------------------------------------------------
 
-    def put_files(self, *, restores: bool) -> None:
+    def put_files(self, *, restores: bool, is_new: bool) -> None:
         """Create the user and the directories, and install the files if the nodes accept them."""
         data = Path(self._config.data_dir)
         try:
             pwd.getpwnam(USER)
         except KeyError:
             options = "--system", "--user-group", "--shell", "/usr/sbin/nologin"
-            _run(["useradd", *options, "--home", str(data), USER])
+            units.run(["useradd", *options, "--home", str(data), USER])
         self._user = user = pwd.getpwnam(USER)
         for folder in (data, *([Path(self._config.backup.dir)] if self._config.backup else ())):
             folder.mkdir(parents=True, exist_ok=True)
@@ -187,20 +232,28 @@ class Installation:
         if not installed.SETTINGS.exists():
             installed.SETTINGS.mkdir()
             installed.SETTINGS.chmod(0o755)
-        kept = self._edited()
+        self._kept = kept = self._edited()
         files = {path: content for path, content in self._files.items() if path not in kept}
         if not restores:
             self._rehearse(files)
+            for node in filter(self._is_initial, self._nodes):
+                if is_new or self._is_first_time(node):
+                    with self._being_user():
+                        permit.grant(self._config.directory(node.name))
+        for path in self._differing() if self._overwrites else ():
+            durable.replace(path.with_name(f"{path.name}.old"), path.read_bytes())
         for path, content in files.items():
             self._put(path, content)
-        record = self._recorded() | {str(path): _digest(it) for path, it in files.items()}
+        record = recorded(installed.SETTINGS)
+        record |= {str(path): _digest(it) for path, it in files.items()}
         durable.replace(installed.SETTINGS / RECORD, json.dumps(record, indent=1).encode())
-        for path in kept:
-            click.echo(
-                f"warning: {path} was edited on this machine, and is kept. To get the one in "
-                f"{self._folder}, delete it, and repeat this command",
-                err=True,
-            )
+
+    def _is_first_time(self, node: NodeConfig) -> bool:
+        """Return whether nothing on this machine shows that a node has been installed before."""
+        if self._has_data(node) or (installed.SETTINGS / NODES_FILE).exists():
+            return False
+        backup, cluster = self._config.backup, self._config.name
+        return not (backup and BackupFolder(Path(backup.dir), node.name, cluster, "").earlier())
 
     def _put(self, path: Path, content: bytes) -> None:
         """Replace a file atomically, with its final owner and mode."""
@@ -265,20 +318,40 @@ class Installation:
                 with self._being_user():
                     node_file.copy(config.directory(node.name), self._with(config, node), node.name)
 
-    def enable(self, *, starts: bool) -> None:
-        """Enable the nodes' units. With `starts`, also start them, or reload those that run."""
-        names = [it.name for it in self._nodes if self._can_start(it)]
-        units = [UNIT.replace("@", f"@{name}") for name in names]
-        _run(["systemctl", "daemon-reload"])
-        _run(["systemctl", "enable", *units])
-        if starts:
-            _run(["systemctl", "reload-or-restart", *units])
-            click.echo(f"Installed {', '.join(names)}. Check with `ringleader status --wait 60`.")
-        else:
-            click.echo(f"To start this machine's nodes, run `systemctl start {' '.join(units)}`.")
+    def enable(self, *, starts: bool, restarts: bool) -> bool:
+        """Enable the nodes' units. With `starts`, also start them, or reload those that run.
+
+        Return False if a node has failed.
+        """
+        names, has_failed = [it.name for it in self._nodes if self._can_start(it)], False
+        units.enable(names)
+        for name in names if starts else ():
+            with working(f"starting {name}"):
+                outcome = units.start(name, self._config.directory(name), restarts=restarts)
+            click.echo(outcome.text, err=outcome.has_failed)
+            has_failed |= outcome.has_failed
+        if not starts:
+            words = " ".join(map(units.unit_of, names))
+            click.echo(f"To start this machine's nodes, run `systemctl start {words}`.")
         for node in self._nodes:
             if node.name not in names:
                 click.echo(f"{node.name} has yet to join: see `ringleader cluster add`.")
+        return not has_failed
+
+    def conclude(self, *, has_failed: bool, has_started: bool) -> None:
+        """Say that all is installed, or else raise the error that says what is not."""
+        errors = ["a node has failed: remove the cause, and repeat this command"] * has_failed
+        if self._kept:
+            errors.append(
+                f"the installation is incomplete, because it has kept what was edited on this "
+                f"machine: {listed(map(str, self._kept))}. Make those edits in the operator's "
+                "folder too, or repeat this command with --overwrite"
+            )
+        if errors:
+            raise click.ClickException("\n".join(errors))
+        names = ", ".join(it.name for it in self._nodes if self._can_start(it))
+        advice = " Check with `ringleader status --wait 60`." * has_started
+        click.echo(f"Installed {names}.{advice}")
 
     def _as_user(self, *arguments: str, **variables: str) -> str:
         """Run a command of ringleader as the unit would, and return its output."""
@@ -286,7 +359,7 @@ class Installation:
         groups = os.getgrouplist(USER, user.pw_gid)
         try:
             with working(f"running ringleader {arguments[0]}"):
-                return _run(
+                return units.run(
                     [*self._program, *arguments], env=environment, cwd="/",
                     user=user.pw_uid, group=user.pw_gid, extra_groups=groups,
                 )  # fmt: skip
@@ -321,6 +394,26 @@ def _folder_of(given: Path) -> Path:
     )
 
 
+def _present_tls(file: Path) -> Tls:
+    """Return the TLS files of the machine's cluster file, or none if that cannot be read."""
+    try:
+        return load_config(file, secrets=False).tls
+    except ClusterFileError:  # the installation may be what mends it
+        return Tls()
+
+
+def _present_certificate() -> dict[Path, bytes]:
+    """Return the certificate and the key that the machine uses, by their future paths."""
+    file = installed.SETTINGS / CLUSTER_FILE
+    if not (tls := _present_tls(file)).cert:
+        raise RefusedError(
+            f"--keep-certificate needs the node's cluster file at {file}, with [tls]"
+        )
+    cert, key = (Path(it).read_bytes() for it in (tls.cert, tls.key))
+    cert = certificates.only_certificates(cert) if b"PRIVATE KEY" in cert else cert
+    return {file.with_name(CERT): cert, file.with_name(KEY): key}
+
+
 def _program() -> list[str]:
     """Return the command that runs this installation of ringleader."""
     script = Path(sysconfig.get_path("scripts"), "ringleader")
@@ -329,15 +422,3 @@ def _program() -> list[str]:
 
 def _digest(content: bytes) -> str:
     return hashlib.sha256(content).hexdigest()
-
-
-def _run(command: Sequence[str], **options: Any) -> str:
-    """Run a program, and return its output. Raise RefusedError with its errors if it fails."""
-    done = subprocess.run(
-        command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace",
-        **options,
-    )  # fmt: skip
-    if done.returncode:
-        _, is_ours, words = done.stderr.strip().rpartition("Error: ")
-        raise RefusedError(words if is_ours else f"`{shlex.join(command)}` has failed: {words}")
-    return str(done.stdout)

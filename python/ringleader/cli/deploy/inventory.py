@@ -152,6 +152,7 @@ class Inventory:
         nodes = list(self.nodes)
         # The first placement knows zones but not hosts, so a machine then is a zone of its own.
         shares_hosts = any(it.nodes > 1 for it in wanted) or len(self.machines) < len(nodes)
+        has_locks = not nodes or _has_locks(nodes)
         for each in wanted:
             if other := next((it for it in nodes if it["host"] == each.host), None):
                 raise SettingError(
@@ -167,14 +168,21 @@ class Inventory:
                 port = CLIENT_PORT + 2 * at
                 node: Table = {"name": name, "dc": each.dc, "zone": zone, "host": each.host}
                 node |= {"bind": each.bind, "port": port, "second_port": port + 1}
-                node |= {"locks_port": LOCKS_PORT + at}
+                node |= {"locks_port": (LOCKS_PORT + at) * has_locks}
                 nodes.append({key: value for key, value in node.items() if value})
         return replace(self, nodes=tuple(nodes))
 
 
+def _has_locks(nodes: Iterable[object]) -> bool:
+    """Return whether the nodes have a lock service, which a cluster made by hand may lack."""
+    return any("locks_port" in it for it in nodes if isinstance(it, dict))
+
+
 def _parsed(given: Table, path: str) -> tuple[NodeConfig, ...]:
     """Check the nodes by the rules of a cluster file."""
-    whole = {"name": "any", "shards": 1, "replicas": 1, "locks": {}} | given
+    whole = {"name": "any", "shards": 1, "replicas": 1} | given
+    if isinstance(nodes := given.get("nodes"), list) and _has_locks(nodes):
+        whole["locks"] = {}
     return parse_config(whole, path=path, secrets=False).nodes
 
 

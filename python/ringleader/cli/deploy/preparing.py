@@ -16,7 +16,7 @@ import click
 from ringleader.cli.as_json import print_json
 from ringleader.cli.cluster.installed import CLUSTER_FILE
 from ringleader.cli.cluster.screens import counted
-from ringleader.cli.deploy import certificates, folders, forecast
+from ringleader.cli.deploy import certificates, folders, forecast, rebuilding
 from ringleader.cli.deploy.folders import Sources
 from ringleader.cli.deploy.inventory import Inventory, Table, Wanted, checked_host, parse_machine
 from ringleader.cli.rings.amounts import parse_bytes, parse_rate
@@ -95,6 +95,37 @@ def create(
         click.echo(f"  ssh root@{machine.host} ringleader install {machine.name}")
 
 
+def rebuild(
+    folder: Path, file: Path, tls_names: Sequence[str], days: int, *, dry_run: bool
+) -> None:
+    """Make the operator's folder of the cluster that runs on this machine, and say what next."""
+    if folder.exists() and any(folder.iterdir()):
+        raise RefusedError(f"{folder} is not empty: choose another name, or move it away")
+    sources, warnings = rebuilding.read(folder, file)
+    sources.inventory = _with_names(sources.inventory, tls_names)
+    files, config = sources.derive(days), sources.config()
+    if not dry_run:
+        folders.create(folder, files)
+    _warn(warnings)
+    machines = ", ".join(f"{it.name} at {it.host}" for it in sources.inventory.machines)
+    click.echo(f"{folder} describes {config.name}, with the machines {machines}.")
+    click.echo("Move it to your own computer, and keep it secret.")
+    command = "ringleader install MACHINE"
+    by_hand = " --overwrite" * (not folders.recorded(file.parent))
+    if config.tls.ca:
+        click.echo(
+            "It has a new certificate authority. To change to it while the cluster serves:\n"
+            "  1. Copy each machine's folder to it, and run "
+            f"`{command} --keep-certificate{by_hand}`.\n"
+            f"  2. Give {folder}/clients/ca.pem to all clients.\n"
+            f"  3. Only then run `{command}` on each machine."
+        )
+    else:
+        click.echo(f"Copy each machine's folder to it, and run `{command}{by_hand}`.")
+    if dry_run:
+        click.echo(_DRY_RUN)
+
+
 def change(
     folder: Path,
     *,
@@ -124,6 +155,13 @@ def change(
         settings |= {"nodes": list(inventory.nodes)} | ({"shards": shards} if shards else {})
     config = sources.config()
     warnings = config.warnings() if for_restore else []
+    known = [*dict.fromkeys(node.dc for machine in before.machines for node in machine.nodes)]
+    warnings += [
+        f"{dc} is a new datacenter{nearest(dc, known)}, beside {listed(known)}. If that is a "
+        f"mistake, run `ringleader init {folder} --remove {machine.name}`"
+        for machine in inventory.machines
+        if (dc := machine.nodes[0].dc) not in known
+    ]
     if config.backup:
         backup = settings["backup"]
         backup["nodes"] = [successors.get(name, name) for name in backup["nodes"]]

@@ -1,4 +1,4 @@
-"""The folder with one node's scheduled backups, whose names tell when they began."""
+"""The folder with one node's scheduled backups, whose names tell their time and their cluster."""
 
 from __future__ import annotations
 
@@ -24,14 +24,17 @@ class KeptBackup(NamedTuple):
 
 
 class BackupFolder:
-    """Names, lists and deletes the files `root/NODE/CLUSTER-TIME.backup`, and deletes no others.
+    """Names, lists and deletes the files `root/NODE/CLUSTER-TIME-ID.backup`, and deletes no others.
+
+    ID is the cluster's founding id. So a cluster that was founded anew, and may be empty, never
+    deletes the backups of its predecessor. Releases up to 0.5.0 wrote names without an id.
 
     A file gets such a name only after it has been verified. The methods block, and raise `OSError`.
     """
 
-    def __init__(self, root: Path, node: str, cluster: str) -> None:
-        self._path, self._cluster = root / node, cluster
-        name = rf"{re.escape(cluster)}-([0-9]{{8}}T[0-9]{{6}}Z)\.backup"
+    def __init__(self, root: Path, node: str, cluster: str, founding_id: str) -> None:
+        self._path, self._cluster, self.founding_id = root / node, cluster, founding_id
+        name = rf"{re.escape(cluster)}-([0-9]{{8}}T[0-9]{{6}}Z)(?:-([0-9a-f]{{8}}))?\.backup"
         self._finished = re.compile(name)
         self._unfinished = re.compile(rf"\.{name}\.[0-9a-f]+\.partial")
 
@@ -46,7 +49,8 @@ class BackupFolder:
         for path in self._path.iterdir():
             if self._unfinished.fullmatch(path.name):
                 path.unlink(missing_ok=True)
-        return self._path / f"{self._cluster}-{datetime.fromtimestamp(now_s, UTC):{_TIME}}.backup"
+        began = datetime.fromtimestamp(now_s, UTC)
+        return self._path / f"{self._cluster}-{began:{_TIME}}-{self.founding_id}.backup"
 
     def backups(self, now_s: float) -> list[KeptBackup]:
         """Return the backups, newest first.
@@ -60,6 +64,12 @@ class BackupFolder:
             if began_s is not None and began_s <= now_s and path.is_file():
                 found.append(KeptBackup(began_s, path, path.stat().st_size))
         return sorted(found, reverse=True)
+
+    def earlier(self) -> list[Path]:
+        """Return the backups that have another founding id or none, oldest first."""
+        paths = sorted(self._path.iterdir()) if self._path.is_dir() else []
+        matches = ((path, self._finished.fullmatch(path.name)) for path in paths)
+        return [path for path, match in matches if match and match[2] != self.founding_id]
 
     def prune(self, keep: int, now_s: float) -> None:
         """Delete all backups but the newest `keep`."""
@@ -78,8 +88,8 @@ class BackupFolder:
         return began_s if began_s is not None and began_s <= now_s else None
 
     def _began_s(self, name: str) -> float | None:
-        """Return the time in a file's name, or None if that is not the name of a backup."""
-        if match := self._finished.fullmatch(name):
+        """Return the time in a file's name, or None if that is no backup of this cluster."""
+        if (match := self._finished.fullmatch(name)) and match[2] == self.founding_id:
             try:
                 return datetime.strptime(match[1], _TIME).replace(tzinfo=UTC).timestamp()
             except ValueError:

@@ -2,7 +2,8 @@
 
 Time is cut into periods of `backup.interval_s`, and a node takes a backup whenever it has none from
 the current period. So a restart neither skips a backup nor repeats one, and the files are the only
-record. Old backups are deleted only after a new one has been verified.
+record. Old backups are deleted only after a new one has been verified, and only if they are of the
+same cluster.
 
 A backup is made by `ringleader backup` in a process of its own. Verifying loads every shard, which
 would stall the node's event loop.
@@ -16,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import subprocess
 import sys
 import threading
@@ -45,6 +47,8 @@ if TYPE_CHECKING:
     from ringleader.runtime.runtime import Runtime
 
 _POLL_S: Final = 1.0
+#: The seconds between two looks at whether the backups of earlier clusters are still there.
+_EARLIER_POLL_S: Final = 30.0
 _AGE: Final = "The age of the node's newest verified backup for which any backup.command succeeded."
 
 
@@ -68,6 +72,9 @@ class ScheduledBackups(Service):
         self._newest: KeptBackup | None = None
         #: When the newest backup began for which `backup.command` has succeeded.
         self._copied_s: float | None = None
+        #: The backups in the folder that are not known to be of this cluster.
+        self._earlier: list[Path] = []
+        self._listed_s = -math.inf
         self._stopped = threading.Event()
         #: Why the last attempt has failed, or None.
         self._failed: str | None = None
@@ -77,8 +84,7 @@ class ScheduledBackups(Service):
         """Begin to follow the schedule, if it names this node."""
         config, name = self.runtime.config, self.runtime.name
         if config.backup and name in config.backup.nodes:
-            folder = BackupFolder(Path(config.backup.dir), name, config.name)
-            self._task = asyncio.create_task(self._follow(config.backup, folder), name="backups")
+            self._task = asyncio.create_task(self._follow(config.backup), name="backups")
 
     async def drain(self) -> None:
         """Abandon a backup in progress."""
@@ -87,13 +93,21 @@ class ScheduledBackups(Service):
             self._task.cancel()
             await asyncio.wait([self._task])
 
-    async def _follow(self, schedule: BackupSchedule, folder: BackupFolder) -> None:
+    async def _follow(self, schedule: BackupSchedule) -> None:
         runtime, host = self.runtime, self.runtime.host
         timeout_s = max(schedule.interval_s, BACKUP_TIMEOUT_S_MIN)
-        with contextlib.suppress(OSError):  # the first attempt meets that error too
-            await self._watched(self._find_newest(folder), timeout_s)
+        folder = None
         while True:
+            id = self._founding_id()
+            is_stale = host.monotonic_s() > self._listed_s + _EARLIER_POLL_S
+            if is_other := bool(id) and not (folder and folder.founding_id == id):
+                folder = BackupFolder(Path(schedule.dir), runtime.name, runtime.config.name, id)
+            if folder and (is_other or (self._earlier and is_stale)):
+                with contextlib.suppress(OSError):  # the next attempt meets that error too
+                    await self._watched(self._find_newest(folder), timeout_s)
             await asyncio.sleep(_POLL_S)
+            if folder is None:
+                continue
             newest_s = self._newest.began_s if self._newest else None
             takes = is_due(schedule, runtime.name, newest_s, host.wall_s()) and self._is_ready()
             if not (takes or self._uncopied(schedule)):
@@ -134,10 +148,33 @@ class ScheduledBackups(Service):
         finally:
             timer.cancel()
 
+    def _founding_id(self) -> str:
+        """Return the founding id of the node's cluster, or "" while the node does not know it.
+
+        A cluster of release 0.1.0 has none until its upgrade is finished. The id of the node's disk
+        stands in, because no other cluster has that disk.
+        """
+        node = cast("Runtime", self.runtime)
+        if node.config.epoch:
+            return node.agent_host.agent.map.head.founding_id
+        return node.admission.disks.id.hex()[:8] if self._is_ready() else ""
+
     async def _find_newest(self, folder: BackupFolder) -> None:
         host = self.runtime.host
+        self._listed_s = host.monotonic_s()
+        known, self._earlier = self._earlier, await host.in_thread(folder.earlier)
+        if self._earlier and not known:
+            self.runtime.logger.warning("found earlier backups", why=self._earlier_warning())
         self._newest = next(iter(await host.in_thread(folder.backups, host.wall_s())), None)
         self._copied_s = await host.in_thread(folder.copied_s, host.wall_s())
+
+    def _earlier_warning(self) -> str:
+        count, newest = len(self._earlier), self._earlier[-1]
+        return (
+            f"{newest.parent} has {count} backup{'s' * (count != 1)} of an earlier cluster or "
+            f"release, up to {newest.name}. The node deletes none of them. If data is missing, "
+            "restore one. Otherwise move or delete them"
+        )
 
     def _uncopied(self, schedule: BackupSchedule) -> KeptBackup | None:
         """Return the newest backup if `backup.command` has yet to succeed for it."""
@@ -213,11 +250,13 @@ class ScheduledBackups(Service):
             raise StorageError(" ".join(errors.rpartition("Error: ")[2].split()))
 
     def status(self) -> LocalNodeStatus:
-        """Return the age of the newest backup, and a warning if the last attempt has failed."""
+        """Return the age of the newest backup, and warnings of a failure or of earlier ones."""
         if (schedule := self.runtime.config.backup) is None:
             return LocalNodeStatus()
         newest, failed = self._newest, self._failed
         began_s = self._copied_s if schedule.command else newest.began_s if newest else None
+        warnings = [f"its scheduled backup has failed: {failed}"] if failed else []
+        warnings += [self._earlier_warning()] if self._earlier else []
         return LocalNodeStatus(
             backups=BackupsStatus(
                 interval_s=schedule.interval_s,
@@ -225,7 +264,7 @@ class ScheduledBackups(Service):
                 bytes=newest.bytes if newest else None,
                 failed=failed,
             ),
-            service_warnings=[f"its scheduled backup has failed: {failed}"] if failed else [],
+            service_warnings=warnings,
         )
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:

@@ -74,6 +74,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
         policies: those of the cluster, the saved databases and the lock service.
         original: the id of the backup of which this file is a copy for one datacenter.
         omitted: the groups of the original whose snapshots this copy lacks.
+        founding_id: that of the cluster (`MapHeader.founding_id`), or "" if it is not known.
     """
 
     cluster: str
@@ -85,6 +86,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     policies: Policies = Policies()
     original: str = ""
     omitted: tuple[_Natural, ...] = ()
+    founding_id: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,64}\Z")] = ""
 
     @property
     def version(self) -> int:
@@ -224,11 +226,13 @@ class BackupWriter:
 
     Attributes:
         policies: the cluster's policies. The manifest gets those of the groups that are written.
+        founding_id: as in `Manifest`.
     """
 
     def __init__(self, path: Path, file: IO[bytes], reader: type[BackupFile]) -> None:
         self.doubtful: list[int] = []
         self.policies = Policies()
+        self.founding_id = ""
         self._path, self._file, self._reader = path, file, reader
         self._began = int(time.time())
         self._parts: list[GroupSnapshot] = []
@@ -304,10 +308,8 @@ class BackupWriter:
             databases={n: it for n, it in known.databases.items() if DATABASE_GROUPS + n in groups},
             locks=known.locks if CELL_GROUP in groups else None,
         )
-        self._finish(
-            Manifest(cluster, shards, self._began, self.doubtful, self._parts, slots, policies),
-            report,
-        )
+        made = Manifest(cluster, shards, self._began, self.doubtful, self._parts, slots, policies)
+        self._finish(replace(made, founding_id=self.founding_id), report)
 
     def copy(self, source: BackupFile, omitted: Collection[int], report: ReportProgress) -> None:
         """Write and finish a copy of a backup, without the snapshots of some groups.

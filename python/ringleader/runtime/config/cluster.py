@@ -270,6 +270,8 @@ class ClusterConfig:
             Its groups then begin only once all their replicas have met.
         is_from_environment: whether the settings come from environment variables. Nodes with a
             certificate of the cluster may then join without an operator's invitation.
+        is_installed: whether `ringleader install` has put the file in place. The node then founds
+            a cluster only once (`runtime.datadir.permit`).
     """
 
     name: str = setting(MISSING, _NAME, "The name of the cluster.", variable="CLUSTER",
@@ -340,6 +342,7 @@ class ClusterConfig:
     is_local: bool = False
     is_embedded: bool = False
     is_from_environment: bool = False
+    is_installed: bool = field(default=False, compare=False)
 
     @property
     def service(self) -> str:

@@ -20,6 +20,7 @@ disks with which the cluster was bootstrapped. A new node may vote in one of the
 
   - All initial members have met each other with empty directories, and each lists the same disks
     in its HELLO. So all of them were new at one moment, and no earlier cluster has a member left.
+    A node that lacks a needed permit lists none (`runtime.datadir.permit`).
   - A member lists this node's disk among those with which the cluster was bootstrapped.
   - In each of its groups, more than half of the other replicas are members and confirm it. Any two
     such sets overlap, so they cannot confirm two disks of one name.
@@ -87,6 +88,7 @@ class Disks:
         cell: the names of the nodes that hold the lock service.
         has_all_records: whether the node's records of other disks go back to its first start.
         is_new: whether the operator asserts (`--new`) that this name never held data.
+        may_found: whether this node may found an empty cluster with other new nodes.
         nodes: the names of all initial members.
         on_report: is called after each HELLO of a peer, which may change this node's state.
 
@@ -105,6 +107,7 @@ class Disks:
         cell: Sequence[str] = (),
         has_all_records: bool,
         is_new: bool = False,
+        may_found: bool = True,
         nodes: Sequence[str] = (),
         on_report: Callable[[], None] = lambda: None,
     ) -> None:
@@ -125,6 +128,7 @@ class Disks:
         self.id = bytes.fromhex(fields[identity.DISK])
         #: Identifies the restore that the cluster began with; b"" if it began empty.
         self.restored = bytes.fromhex(fields.get(identity.RESTORED, ""))
+        self.may_found = may_found or is_new or bool(self.restored)
         self._state: str = fields.get(identity.STATE, MEMBER)
         recorded = {} if self._state == NEW else fields.get(identity.PEERS, {})
         #: The disk recorded for each peer's name.
@@ -285,7 +289,7 @@ class Disks:
 
         Releases 0.2.0 and 0.3.0 list no disks while they are new, and wait for that instead.
         """
-        about = self._met.get(peer) if self.state == NEW else None
+        about = self._met.get(peer) if self.state == NEW and self.may_found else None
         if about is None or about.state != NEW or about.knows not in _CONFIRMED_BY_NEW_NODES:
             return b""
         return about.disk if self._met.keys() >= {*self._other_nodes} else b""
@@ -297,7 +301,7 @@ class Disks:
         A new node lists those with which it would, once it has met all initial members. The result
         is () if the node joined later, or rebuilt its data from peers.
         """
-        if self.state == NEW and len(new := self._new_disks) == len(self.nodes):
+        if self.state == NEW and self.may_found and len(new := self._new_disks) == len(self.nodes):
             return new
         return () if self.refetch.incarnation else self._initial_disks
 

@@ -68,8 +68,13 @@ REFETCH_LABELS = "refetched"
 CERTIFICATES = "certificates"
 #: The file with the description on which the initial nodes have agreed (`membership.discovery`).
 BOOTSTRAP = "bootstrap.json"
+#: The file with which an installed node may found a cluster (`runtime.datadir.permit`).
+PERMIT = "may-found"
 #: The names that do not count in an empty directory, such as the file system's own folder.
-_IGNORED_NAMES = {f"{FILE_NAME}.new", "lost+found", CERTIFICATES, BOOTSTRAP, f"{BOOTSTRAP}.new"}
+_IGNORED_NAMES = {
+    *(f"{FILE_NAME}.new", "lost+found", CERTIFICATES),
+    *(BOOTSTRAP, f"{BOOTSTRAP}.new", PERMIT, f"{PERMIT}.new"),
+}
 
 
 def qualified_name(service: str, name: str) -> str:

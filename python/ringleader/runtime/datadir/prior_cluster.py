@@ -46,6 +46,11 @@ def write_marker(directory: Path, cluster_id: bytes) -> None:
         durable.replace(_mark(directory), _content(cluster_id))
 
 
+def remove_marker(directory: Path) -> None:
+    """Delete what `write_marker` has written, if anything. May raise OSError."""
+    _mark(directory).unlink(missing_ok=True)
+
+
 def _is_marked(directory: Path, cluster_id: bytes) -> bool:
     try:
         with _mark(directory).open("rb") as file:

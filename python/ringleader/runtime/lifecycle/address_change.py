@@ -84,7 +84,7 @@ async def wait(
             if (map or known.used) and not relocation.unchanged(now, known, map):
                 logger.warning("all nodes have new addresses", advice=_IF_A_COPY)
             return True
-        if not await name_wait.wait(config.node(name), logger, stop, host=host):
+        if not await name_wait.wait(config.node(name), logger, stop, None, host, config.nodes):
             break
         node = _AddressWaiter(written, name, directory, make_services(), host)
         node.why = explain(written, config, name, directory, map, awaited)

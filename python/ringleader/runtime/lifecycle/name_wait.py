@@ -1,6 +1,7 @@
 """Makes a node wait until the DNS name on which it listens resolves to its machine.
 
-Under an orchestrator, a name gets its new address some time after the node has started.
+Under an orchestrator, a name gets its new address some time after the node has started. A
+loopback address does not count if the node's peers are on other machines.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final
 
 from ringleader.runtime.config.cluster import NodeConfig
@@ -34,11 +35,13 @@ async def wait(
     stop: asyncio.Event,
     until: Callable[[], Coroutine[Any, Any, None]] | None = None,
     host: Host = SYSTEM,
+    nodes: Sequence[NodeConfig] = (),
 ) -> bool:
     """Wait until the node can listen at its host. Return False if `stop` or `until` ends first.
 
     Meanwhile the HTTP port answers the probes. It does so on all addresses, because the node does
-    not know its own yet. `until` is started only if the node has to wait.
+    not know its own yet. `until` is started only if the node has to wait. `nodes` are those
+    that must reach it.
     """
     if not own.peer_port or not is_name(own.listen):
         return True
@@ -49,6 +52,7 @@ async def wait(
         while True:
             try:
                 await host.listen_addresses(own.listen)
+                await sockets.check_reachable(own, nodes)
                 return
             except OSError as error:
                 why = error.strerror or str(error)

@@ -179,7 +179,7 @@ async def wait(
         return True  # `Runtime` refuses, and says why
     waiter = RefetchWaiter(config, name, directory, services, host)
     waiter.is_automatic = is_automatic
-    if not await name_wait.wait(waiter.own, logger, stop, host=host):
+    if not await name_wait.wait(waiter.own, logger, stop, None, host, waiter.config.nodes):
         return False
     async with contextlib.AsyncExitStack() as stack:
         if waiter.has_log:

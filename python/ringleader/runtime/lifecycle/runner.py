@@ -229,7 +229,8 @@ class Runner:
         runtime.observer.certificate_end_s = certificate_end_s
         try:
             has_moved_away = partial(address_change.until_told_new_address, runtime)
-            if has_started := await name_wait.wait(runtime.own, logger, stop, has_moved_away, host):
+            own, nodes = runtime.own, runtime.config.nodes
+            if has_started := await name_wait.wait(own, logger, stop, has_moved_away, host, nodes):
                 with progress(host, logger, "opening the ports"):
                     has_started = await _start(runtime)
         except BaseException:

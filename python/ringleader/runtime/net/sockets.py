@@ -6,16 +6,21 @@ client never appears with an IPv4-mapped IPv6 address.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import socket
 from collections.abc import Sequence
 from typing import Final
 
+from ringleader.runtime.config.cluster import NodeConfig
+from ringleader.runtime.config.names import is_loopback, is_name
 from ringleader.runtime.net.resolver import Endpoint, look_up, resolve
 
 ALL: Final = "::"
 _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT)
+#: How long `check_reachable` waits for the addresses of other nodes.
+_PEER_LOOKUP_S: Final = 5.0
 #: For each host, the addresses of this machine to which it last resolved.
 _last_found: dict[str, list[str]] = {}
 
@@ -64,6 +69,37 @@ async def listen_addresses(host: str) -> list[str]:
         if host not in _last_found:
             raise
     return _last_found[host]
+
+
+async def check_reachable(own: NodeConfig, nodes: Sequence[NodeConfig]) -> None:
+    """Raise OSError if a node would listen only on loopback, although a peer is on another machine.
+
+    Debian and cloud-init map a machine's own name to 127.0.1.1, which others resolve differently.
+    A loopback address that the settings name is intended, and so is any `bind`.
+    """
+    if own.bind or not is_name(own.host) or is_loopback(own.host):
+        return
+    try:
+        found = await listen_addresses(own.host)
+    except OSError:
+        return  # opening a port reports that
+
+    async def is_elsewhere(host: str) -> bool:
+        try:
+            async with asyncio.timeout(_PEER_LOOKUP_S):
+                return not any(map(_is_local, await resolve(host, 0)))
+        except OSError:
+            return False
+
+    hosts = [*{it.host: None for it in nodes}] if all(map(is_loopback, found)) else []
+    for host, is_far in zip(hosts, await asyncio.gather(*map(is_elsewhere, hosts)), strict=True):
+        if is_far:
+            raise OSError(
+                errno.EADDRNOTAVAIL,
+                f"{own.host} resolves to the loopback address {found[0]} on its own machine, where "
+                f"{host} cannot reach {own.name}. Remove the name from that line of /etc/hosts, "
+                'or give the node the setting bind = "0.0.0.0"',
+            )
 
 
 def listening_sockets(addresses: Sequence[str], port: int, backlog: int) -> list[socket.socket]:

@@ -12,6 +12,7 @@ never whether it is safe.
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
 from enum import IntEnum
@@ -100,6 +101,14 @@ class MapHeader(Struct, frozen=True, omit_defaults=True):
     def key(self) -> bytes:
         """Return the current admin key: the first one, or the result of the last rotation."""
         return self.rotated_key if self.rotations else self.admin_key
+
+    @property
+    def founding_id(self) -> str:
+        """Return the 8 hex digits that tell this cluster from others of the same cluster file.
+
+        They are no secret. A restore founds a new cluster, which has another id.
+        """
+        return hashlib.sha256(b"founding id " + self.admin_key).hexdigest()[:8]
 
     def __repr__(self) -> str:
         return f"Head({self.name!r})"  # the other fields include secrets
