@@ -17,6 +17,8 @@ RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev \
     $([ "$(command -v python3)" != /usr/bin/python3 ] || echo python3-dev)
 RUN python3 -m venv /opt/pip && python3 -m venv --without-pip /opt/ringleader
 COPY . /src
+# The tests choose `unoptimized`, which compiles in half the time.
+ARG RINGLEADER_BUILD=release
 # With the cache, a later build compiles the extensions only if their sources have changed.
 RUN --mount=type=cache,target=/var/cache/ringleader \
     RINGLEADER_CACHE=/var/cache/ringleader \

@@ -1,24 +1,27 @@
 """The machines of the operator's guides, each in the network namespace of its datacenter.
 
-A machine has its own processes and its own root, which machines.sh makes. The guides' address
+A machine is a Debian with systemd and sshd, and without a compiler (`debian`). The guides' address
 10.0.D.N becomes 10.D.1.N, which `Wan` routes to datacenter D.
 
-With RINGLEADER_WHEEL=FILE, `pip` installs that wheel. Otherwise the machines run this clone.
+With RINGLEADER_WHEELS=FOLDER, the real pip installs the wheels that the guide's command has built
+there for Debian 12. Otherwise the machines run this clone.
 """
 
 from __future__ import annotations
 
+import compileall
 import os
 import re
-import shlex
 import subprocess
 import sys
 import sysconfig
+import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from cluster.machines import CODE, FOLDERS, MACHINES_SH, NO_OVERLAY, install
+from cluster import debian
+from cluster.machines import CODE, install
 from cluster.processes import inside
 from cluster.test_manual_commands import shape, tokens
 from cluster.wan import Wan
@@ -27,53 +30,24 @@ from cluster.wan import Wan
 OUTSIDE = "outside"
 DCS = "eu", "us", "ap", OUTSIDE
 UNIT = "/etc/systemd/system/ringleader@.service"
-PATH = "/run/stand-ins:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+FOUNDING_ID = r"\([0-9a-f]{8}\)"
+WHEELS = os.environ.get("RINGLEADER_WHEELS")
 
-#: Downloads need a network, and systemd and sshd a whole machine. Everything else is real.
-STAND_INS = {
-    "apt-get": "",
-    "scp": '[ "$1" = -r ]; to=${3#root@}; cp -r "$2" "/run/homes/${to%:}/"',
-    "python3": f"""
+#: The machines have no connection to the packages of Debian and Python.
+STAND_INS = {"apt-get": "", "pip": '[ "$1" = wheel ]; cp -r /opt/wheels "${@: -1}"'}
+#: Without wheels, the installation refers to this clone and to the dependencies of the tests.
+CLONE_STAND_INS = {
+    "python3": """
         [ "$1 $2" = "-m venv" ]
-        {sys.executable} -m venv --without-pip "$3"
-        cp /run/stand-ins/.pip "$3/bin/pip"
+        /usr/bin/python3 -m venv --without-pip "$3"
+        cp /opt/stand-ins/.pip "$3/bin/pip"
     """,
-    # The dependencies are those of the tests. Only the first machine compiles the wheel's modules.
-    ".pip": f"""
-        [ "$*" = "install .[node]" ]
+    ".pip": r"""
+        [ "$1" = install ] && [ -d wheels ]
         cd /opt/ringleader
-        if [ -d /run/homes/venv ]; then exec cp -a /run/homes/venv/. .; fi
-        site=$(echo lib/*/site-packages)
-        if wheel=$(ls /run/homes/*.whl 2>/dev/null); then
-            {sys.executable} -m pip --python bin/python -q install --no-deps --no-index "$wheel"
-        else
-            echo {CODE} >$site/clone.pth
-            printf '#!/bin/sh\\nexec %s -m ringleader "$@"\\n' $PWD/bin/python >bin/ringleader
-            chmod +x bin/ringleader
-        fi
-        echo {sysconfig.get_path("purelib")} >$site/dependencies.pth
-        cp -a . /run/homes/venv
-    """,
-    "systemctl": f"""
-        values() {{ sed -n "s/%i/$node/; s/^$1=//p" {UNIT}; }}
-        runs() {{ [ -e /run/$node.pid ] && kill -0 $(</run/$node.pid) 2>/dev/null; }}
-        cd /
-        for unit in "${{@:2}}"; do
-            node=${{unit#ringleader@}}; node=${{node%.service}}
-            user=$(values User)
-            as_user="setpriv --reuid $user --regid $user --init-groups --no-new-privs"
-            case $1 in
-            enable) ;;
-            start)
-                setsid $as_user $(values ExecStart) >>/run/clone/$node.log 2>&1 </dev/null &
-                echo $! >/run/$node.pid ;;
-            stop) kill $(</run/$node.pid); tail -s 0.05 --pid $(</run/$node.pid) -f /dev/null ;;
-            restart) systemctl stop $unit; systemctl start $unit ;;
-            reload) MAINPID=$(</run/$node.pid) $as_user sh -ec "$(values ExecReload)" ;;
-            reload-or-restart) systemctl $(runs && echo reload || echo start) $unit ;;
-            *) exit 1 ;;
-            esac
-        done
+        printf '/opt/clone\n/opt/dependencies\n' >$(echo lib/*/site-packages)/clone.pth
+        printf '#!/bin/sh\nexec %s -m ringleader "$@"\n' $PWD/bin/python >bin/ringleader
+        chmod +x bin/ringleader
     """,
 }
 
@@ -83,56 +57,19 @@ def routed(text: str) -> str:
     return re.sub(r"\b10\.0\.(\d)\.(\d)\b", r"10.\1.1.\2", text)
 
 
-class Machine:
-    """A fresh machine. Its `home` is where commands run, and has the logs of its nodes."""
+class Machine(debian.Debian):
+    """A fresh machine at one of the guides' addresses."""
 
-    def __init__(self, folder: Path, wan: Wan, shown_host: str) -> None:
+    def __init__(self, folder: Path, wan: Wan, shown_host: str, mounts: list[str]) -> None:
         self.shown_host, self.host = shown_host, routed(shown_host)
         self.namespace = wan.namespace(DCS[int(self.host.split(".")[1]) - 1])
-        (own := folder / self.host).mkdir()
-        self.home = folder / "homes" / self.host
-        self.home.mkdir()
-        install(own / "stand-ins", STAND_INS)
-        self._root = own / "machines/own/root"
-        lines = [
-            ("source", str(MACHINES_SH)),
-            ("mount", "--bind", str(self.home), "machines/clone"),
-            ("new_machine", "own", self.host, *FOLDERS),
-            ("mkdir", f"{self._root}/run/homes"),
-            ("mount", "--bind", str(self.home.parent), f"{self._root}/run/homes"),
-        ]
-        script = "\n".join(map(shlex.join, lines)) + "\necho ready; sleep infinity & wait"
-        private = "unshare", "--mount-proc", "--pid", "--kill-child"
-        self._process = subprocess.Popen(
-            [*inside(self.namespace), *private, "bash", "-c", script],
-            cwd=own, stdout=subprocess.PIPE, pass_fds=[self.namespace],
-        )  # fmt: skip
-        with self._process.stdout as said:
-            if said.readline() != b"ready\n":
-                assert self._process.wait() == NO_OVERLAY
-                pytest.skip("The kernel does not let root mount an overlay file system.")
+        super().__init__(folder, self.host.replace(".", "-"), self.namespace, mounts)
+        self.put("/etc/ssh/sshd_config.d/own.conf", f"ListenAddress {self.host}\n")
+        address = "ip", "address", "replace", f"{self.host}/32", "dev", "lo"
+        subprocess.run([*inside(self.namespace), *address], pass_fds=[self.namespace], check=True)
 
-    def run(self, commands: str) -> str:
-        """Run commands as root, and return their output. They must succeed."""
-        spaces = {"mount": "mnt", "net": "net", "pid": "pid_for_children"}
-        enter = (f"--{key}=/proc/{self._process.pid}/ns/{name}" for key, name in spaces.items())
-        shell = "env", "-C", "/run/clone", "bash", "-euo", "pipefail", "-c", routed(commands)
-        kept = {key: os.environ[key] for key in ["RINGLEADER_PURE"] if key in os.environ}
-        print(f"{self.host}# {commands}", flush=True)
-        done = subprocess.run(
-            ["nsenter", *enter, "chroot", self._root, *shell],
-            env={"PATH": PATH, "HOME": "/root", "COLUMNS": "80", "LANG": "C.UTF-8", **kept},
-            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            encoding="utf-8", timeout=900,
-        )  # fmt: skip
-        print(done.stdout, flush=True)
-        assert done.returncode == 0, f"{commands}\n{done.stdout}"
-        return done.stdout
-
-    def destroy(self) -> None:
-        """Kill all its processes, and drop its disk."""
-        self._process.kill()
-        self._process.wait()
+    def run(self, commands: str, code: int = 0) -> str:
+        return super().run(routed(commands), code)
 
 
 class Operator(ExitStack):
@@ -154,15 +91,29 @@ class Operator(ExitStack):
             page: {it.content for it in blocks if it.info in ("sh", "toml")}
             for page, blocks in fences.items()
         }
-        (folder / "homes").mkdir()
-        if wheel := os.environ.get("RINGLEADER_WHEEL"):
-            (folder / "homes" / Path(wheel).name).write_bytes(Path(wheel).read_bytes())
+        self._mounts = [f"ro:{folder / 'stand-ins'}:/opt/stand-ins"]
+        if WHEELS:
+            install(folder / "stand-ins", STAND_INS)
+            self._mounts.append(f"ro:{Path(WHEELS).absolute()}:/opt/wheels")
+        elif sys.version_info[:2] == debian.PYTHON:
+            install(folder / "stand-ins", STAND_INS | CLONE_STAND_INS | {"pip": "mkdir wheels"})
+            compileall.compile_dir(CODE, quiet=1)  # the machines cannot write bytecode there
+            dependencies = sysconfig.get_path("purelib")
+            self._mounts += [f"ro:{CODE}:/opt/clone", f"ro:{dependencies}:/opt/dependencies"]
+        else:
+            pytest.skip("The machines have Python 3.11: use that, or set RINGLEADER_WHEELS.")
         self.wan = self.enter_context(Wan(DCS))
 
     def new_machine(self, name: str, shown_host: str) -> Machine:
-        """Add a machine, and install the software on it."""
-        machine = self.machines[name] = Machine(self.folder, self.wan, shown_host)
-        self.callback(machine.destroy)
+        """Add a machine, and install the software on it. The first must be the reader's own."""
+        folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.folder))
+        machine = self.machines[name] = Machine(folder, self.wan, shown_host, self._mounts)
+        self.callback(machine.cut_power)
+        machine.boot()
+        if name == "own":
+            self.follow("pip wheel")
+        else:
+            self.copy("wheels", "own", name)
         self.follow("python3 -m venv", name)
         return machine
 
@@ -173,8 +124,8 @@ class Operator(ExitStack):
             unused.discard(content)
         return content
 
-    def run(self, commands: str, name: str = "own") -> str:
-        return self.machines[name].run(commands)
+    def run(self, commands: str, name: str = "own", code: int = 0) -> str:
+        return self.machines[name].run(commands, code)
 
     def follow(self, words: str, name: str = "own", **changes: str) -> str:
         """Run a block, and compare its output with what the page shows after it, if anything.
@@ -187,7 +138,8 @@ class Operator(ExitStack):
             commands = re.sub(rf"--{option} \S+", f"--{option} {value}", commands)
         said = self.run(commands, name)
         for shown in (it for it in self._blocks[at + 1 : at + 2] if it.info == "text"):
-            assert [it for it in shown.content.splitlines() if shape(it) not in shape(said)] == []
+            lines, found = (re.sub(FOUNDING_ID, "(id)", it) for it in (shown.content, said))
+            assert [it for it in lines.splitlines() if shape(it) not in shape(found)] == []
         return said
 
     def follow_for(self, words: str, name: str, on: str = "", **changes: str) -> str:

@@ -51,7 +51,7 @@ PAGES_NOT_RUN = {
         for page in ("files", "move-data")
     },
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
-    "deploy/README.md": "it needs Docker: test_containers.py has these operations",
+    "deploy/README.md": "it needs Docker: test_compose.py and test_containers.py have these steps",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",
     "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",
 }

@@ -1,6 +1,6 @@
 """The guides to deploying, backing up, changing and repairing work, as does examples/week.sh.
 
-cluster/datacenters.py says how to run the guides from a wheel.
+cluster/datacenters.py says how to run the guides from wheels.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from itertools import combinations
 from pathlib import Path
 
 import pytest
-from cluster import wan
+from cluster import debian, wan
 from cluster.datacenters import OUTSIDE, UNIT, Operator, routed
 from cluster.machines import RINGLEADER, install, need
-from cluster.processes import ROOT, Connection, socket_in, wait_until
+from cluster.processes import ROOT, Connection, inside, socket_in, wait_until
 from support.needs import give_up
 
 import ringleader
@@ -41,16 +41,16 @@ LATENCY_SLACK_MS = 60
 #: A remote for rclone that encrypts, on a WebDAV server on the operator's computer.
 RCLONE = """
 mkdir vault
-setsid rclone serve webdav vault --addr 10.0.4.1:8080 >vault.log 2>&1 &
+systemd-run rclone serve webdav /root/vault --addr 10.0.4.1:8080
 rclone --config rclone.conf config create storage webdav url=http://10.0.4.1:8080
 rclone --config rclone.conf config create vault crypt remote=storage: password=sesame
 """
 
 
 @pytest.fixture
-def operator(tmp_path: Path) -> Iterator[Operator]:
-    """A reader who has followed deploy.md, in datacenters with the page's round trips."""
-    need("ip", "nsenter", "useradd", "runuser", "setpriv")
+def reader(tmp_path: Path) -> Iterator[Operator]:
+    """A reader with machines that have the software, and the round trips of deploy.md."""
+    debian.base()
     if reason := wan.missing():
         pytest.skip(reason)
     with Operator(tmp_path, "deploy", "backup", "repair", "change") as it:
@@ -62,18 +62,24 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
                 it.wan.round_trip(OUTSIDE, other, int(ms))
         for name, host in {"own": "10.0.4.1", **FIRST}.items():
             it.new_machine(name, host)
-        it.follow(INIT)
-        for name in FIRST:
-            hand_out(it, name)
-        # A busy machine gets more time than the page gives.
-        it.follow("ringleader status --wait 60", "eu-1", wait="300")
-        it.follow("cluster user shop", "us-1")
-        it.copy("shop.password", "us-1", "own")
-        (it.machines["own"].home / "example.py").write_text(
-            routed(it.block("import Redis")), "utf-8"
-        )
-        it.run("cp orders/clients/ca.pem .; /opt/ringleader/bin/python example.py")
         yield it
+
+
+@pytest.fixture
+def operator(reader: Operator) -> Operator:
+    """A reader who has followed deploy.md."""
+    reader.follow(INIT)
+    for name in FIRST:
+        hand_out(reader, name)
+    # A busy machine gets more time than the page gives.
+    reader.follow("ringleader status --wait 60", "eu-1", wait="300")
+    reader.follow("cluster user shop", "us-1")
+    reader.copy("shop.password", "us-1", "own")
+    reader.run("cp orders/clients/ca.pem .")
+    own, example = reader.machines["own"], routed(reader.block("import Redis"))
+    client = [*inside(own.namespace), sys.executable, "-c", example]  # this Python has redis-py
+    subprocess.run(client, cwd=own.home, pass_fds=[own.namespace], check=True)
+    return reader
 
 
 def hand_out(operator: Operator, name: str) -> None:
@@ -143,11 +149,12 @@ def needs_what_was_predicted(operator: Operator) -> None:
             client.call("DEL", *(f"{batch:03}:{at:03}" for at in range(500)))
 
 
-def back_up_off_the_site(operator: Operator) -> None:
-    """Schedule backups with a copy. Only their interval differs from the page's."""
+def back_up_off_the_site(operator: Operator, keep: int = 48) -> None:
+    """Schedule backups with a copy, at a shorter interval than the page's."""
     operator.run(RCLONE)
     operator.follow("cp rclone.conf")
     table = operator.block("[backup]").replace("3600", "20") + operator.block("command = [")
+    table = table.replace("48", str(keep))
     operator.run(f"cat >>orders/cluster.toml <<'END'\n{table}END")
     operator.follow("ringleader init orders\n")
     for name in FIRST:
@@ -167,12 +174,28 @@ def replace_eu(operator: Operator) -> None:
     operator.run(WAIT, "eu-2")
 
 
-def restore(operator: Operator, names: list[str]) -> None:
-    """Restore the newest remote copy, after the data and the local backups are gone."""
+def copied(operator: Operator, name: str) -> list[str]:
+    """Return the names of the backups that a node has copied off the site, oldest first."""
+    log = operator.run(f"journalctl -o cat -u ringleader@{name} | grep 'backup copied' || :", name)
+    return re.findall(r"orders-[\w-]+\.backup", log)
+
+
+def next_copy(operator: Operator, name: str) -> str:
+    """Wait until a node has copied a backup that began after this call, and return its name."""
+    after = f"orders-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(time.time() + 1))}"
+    newer = lambda: [it for it in copied(operator, name) if it > after]  # noqa: E731
+    return wait_until(newer, f"{name} has copied a backup", 300, step=2)[0]
+
+
+def restore(operator: Operator, names: list[str], backup: str) -> None:
+    """Restore a remote copy, after the data and the local backups are gone."""
     for name in names:
         operator.follow_for("us-1.old", name)
         operator.run("rm -rf /var/backups/ringleader/*", name)
-    operator.follow("lsf vault:")
+    assert backup in operator.follow("lsf vault:")
+    assert "verified" in operator.run(
+        re.sub(r"orders-\S+\.backup", backup, operator.block("copyto"))
+    )
     operator.follow("--for-restore")
     for name in names:
         operator.follow_for("scp -r orders/eu-1", name, on="own")
@@ -184,7 +207,7 @@ def restore(operator: Operator, names: list[str]) -> None:
         operator.follow_for("systemctl start ringleader@us-1", name)
 
 
-@pytest.mark.needs("rclone")
+@pytest.mark.soak
 def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
     operator: Operator,
 ) -> None:
@@ -212,7 +235,7 @@ def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
         celery.start(operator.wan.namespace(OUTSIDE))
         runs_jobs()
         operator.wan.cut("eu")
-        operator.machines.pop("eu-1").destroy()
+        operator.machines.pop("eu-1").cut_power()
         runs_jobs()
         for name in ("us-1", "ap-1"):
             takes_as_predicted(operator, name, expected["latency_after_loss"][name[:2]])
@@ -231,18 +254,11 @@ def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
 
     with connect(operator, "eu-2") as client:
         assert client.call("SET", "last", "after the replacement") == b"OK"
-    now = f"orders-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}.backup"
-    log = operator.machines["eu-2"].home / "eu-2.log"
-
-    def has_copied() -> bool:
-        copied = re.findall(r'.*"backup copied".*', log.read_text("utf-8"))
-        return any(re.findall(r"orders-\w+\.backup", line)[0] > now for line in copied)
-
-    wait_until(has_copied, "the new node has copied a backup", 300, step=0.5)
+    backup = next_copy(operator, "eu-2")
     stored = [path.read_bytes() for path in (home / "vault").iterdir()]
     assert stored
     assert not any(b"greeting" in content for content in stored)
-    restore(operator, ["eu-2", "us-1", "ap-1"])
+    restore(operator, ["eu-2", "us-1", "ap-1"], backup)
     assert b"greeting" in (home / "orders.backup").read_bytes()
     has_its_data(operator, "ap-1")
     with connect(operator, "eu-2") as client:
@@ -250,8 +266,149 @@ def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
     operator.follow("--renew")
     for words in ("orders.backup --verify", "--copy-of"):
         operator.follow(words)
-    operator.unused["backup"].remove("ringleader backup orders.backup\n")  # the next test has it
+    for words in ("ringleader backup orders.backup\n", "systemctl disable"):
+        operator.block(words)  # the next tests have these
     assert operator.unused["deploy"] == operator.unused["backup"] == set()
+
+
+def shown(operator: Operator, name: str, key: str) -> str:
+    """Return a property of a node's unit."""
+    return operator.run(f"systemctl show --value -p {key} ringleader@{name}", name).strip()
+
+
+def reboot_all(operator: Operator) -> None:
+    operator.machines["eu-1"].reboot()
+    has_its_data(operator, "eu-1")
+    for name in FIRST:
+        operator.machines[name].cut_power()
+    for name in FIRST:
+        operator.machines[name].boot()
+    has_its_data(operator, "us-1")
+
+
+def lose_a_machine(operator: Operator) -> None:
+    operator.machines["ap-1"].cut_power()
+    operator.new_machine("ap-1", FIRST["ap-1"])
+    hand_out(operator, "ap-1")
+    has_its_data(operator, "ap-1")
+
+
+def lose_all_disks(operator: Operator) -> None:
+    """The nodes wait until they are told to begin anew, and even then keep the old backups."""
+    for name in FIRST:
+        operator.run(f"systemctl stop ringleader@{name}; rm -r /var/lib/ringleader/*", name)
+    backups = operator.run("ls /var/backups/ringleader/eu-1", "eu-1").split()
+    for name in FIRST:
+        operator.machines[name].reboot()
+    assert "its data is gone" in operator.run("ringleader install us-1", "us-1")
+    said = operator.run("ringleader status --wait 15", "eu-1", code=1)
+    assert all(f"ringleader install {name} --new" in said for name in FIRST)
+    for name in FIRST:
+        operator.run(f"ringleader install {name} --new", name)
+    operator.run(WAIT, "eu-1")
+    assert "belongs to a cluster" in operator.run("ringleader install eu-1 --new", "eu-1", code=2)
+    next_copy(operator, "eu-1")  # the deletions come before the copy
+    assert {*backups} < {*operator.run("ls /var/backups/ringleader/eu-1", "eu-1").split()}
+    assert "of an earlier cluster" in operator.run("ringleader status", "us-1")
+
+
+@pytest.mark.soak
+def test_machines_are_rebooted_and_wiped_and_a_backup_is_restored(operator: Operator) -> None:
+    back_up_off_the_site(operator, keep=1)
+    reboot_all(operator)
+    lose_a_machine(operator)
+    backup = next_copy(operator, "eu-1")
+    lose_all_disks(operator)
+    restore(operator, [*FIRST], backup)
+    has_its_data(operator, "ap-1")
+    operator.follow("systemctl disable", "eu-1")
+    left = "find / -xdev -name '*ringleader*' ! -path '/opt/clone/*' -prune | sort"
+    assert operator.run(left, "eu-1").split() == ["/var/backups/ringleader", "/var/lib/ringleader"]
+    operator.run("pgrep -u ringleader", "eu-1", code=1)
+
+
+def freeze_a_node(operator: Operator) -> None:
+    """The watchdog restarts a frozen node, but spares one that starts slowly or runs."""
+    assert shown(operator, "us-1", "WatchdogUSec") == "1min"
+    # The node's start waits for its password, which comes through a pipe.
+    operator.run(
+        """systemctl stop ringleader@us-1
+        cd /etc/systemd/system; mkdir ringleader@.service.d
+        printf '[Service]\\nWatchdogSec=20\\n' >ringleader@.service.d/short.conf
+        cd /etc/ringleader; mv password real; mkfifo pipe; ln pipe password
+        systemctl daemon-reload; systemctl start ringleader@us-1
+        exec 3>pipe; sleep 22; mv real password; cat password >&3""",
+        "us-1",
+    )
+    has_its_data(operator, "us-1")
+    time.sleep(22)
+    assert [shown(operator, "us-1", key) for key in ("NRestarts", "WatchdogUSec")] == ["0", "20s"]
+    operator.run(f"kill -STOP {shown(operator, 'us-1', 'MainPID')}", "us-1")
+    wait_until(lambda: shown(operator, "us-1", "NRestarts") == "1", "it is restarted", 120, step=1)
+    has_its_data(operator, "us-1")
+
+
+def start_haproxy(operator: Operator) -> None:
+    operator.run(
+        """cp orders/clients/eu.haproxy.cfg /etc/haproxy/haproxy.cfg
+        cp orders/clients/ca.pem /etc/haproxy/; systemctl restart haproxy"""
+    )
+    assert operator.run("pgrep -c -u haproxy haproxy") == "1\n"
+    login = "--no-auth-warning --user shop --pass $(cat shop.password)"
+    assert operator.run(f"redis-cli {login} get greeting") == "hello\n"
+
+
+def lose_the_folder(operator: Operator) -> None:
+    """A rebuilt folder renews the certificates, and no node restarts."""
+    pids = [shown(operator, name, "MainPID") for name in FIRST]
+    operator.run("rm -r orders")
+    assert "warning" not in operator.follow("--rebuild", "ap-1")
+    operator.copy("orders", "ap-1", "own")
+    for name in FIRST:
+        operator.follow_for("scp -r orders/eu-1", name, on="own")
+        assert "--keep-certificate" in operator.run(f"ringleader install {name}", name, code=2)
+        operator.run(f"ringleader install {name} --keep-certificate", name)
+    operator.run("cp orders/clients/ca.pem .")
+    for name in FIRST:
+        operator.run(f"ringleader install {name}", name)
+        has_its_data(operator, name)
+    renew(operator)
+    assert [shown(operator, name, "MainPID") for name in FIRST] == pids
+    # From here on, the client trusts only the new authority.
+    operator.run("sed -i '1,/END CERTIFICATE/d' ca.pem")
+    operator.follow_for("systemctl restart ringleader@eu-1", "eu-1")
+    has_its_data(operator, "eu-1")
+
+
+@pytest.mark.soak
+def test_haproxy_the_watchdog_and_a_lost_folder(operator: Operator) -> None:
+    for part in (start_haproxy, lose_the_folder, freeze_a_node):
+        part(operator)
+
+
+@pytest.mark.soak
+def test_install_says_why_a_node_cannot_run(reader: Operator) -> None:
+    names = {name: f"{name[:2]}.test" for name in FIRST}
+    init = reader.block(INIT)
+    for name, host in FIRST.items():
+        init = init.replace(host, names[name])
+        lines = (f"{'127.0.1.1' if it == name else FIRST[it]} {names[it]}" for it in FIRST)
+        reader.run("".join(f"echo {line} >>/etc/hosts\n" for line in lines), name)
+    reader.run(init)
+    reader.follow_for("scp -r orders/eu-1", "eu-1", on="own")
+    assert "loopback address 127.0.1.1" in reader.run("ringleader install eu-1", "eu-1", code=2)
+    reader.run(
+        """sed -i '/^host = /a bind = "0.0.0.0"' orders/cluster.toml; ringleader init orders"""
+    )
+    reader.follow_for("scp -r orders/eu-1", "eu-1", on="own")
+    reader.run("systemd-run -u other --socket-property ListenStream=6379 true", "eu-1")
+    said = reader.run("ringleader install eu-1", "eu-1", code=1)
+    assert "address already in use" in said
+    assert "Installed" not in said
+    reader.run("systemctl stop other.socket", "eu-1")
+    for name in FIRST:
+        hand_out(reader, name)
+    reader.run(WAIT, "eu-1")
 
 
 def renew(operator: Operator) -> None:
@@ -259,11 +416,11 @@ def renew(operator: Operator) -> None:
         with connect(operator, "us-1") as client:
             return client.sock.getpeercert(binary_form=True)
 
-    before = certificate(), operator.run("cat /run/us-1.pid", "us-1")
+    before = certificate(), shown(operator, "us-1", "MainPID")
     operator.follow("--renew")
     hand_out(operator, "us-1")
     wait_until(lambda: certificate() != before[0], "the node has its new certificate")
-    assert operator.run("cat /run/us-1.pid", "us-1") == before[1]
+    assert shown(operator, "us-1", "MainPID") == before[1]
 
 
 def repair_a_node(operator: Operator) -> None:
@@ -304,12 +461,12 @@ def change(operator: Operator) -> None:
     has_its_data(operator, "eu-1")
     for name in ("eu-1", "us-2"):
         assert operator.run("find /var/lib/ringleader ! -user ringleader", name) == ""
-    operator.machines.pop("us-2").destroy()
+    operator.machines.pop("us-2").cut_power()
 
 
 def lose_the_majority(operator: Operator) -> None:
     for name in ("us-1", "ap-1"):
-        operator.machines.pop(name).destroy()
+        operator.machines.pop(name).cut_power()
     operator.follow("ringleader status\n", "eu-1")
     for words in ("ap-1 --dry-run", "ap-1 --accept-loss"):
         operator.follow(words, "eu-1")
@@ -321,17 +478,12 @@ def lose_the_majority(operator: Operator) -> None:
 
 def test_the_guides_to_changing_and_repairing(operator: Operator) -> None:
     operator.follow("ringleader backup orders.backup\n", "ap-1")
-    operator.run(
-        """if command -v systemd-analyze; then
-            [ -z "$(systemd-analyze verify ringleader@us-1.service 2>&1 | grep ringleader)" ]
-        fi""",
-        "us-1",
-    )
+    assert operator.run("systemd-analyze verify ringleader@us-1.service", "us-1") == ""
     for part in (renew, repair_a_node, change, lose_the_majority):
         part(operator)
-    # The first test has these, `change` runs the printed form of --join, and the tests of copies
+    # Other tests have these, `change` runs the printed form of --join, and the tests of copies
     # have the new addresses.
-    elsewhere = r"init orders\n|systemctl restart|replace eu-1|--join|host=10\."
+    elsewhere = r"init orders\n|systemctl restart|replace eu-1|--join|--rebuild|host=10\."
     unused = operator.unused["change"] | operator.unused["repair"]
     assert [it for it in unused if not re.search(elsewhere, it)] == []
 

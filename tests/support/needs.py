@@ -21,6 +21,7 @@ PACKAGES = {
     "cc": "gcc",
     "chromedriver": "chromium-driver",
     "chromium": "chromium",
+    "docker-compose": "docker-compose",  # it must be version 2 or newer, as from Debian 13 on
     "fish": "fish",
     "go": "golang-go",
     "haproxy": "haproxy",
@@ -30,6 +31,7 @@ PACKAGES = {
     "make": "make",
     "memcached": "memcached",
     "mkfs.ext4": "e2fsprogs",
+    "mmdebstrap": "mmdebstrap",
     "nginx": "nginx",
     "node": "nodejs",
     "npm": "npm",
@@ -37,7 +39,6 @@ PACKAGES = {
     "openssl": "openssl",
     "prometheus": "prometheus",
     "promtool": "prometheus",
-    "rclone": "rclone",
     "redis-benchmark": "redis-tools",
     "redis-cli": "redis-tools",
     "redis-server": "redis-server",

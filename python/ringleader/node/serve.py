@@ -11,6 +11,7 @@ import gc
 import os
 import signal
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -74,6 +75,11 @@ def open_backup(path: Path) -> OpenedBackup:
     backup = Backup(path)
 
     def fill(config: ClusterConfig, name: str, directory: Path, token: int) -> list[str]:
+        saved = backup.manifest
+        logs.get_logger("restore").info(
+            "restoring a backup", cluster=saved.cluster, founding_id=saved.founding_id,
+            began=datetime.fromtimestamp(saved.began, UTC).isoformat(), keys=saved.count,
+        )  # fmt: skip
         restore(backup, config, name, directory, token, lambda *step: None)
         return [*differences(backup.manifest.policies, config)]
 

@@ -332,7 +332,7 @@ def restore(
         print_json(_summary(saved) | own)
         return
     click.echo(f"{_describe(saved)}\nRestored {name} in {directory}.")
-    if not _summary(saved)["keys"]:
+    if not saved.manifest.count:
         click.echo("warning: this backup has no keys. If you expect some, restore an earlier one.")
     for warning in warnings:
         click.echo(f"warning: {warning}.")
@@ -462,7 +462,7 @@ def _summary(saved: BackupFile) -> dict[str, Any]:
         "founding_id": manifest.founding_id or None,
         "began": time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(manifest.began)),
         "shards": manifest.shards,
-        "keys": sum(part.count for part in manifest.parts if part is not cell),
+        "keys": manifest.count,
         "znodes": cell.count if cell else None,
         "databases": databases,
         "lock_placement": msgspec.structs.asdict(locks) if locks else None,

@@ -20,7 +20,6 @@ import click
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster import backup
 from ringleader.errors import OutputExists, SettingError
-from ringleader.limits import CELL_GROUP
 
 if TYPE_CHECKING:
     from ringleader.node.backup.file import Backup
@@ -90,8 +89,7 @@ def fork(
         except BaseException:
             shutil.rmtree(work, ignore_errors=True)
             raise
-        count = sum(part.count for part in saved.manifest.parts if part.group != CELL_GROUP)
-        doubtful = saved.manifest.doubtful
+        count, doubtful = saved.manifest.count, saved.manifest.doubtful
         _install(config, replaced, work)
     if as_json:
         made = {node.name: str(config.directory(node.name)) for node in config.nodes}

@@ -80,21 +80,20 @@ class Signer:
 
 def only_certificates(pem: bytes) -> bytes:
     """Return the certificates in a PEM file, without anything else that it has."""
-    found = x509.load_pem_x509_certificates(pem)
-    return b"".join(it.public_bytes(serialization.Encoding.PEM) for it in found)
+    return b"".join(it.public_bytes(serialization.Encoding.PEM) for it in _certificates(pem))
 
 
 def names(pem: bytes) -> list[str]:
     """Return the DNS names and IP addresses for which a certificate is valid."""
-    values = (it.value for it in x509.load_pem_x509_certificate(pem).extensions)
+    values = (it.value for it in _certificates(pem)[0].extensions)
     found = (name for it in values if isinstance(it, x509.SubjectAlternativeName) for name in it)
     return [str(it.value) for it in found if isinstance(it, x509.DNSName | x509.IPAddress)]
 
 
 def is_signed_by(pem: bytes, trusted_pem: bytes) -> bool:
     """Return whether one of these authorities has signed a certificate, or one of its chain."""
-    for authority_certificate in x509.load_pem_x509_certificates(trusted_pem):
-        for certificate in x509.load_pem_x509_certificates(pem):
+    for authority_certificate in _certificates(trusted_pem):
+        for certificate in _certificates(pem):
             with contextlib.suppress(ValueError, TypeError, InvalidSignature):
                 certificate.verify_directly_issued_by(authority_certificate)
                 return True
@@ -104,6 +103,13 @@ def is_signed_by(pem: bytes, trusted_pem: bytes) -> bool:
 def expiry(pem: bytes) -> datetime:
     """Return when a certificate ends."""
     return x509.load_pem_x509_certificate(pem).not_valid_after_utc
+
+
+def _certificates(pem: bytes) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(pem)
+    except ValueError:
+        raise SettingError("a file of [tls] has no valid certificate: put a copy back") from None
 
 
 def _key(pem: bytes, what: str) -> ec.EllipticCurvePrivateKey | ed25519.Ed25519PrivateKey:

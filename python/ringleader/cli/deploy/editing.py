@@ -37,7 +37,7 @@ def edited(text: str, settings: Table) -> str:
     A node that the settings lack goes with its comments. If a change does not fit the way in which
     the file is written, the file is laid out anew, below all its comments.
     """
-    sections = _sections(text)
+    sections, before = _sections(text), tomllib.loads(text)
     nodes = {node["name"]: node for node in settings["nodes"]}
     last = max((at for at, it in enumerate(sections) if it.path == ["nodes"]), default=None)
     parts = []
@@ -49,7 +49,7 @@ def edited(text: str, settings: Table) -> str:
             for key in section.path:
                 table = table.get(key) if table else None
         if table is not None:
-            parts += [section.head, *_statements(section, table, tomllib.loads(text))]
+            parts += [section.head, *_statements(section, table, before)]
         if at == last:
             parts += [document("", {"nodes": [node]})[1:] for node in nodes.values()]
     if tomllib.loads(result := "".join(parts)) == settings:
@@ -110,7 +110,7 @@ def _assignments(keys: list[str], old: Any, new: Any, comment: str) -> Iterator[
 
 
 def _comments(piece: str) -> list[str]:
-    """Return the comments in whole statements. A `#` begins one if the rest of its line is idle."""
+    """Return the comments in whole statements. A `#` begins one if no value depends on it."""
     found, whole, lines = [], _parsed(piece), piece.split("\n")
     for number, line in enumerate(lines):
         for at in (at for at, letter in enumerate(line) if letter == "#"):

@@ -99,8 +99,11 @@ class Installation:
 
     def _has_cluster(self, node: NodeConfig) -> bool:
         """Return whether a node has more than the directory with which it waits for a cluster."""
+        if not self._has_data(node):
+            return False
         directory = self._config.directory(node.name)
-        return self._has_data(node) and identity.restored(directory) is not None
+        is_new = identity.read(directory).get(identity.STATE) == identity.NEW
+        return not is_new or identity.restored(directory) is not None
 
     def _can_start(self, node: NodeConfig) -> bool:
         return self._is_initial(node) or self._has_data(node)
@@ -190,9 +193,8 @@ class Installation:
                     f"authorities in {path}"
                 )
         if (file := installed.cluster_file()) and any(map(self._has_data, self._nodes)):
-            trusted = _present_tls(file).ca
-            cert = self._files[installed.SETTINGS / CERT]
-            if trusted and not certificates.is_signed_by(cert, Path(trusted).read_bytes()):
+            trusted, cert = Path(_present_tls(file).ca), self._files[installed.SETTINGS / CERT]
+            if trusted.is_file() and not certificates.is_signed_by(cert, trusted.read_bytes()):
                 raise RefusedError(
                     f"the cluster does not trust the authority of {self._folder / CERT} yet: first "
                     "install each machine's folder with --keep-certificate, and give the new "

@@ -160,7 +160,8 @@ class Inventory:
                     f"new machine, write {each.dc}={each.host},nodes=2"
                 )
             used = {name.lower() for name in (*self.removed, *(it["name"] for it in nodes))}
-            free = (name for n in count(1) if (name := f"{each.dc}-{n}").lower() not in used)
+            stem = each.dc or "node"
+            free = (name for n in count(1) if (name := f"{stem}-{n}").lower() not in used)
             zone = each.zone
             offsets = (at for at in count() if CLIENT_PORT + 2 * at not in each.taken)
             for at, name in islice(zip(offsets, free, strict=True), each.nodes):

@@ -61,16 +61,13 @@ def read(folder: Path, file: Path) -> tuple[Sources, list[str]]:
         warnings.append(f"the cluster file has no password_file, so {folder / PASSWORD} is unused")
     if config.locks and config.locks.super_file:
         files[f"{EXTRA}/{_SUPER_PASSWORD}"] = (file.parent / config.locks.super_file).read_bytes()
-        name = Path(config.locks.super_file).name
-        files.pop(f"{EXTRA}/{name}" * (name != _SUPER_PASSWORD), None)
         settings["locks"]["super_file"] = _SUPER_PASSWORD
     if config.tls.ca:
         files[CA] = certificates.only_certificates(Path(config.tls.ca).read_bytes()) + files[CA]
         settings["tls"] |= {"cert": CERT, "key": KEY, "ca": CA}
     else:
-        settings.get("tls", {}).update(
-            {key: getattr(config.tls, key) for key in ("cert", "key") if config.tls.cert}
-        )
+        if config.tls.cert:
+            settings["tls"] |= {"cert": config.tls.cert, "key": config.tls.key}
         warnings.append("the cluster file has no tls.ca, so the folder's certificates are unused")
     return Sources(folder, settings, inventory, files, decoded(file.read_bytes())), warnings
 

@@ -89,6 +89,11 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     founding_id: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,64}\Z")] = ""
 
     @property
+    def count(self) -> int:
+        """The number of keys or objects, without the lock service's znodes."""
+        return sum(part.count for part in self.parts if part.group != CELL_GROUP)
+
+    @property
     def version(self) -> int:
         """The lowest version of the file that no release would misread.
 
