@@ -210,8 +210,8 @@ def backup(
                 cluster_of(directory, None, secrets=True) if file is None else _client_config(file)
             )
             with writing(path) as writer:
-                if directory and (map := stored_map(Path(directory))):
-                    writer.founding_id = map.head.founding_id
+                if directory and (stored := stored_map(Path(directory))):
+                    writer.founding_id = stored.head.founding_id
                 download = Download(
                     config,
                     writer,

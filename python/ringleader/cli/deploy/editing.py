@@ -78,7 +78,7 @@ def _sections(text: str) -> list[_Section]:
 
 def _statements(section: _Section, table: Table, before: Table) -> Iterator[str]:
     """Yield a section's statements with the values of `table`, and then those of its new keys."""
-    written = set()
+    written: set[str] = set()
     for statement in section.statements:
         old = tomllib.loads(statement)
         written.update(old)

@@ -345,9 +345,9 @@ class Installation:
         errors = ["a node has failed: remove the cause, and repeat this command"] * has_failed
         if self._kept:
             errors.append(
-                f"the installation is incomplete, because it has kept what was edited on this "
+                "the installation is incomplete, because it has kept what was edited on this "
                 f"machine: {listed(map(str, self._kept))}. Make those edits in the operator's "
-                "folder too, or repeat this command with --overwrite"
+                "folder too, or install again with --overwrite"
             )
         if errors:
             raise click.ClickException("\n".join(errors))
