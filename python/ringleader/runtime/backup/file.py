@@ -86,7 +86,7 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     policies: Policies = Policies()
     original: str = ""
     omitted: tuple[_Natural, ...] = ()
-    founding_id: Annotated[str, Meta(pattern=r"^[0-9a-f]{0,64}\Z")] = ""
+    founding_id: str = ""
 
     @property
     def count(self) -> int:
