@@ -48,7 +48,10 @@ def _status() -> LocalNodeStatus:
         "objects": _ones("pending retries")
         | {
             "methods": {"method": _ones("calls errors seconds")},
-            "shards": [_ones("id sessions diverged disputed") | {"version": "1"}],
+            "shards": [
+                _ones("id sessions diverged disputed alarms_waiting alarms_overdue alarms_failed")
+                | {"version": "1"}
+            ],
         },
     }
     return cast(LocalNodeStatus, status)

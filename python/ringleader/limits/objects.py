@@ -50,10 +50,10 @@ OBJECT_BLOCK_BITS: Final = 12
 OBJECT_BUCKET_KEYS: Final = 24
 #: A deque, set or dict within a value gets a table of its own once it has more items than this.
 OBJECT_INLINE_ITEMS: Final = 64
-#: A method gets an ordinary container if that has one page, and at most this many items.
-OBJECT_ORDINARY_ITEMS: Final = 16
-#: If a call runs again for the real type of a container, all up to this size have theirs.
-OBJECT_RERUN_ITEMS: Final = 1024
+#: The items that one step adds to a large container, during which no other thread can run.
+OBJECT_COPIED_ITEMS: Final = 2**14
+#: The status names a plain field whose stored form has this size.
+OBJECT_COSTLY_BYTES: Final = 2**18
 #: The containers within each other in a value of the type `Any`.
 OBJECT_NESTING_MAX: Final = 50
 #: The rows that one command changes.
@@ -67,7 +67,7 @@ OBJECT_INDEX_BATCH_BYTES: Final = 2**18
 OBJECT_DEADLINE_S: Final = 5.0
 #: A longer deadline is cut to this, which is a day.
 OBJECT_DEADLINE_S_MAX: Final = 86_400.0
-#: The deadline for the conversion of one object in an upgrade.
+#: The deadline for the conversion of one object in an upgrade, and for loading or saving a field.
 OBJECT_CONVERSION_S: Final = 600.0
 #: The event loop waits this long for a thread's methods, before it turns to other work.
 OBJECT_INLINE_S: Final = 0.002
@@ -78,13 +78,22 @@ OBJECT_QUICK_BYTES: Final = 2**12
 OBJECT_QUICK_CALLS: Final = 4
 #: The threads that run a member's queries. Further queries wait.
 OBJECT_QUERY_THREADS_MAX: Final = 32
-#: The decoded pages of lists and of keys that a class keeps, apart from those of the last table.
-OBJECT_CACHED_PAGES_MAX: Final = 2**15
+#: The stored size of the values that a class keeps decoded, and what each counts for in addition.
+OBJECT_CACHE_BYTES_MAX: Final = 2**28
+OBJECT_CACHE_ENTRY_BYTES: Final = 2**13
+#: A call waits for a decoded value of this size that another call uses, as long as decoding it
+#: would take at this speed. That size is above any object whose methods run on the event loop.
+OBJECT_CACHE_WAIT_BYTES: Final = 2**17
+OBJECT_DECODED_BYTES_PER_S: Final = 2**24
 #: With more rows than this, an object is large: each of its tables gets a directory.
 OBJECT_SMALL_ROWS_MAX: Final = 64
 #: An alarm that has had no effect runs again after this time, which doubles up to the second.
 OBJECT_ALARM_RETRY_MS: Final = 1000
 OBJECT_ALARM_RETRY_MS_MAX: Final = 600_000
+#: An atomic alarm that raises has failed for good at this attempt, which is after 27 minutes.
+OBJECT_ALARM_ATTEMPTS: Final = 12
+#: An alarm that is this late counts as overdue.
+OBJECT_ALARM_OVERDUE_MS: Final = 60_000
 #: The earlier signatures of one method that a leader recognizes.
 OBJECT_EARLIER_FORMS_MAX: Final = 32
 #: An idempotency key or that of an alarm, and how long the result of the former is kept.

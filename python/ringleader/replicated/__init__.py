@@ -39,13 +39,21 @@ from ringleader.replicated.leading import AsyncLead, Lead
 from ringleader.replicated.member import Member, replicate
 from ringleader.replicated.settings import TlsFiles
 from ringleader.runtime.config.cluster_secret import new_secret
-from ringleader.services.objects.alarms import cancel_alarm, set_alarm
+from ringleader.services.objects.alarms import (
+    AlarmInfo,
+    cancel_alarm,
+    get_alarm,
+    list_alarms,
+    set_alarm,
+)
+from ringleader.services.objects.containers import Table, TableQueue, TableSet
 from ringleader.services.objects.context import now, object_name, random
 from ringleader.services.objects.decorators import Watch, command, query
 from ringleader.services.objects.hosting.client_tls import client_token
 from ringleader.services.objects.records import StoredAs
 
 __all__ = [
+    "AlarmInfo",
     "ArgumentError",
     "AsyncLead",
     "Client",
@@ -59,6 +67,9 @@ __all__ = [
     "SchemaError",
     "StateError",
     "StoredAs",
+    "Table",
+    "TableQueue",
+    "TableSet",
     "TlsFiles",
     "Unavailable",
     "VersionError",
@@ -67,6 +78,8 @@ __all__ = [
     "client_token",
     "command",
     "connect",
+    "get_alarm",
+    "list_alarms",
     "new_secret",
     "now",
     "object_name",

@@ -25,13 +25,13 @@ import pytest
 from support.scale import seeds
 
 from ringleader.errors import StateError
-from ringleader.services.objects import copies, fields, jobs, keys, pages, rows, tables
+from ringleader.services.objects import copies, fields, jobs, keys, pages, rows
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
 from ringleader.services.objects.rows import ObjectRows, RowEdits, RowView, changed
 
-#: What `State.run` and `State.look` do. A call may run twice.
+#: What `State.run` and `State.look` do.
 STEPS: list[Callable[[Any], Any]] = []
 
 
@@ -299,8 +299,6 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pages, "OBJECT_BLOCK_BITS", 3)
     monkeypatch.setattr(keys, "OBJECT_BUCKET_KEYS", 3)
     monkeypatch.setattr(fields, "OBJECT_INLINE_ITEMS", 4)
-    monkeypatch.setattr(tables, "OBJECT_ORDINARY_ITEMS", 1)
-    monkeypatch.setattr(tables, "OBJECT_PAGE_ITEMS", 4)
 
 
 @pytest.mark.parametrize("seed", seeds(range(2), soak=60))

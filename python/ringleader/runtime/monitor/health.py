@@ -126,6 +126,9 @@ class ObjectShardStatus(TypedDict):
         checkpoint: the log index of the newest checkpoint, or None.
         diverged: the checkpoint since which this replica differs from the majority, or None.
         disputed: the checkpoint at which no checksum had a majority, or None.
+        alarms_waiting: the alarms that have yet to run.
+        alarms_overdue: those of them that are a minute late, or wait for another attempt.
+        alarms_failed: the alarms that get no further attempt.
     """
 
     id: int
@@ -136,6 +139,9 @@ class ObjectShardStatus(TypedDict):
     checkpoint: int | None
     diverged: int | None
     disputed: int | None
+    alarms_waiting: int
+    alarms_overdue: int
+    alarms_failed: int
 
 
 class ObjectsStatus(TypedDict):

@@ -2,7 +2,7 @@
 
 decorators    `@command` and `@query`
 context       `now()`, `random()` and `object_name()` inside a method
-alarms        `set_alarm()` and `cancel_alarm()` inside a command
+alarms        `set_alarm()`, `get_alarm()` and the like inside a method
 declarations  the fields, methods and versions that a class declares
 constants     the class attributes that no command may change
 signatures    the signatures of methods, and their packed calls
@@ -21,10 +21,9 @@ methods       the arguments and results of methods
 models        a member's classes, and which of them fit a shard
 rows          the stored objects
 pages, keys   the pages of a container's items, their directory, and the index of their keys
-tables        what a call has read and changed of a container, with `cache` for whole tables
-scans         iterates over all items of a table
-containers    the dicts, sets and deques that load their items one by one
-exact_types   the methods that need ordinary containers, because they test their type
+containers    `Table`, `TableSet` and `TableQueue`, which load their items one by one
+tables        what a call has read and changed of those
+kept          the decoded values of plain types and their changes, which `cache` lends to calls
 fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object
 readers       runs queries on the committed rows

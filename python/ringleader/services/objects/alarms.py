@@ -1,4 +1,4 @@
-"""Lets a command ask for a later command of its object.
+"""Lets a command ask for a later command of its object, and any method read those alarms.
 
 An alarm is a row that is stored with the other changes of the command that sets it. The leader
 deletes that row in the batch that holds the changes of the alarm's command (`jobs.py`). A batch
@@ -7,21 +7,44 @@ takes effect whole or not at all, so the alarm takes effect exactly once.
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable
 from datetime import datetime
-from typing import Any, Final, ParamSpec
+from typing import Any, Final, NamedTuple, ParamSpec
 
 from ringleader.errors import ArgumentError, MisuseError
 from ringleader.services.objects.context import current
 from ringleader.services.objects.decorators import PlainMethod
 from ringleader.services.objects.methods import check_key
-from ringleader.services.objects.rows import Alarm
+from ringleader.services.objects.rows import HEAD, NEVER_MS, Alarm, decode_alarm
 from ringleader.services.objects.values import encode
 
 P = ParamSpec("P")
 
 _TIME_S_MAX: Final = 2**52 // 1000
+
+
+class AlarmInfo(NamedTuple):
+    """An alarm of an object, as `get_alarm` and `list_alarms` return it.
+
+    Attributes:
+        key: names the alarm within its object.
+        at: the time for which it was set, in seconds since 1970.
+        command: the name of its command.
+        args: a value for each parameter of that, or None if the class cannot read them.
+        failures: how many attempts have had no effect.
+        error: why the last of those had none, or "".
+        has_failed: whether it gets no further attempt. It stays until it is set or cancelled.
+    """
+
+    key: str
+    at: float
+    command: str
+    args: tuple[Any, ...] | None
+    failures: int
+    error: str
+    has_failed: bool
 
 
 def set_alarm(
@@ -74,16 +97,53 @@ def cancel_alarm(key: str, /) -> None:
         _note(copy, key, None)
 
 
+def get_alarm(key: str, /) -> AlarmInfo | None:
+    """Return the alarm of this object with a key, or None. A command or a query may call this.
+
+    A command sees its own changes, but not the alarm that has started it. An ordinary instance has
+    no alarms.
+
+    Raises:
+        ArgumentError, LimitError: the key is invalid.
+        MisuseError: an upgrade has called this, or the class is replayed.
+    """
+    check_key(key, "the key of an alarm")
+    if (copy := _running_copy(changes=False)) is None:
+        return None
+    stored = None if copy.alarm_rows is None else copy.alarm_rows.get((key, HEAD))
+    data = (copy.alarms or {}).get(key, stored)
+    if data is None:
+        return None
+    alarm, args = decode_alarm(data), None
+    if (method := copy.model.command_of(alarm.method)) is not None:
+        with contextlib.suppress(Exception):
+            args = tuple(method.read_arguments(alarm.arguments))
+    at_ms = alarm.due_ms if alarm.first_ms is None else alarm.first_ms
+    name, has_failed = alarm.method.partition("(")[0], alarm.due_ms == NEVER_MS
+    return AlarmInfo(key, at_ms / 1000, name, args, alarm.failures, alarm.error, has_failed)
+
+
+def list_alarms() -> list[AlarmInfo]:
+    """Return all alarms of this object that `get_alarm` finds, in the order of their times."""
+    if (copy := _running_copy(changes=False)) is None:
+        return []
+    keys = {key for key, _ in (() if copy.alarm_rows is None else copy.alarm_rows.merged())}
+    found = filter(None, map(get_alarm, keys.union(copy.alarms or ())))
+    return sorted(found, key=lambda alarm: (alarm.at, alarm.key))
+
+
 def _note(copy: Any, key: str, alarm: bytes | None) -> None:
     if copy.alarms is None:
         copy.alarms = {}
     copy.alarms[key] = alarm
 
 
-def _running_copy() -> Any:
-    """Return the live copy of the running command, or None outside a replicated method."""
-    if current.copy is None and current.name is not None:
+def _running_copy(*, changes: bool = True) -> Any:
+    """Return the live copy of the running method, or None outside a replicated method."""
+    copy = current.copy
+    if current.name is not None and (copy is None or (changes and not copy.is_command)):
         raise MisuseError(
-            "only a command can set or cancel an alarm, and only while its class is not replayed"
+            "only a command can set or cancel an alarm, a query can also read one, and neither can "
+            "while its class is replayed"
         )
-    return current.copy
+    return copy

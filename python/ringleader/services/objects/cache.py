@@ -1,124 +1,133 @@
-"""Keeps decoded pages from one call to the next, where a call needs all pages of a table.
+"""Keeps decoded values from one call to the next, and lends each to one call at a time.
 
-That is so for a list, for a scan of a dict or set, and for its keys if it has no index. Only
-immutable values are kept, and each page is compared with the stored bytes before it is used. So the
-cache need not be told of changes, and nothing that a method does to it can reach another call.
+An entry is compared with the stored bytes before each use, so the cache need not be told of changes.
 """
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Hashable
-from itertools import chain
-from operator import is_
-from typing import Any, Protocol
+from collections import OrderedDict
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
 
-from ringleader.limits import OBJECT_CACHED_PAGES_MAX
+from ringleader.limits import (
+    OBJECT_CACHE_BYTES_MAX,
+    OBJECT_CACHE_ENTRY_BYTES,
+    OBJECT_CACHE_WAIT_BYTES,
+    OBJECT_DECODED_BYTES_PER_S,
+)
+
+#: The name of an object, and what tells its entries apart.
+Key: TypeAlias = tuple[Any, ...]
+
+#: How many times the expected duration a call waits for another that is decoding a value.
+_DECODING_WAITS_MAX: Final = 20
 
 
-def is_same(one: list[Any], other: list[Any]) -> bool:
-    """Return whether two lists hold the very same objects."""
-    return len(one) == len(other) and all(map(is_, one, other))
-
-
-class Decoded:
-    """The decoded pages of one table. One call at a time may use it.
+class Entry:
+    """What is kept of one field or table.
 
     Attributes:
-        is_whole: False while it is being changed, and so also if that was interrupted.
+        is_whole: False until it is filled and while it changes, and so also after an interruption.
+        size: the stored bytes that it stands for.
+        item_count: the number of its items, or 0 if their number adds nothing to a call's cost.
+        field: the name of the field to which it belongs.
     """
 
-    __slots__ = ("_contents", "_inside", "_items", "_numbers", "is_whole", "pages")
-
     def __init__(self) -> None:
-        self.pages: dict[int, bytes] = {}
-        self.is_whole = True
-        self._contents: dict[int, Any] = {}
-        self._numbers: dict[Any, int] = {}
-        self._items: list[Any] = []
-        self._inside: list[Any] = []
-
-    @property
-    def page_count(self) -> int:
-        """The number of pages that this keeps."""
-        return len(self.pages)
-
-    def _stale(self, pages: dict[int, bytes]) -> tuple[list[Any], list[int]]:
-        """Drop the pages that differ from these. Return their contents, and the ids to decode."""
         self.is_whole = False
-        old, self.pages = self.pages, pages
-        if old is pages or old == pages:
-            return [], []
-        ids = {id for id, _ in old.items() ^ pages.items()}
-        return [self._contents.pop(id) for id in ids if id in old], [*ids & pages.keys()]
+        self.size = self.item_count = self.counted = self.uses = 0
+        self.field = ""
+        self.lock = threading.Lock()
 
-    def numbers_in(
-        self, pages: dict[int, bytes], keys_in: Callable[[bytes], dict[Any, int]]
-    ) -> dict[Any, int]:
-        """Return the number of each key in these pages."""
-        dropped, missing = self._stale(pages)
-        for key in chain.from_iterable(dropped):
-            del self._numbers[key]
-        for id in missing:
-            numbers = keys_in(pages[id])
-            self._contents[id] = tuple(numbers)
-            self._numbers.update(numbers)
-        self.is_whole = True
-        return self._numbers
-
-    def items_in(
-        self,
-        pages: dict[int, bytes],
-        items_in: Callable[[bytes], list[Any]],
-        inside: Callable[[list[Any]], list[Any]] | None,
-    ) -> tuple[list[Any], list[Any]]:
-        """Return the items in these pages, and what `inside` finds in them."""
-        if inside is not None and not is_same(inside(self._items), self._inside):
-            self.pages, self._contents = {}, {}  # an earlier call has forced a change on a record
-        dropped, missing = self._stale(pages)
-        if dropped or missing:
-            self._contents.update({id: tuple(items_in(pages[id])) for id in missing})
-            self._items = [*chain.from_iterable(map(self._contents.__getitem__, pages))]
-            self._inside = [] if inside is None else inside(self._items)
-        self.is_whole = True
-        return self._items, self._inside
+    def end_call(self) -> None:
+        """Forget all that the call has changed, or to which anything else still refers."""
 
 
-class Cached(Protocol):
-    """What is kept of one table. It is dropped unless it is whole."""
+class Cost(NamedTuple):
+    """The size of a plain field in one object, and what the last call has spent on it."""
 
-    is_whole: bool
-
-    @property
-    def page_count(self) -> int:
-        """The number of pages that it counts for."""
-        ...
+    name: str
+    item_count: int
+    size: int
+    seconds: float
 
 
-class PageCache:
-    """The decoded pages of one replica, of which the least recently used are dropped."""
+_Entry = TypeVar("_Entry", bound=Entry)
+
+
+class Cache:
+    """The entries of one class. Those that were used least recently are dropped.
+
+    Attributes:
+        costs: the cost of each field that is large in some object, by the field's name.
+    """
 
     def __init__(self) -> None:
+        self.costs: dict[str, Cost] = {}
         self._lock = threading.Lock()
-        self._tables: dict[Hashable, list[Cached]] = {}
-        self._page_count = 0
+        self._entries: OrderedDict[Key, Entry] = OrderedDict()
+        self._size = 0
 
-    def take(self, key: Hashable) -> Cached | None:
-        """Return what is kept of a table, which no other call gets until it is given back."""
-        with self._lock:
-            if not (spare := self._tables.get(key)):
-                return None
-            self._page_count -= (found := spare.pop()).page_count
-            if not spare:
-                del self._tables[key]
-            return found
+    def take(self, key: Key, kind: type[_Entry], size: int) -> _Entry:
+        """Lend an entry for a value of about this size, until it is given back.
 
-    def give_back(self, key: Hashable, decoded: Cached) -> None:
-        """Keep the pages of a table for the next call."""
+        If another call has it, this waits for as long as decoding a large value would take, and
+        then makes a new entry. So a slow query stops no command, and many calls share one entry.
+        """
+        waits = 0
+        while True:
+            if (found := self._entries.get(key)) is not None:
+                uses, is_large = found.uses, size >= OBJECT_CACHE_WAIT_BYTES
+                if found.lock.acquire(True, is_large * size / OBJECT_DECODED_BYTES_PER_S):
+                    found.uses += 1
+                    if found.is_whole:
+                        return found  # type: ignore[return-value]
+                    found.lock.release()
+                elif is_large:
+                    waits += not found.is_whole
+                    if found.uses != uses or (not found.is_whole and waits < _DECODING_WAITS_MAX):
+                        continue
+            (new := kind()).lock.acquire()
+            with self._lock:
+                if self._entries.get(key) is found:
+                    self._entries[key] = new
+                    self._size -= 0 if found is None else found.counted
+                    return new
+
+    def give_back(self, taken: list[tuple[Key, Entry]]) -> None:
+        """End the use of a call's entries. Each must come before those of the tables within it."""
+        entries = self._entries
+        try:
+            for key, entry in taken:
+                if entry.is_whole:
+                    entry.is_whole = False
+                    entry.end_call()
+                    entry.is_whole = True
+                with self._lock:
+                    if entries.get(key) is entry:
+                        entries.move_to_end(key)
+                        size = entry.size + OBJECT_CACHE_ENTRY_BYTES
+                        self._size, entry.counted = self._size + size - entry.counted, size
+            while self._size > OBJECT_CACHE_BYTES_MAX and len(entries) > len(taken):
+                with self._lock:
+                    oldest = next(iter(entries), None)
+                self._drop(oldest)
+        finally:
+            for _, entry in taken:
+                entry.uses += 1
+                entry.lock.release()
+
+    def forget(self, name: str) -> None:
+        """Drop the costs of an object that is deleted, and with them its large entries."""
+        if fields := [field for field, cost in self.costs.copy().items() if cost.name == name]:
+            for field in fields:
+                self.costs.pop(field, None)
+            with self._lock:
+                keys = [key for key in self._entries if key[0] == name]
+            for key in keys:
+                self._drop(key)
+
+    def _drop(self, key: Any) -> None:
         with self._lock:
-            spare = self._tables.pop(key, [])
-            self._page_count += decoded.page_count
-            while self._tables and self._page_count > OBJECT_CACHED_PAGES_MAX:
-                oldest = self._tables.pop(next(iter(self._tables)))
-                self._page_count -= sum(each.page_count for each in oldest)
-            self._tables[key] = [*spare, decoded]
+            if (entry := self._entries.pop(key, None)) is not None:
+                self._size -= entry.counted

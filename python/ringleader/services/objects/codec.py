@@ -23,7 +23,6 @@ import typing
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
-from itertools import chain
 from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -34,7 +33,7 @@ from msgspec.msgpack import Ext
 from ringleader.errors import SchemaError
 from ringleader.limits import OBJECT_NESTING_MAX
 from ringleader.services.objects import records, shapes
-from ringleader.services.objects.containers import LAZY_CLASSES, kind_of
+from ringleader.services.objects.containers import LAZY, kind_of, ordinary
 from ringleader.services.objects.values import encode
 
 #: The mutable values that a check of the state has met, by `id`. It is None for arguments and
@@ -44,8 +43,15 @@ Dump: TypeAlias = Callable[[Any, Seen], Any]
 Load: TypeAlias = Callable[[Any], Any]
 
 _NONE: Final = type(None)
+EMPTY_FACTORIES: Final = (
+    *(list, dict, set, collections.deque, collections.Counter, collections.OrderedDict),
+    *LAZY,
+)
 #: A default from one of these factories is the same in every process.
-_CONSTANT_FACTORIES: Final = (list, dict, set, frozenset, tuple, str, bytes, int, float, Decimal)
+_CONSTANT_FACTORIES: Final = (frozenset, tuple, str, bytes, int, float, Decimal, *EMPTY_FACTORIES)
+#: A reference is the MessagePack extension 1 with 8 bytes, and so begins with these two.
+REFERENCE: Final = 1
+REFERENCE_START: Final = b"\xd7\x01"
 #: The MessagePack extension for the integers that MessagePack lacks.
 _LARGE_INT: Final = 2
 _INTS: Final = range(-(2**63), 2**64)
@@ -102,9 +108,9 @@ class Codec(NamedTuple):
         is_immutable: whether nothing within a value can change.
         parts: the codecs of the items, or of the keys and the values, if this is a container whose
             items may be stored one by one.
-        inside: for immutable values with frozen records, returns the attributes of those records.
-            `object.__setattr__` can still change them.
+        has_records: whether a value may hold a record. `object.__setattr__` changes a frozen one.
         factory: the `default_factory` of a defaultdict.
+        lazy: the class of the values if that is a lazy container. `classes` has its plain type.
     """
 
     shape: list[Any]
@@ -113,42 +119,19 @@ class Codec(NamedTuple):
     classes: tuple[type, ...]
     is_immutable: bool = True
     parts: tuple[Codec, ...] = ()
-    inside: Callable[[list[Any]], list[Any]] | None = None
+    has_records: bool = False
     factory: Any = None
+    lazy: Any = None
 
     @property
     def is_sealed(self) -> bool:
         """Whether not even force can change a value."""
-        return self.is_immutable and self.inside is None
+        return self.is_immutable and not self.has_records
 
     @property
     def has_stable_keys(self) -> bool:
         """Whether the keys of a mapping, or the items of a set, can be stored one by one."""
         return self.parts[0].is_immutable or self.parts[0].shape == ["Any"]
-
-
-def _inside(
-    columns: Iterable[tuple[Callable[[list[Any]], list[Any]], Codec]], *, is_record: bool = False
-) -> Callable[[list[Any]], list[Any]] | None:
-    """Return `Codec.inside`, given the codec of each part and what takes it from some values."""
-    needed = [(take, codec.inside) for take, codec in columns if is_record or codec.inside]
-
-    def inside(values: list[Any]) -> list[Any]:
-        found: list[Any] = []
-        for take, deeper in needed:
-            found += (parts := take(values))
-            found += deeper(parts) if deeper else ()
-        return found
-
-    return inside if needed else None
-
-
-def _flattened(values: list[Any]) -> list[Any]:
-    return [*chain.from_iterable(values)]
-
-
-def _column(getter: Callable[[Any], Any]) -> Callable[[list[Any]], list[Any]]:
-    return lambda values: [*map(getter, values)]
 
 
 def _inline(dump: Dump, value: Any, seen: Any) -> Any:
@@ -163,7 +146,7 @@ def _inline(dump: Dump, value: Any, seen: Any) -> Any:
 
 
 def _wrong(value: Any, expected: str) -> NoReturn:
-    found = "None" if value is None else f"of the type {kind_of(value).__name__}"
+    found = "None" if value is None else f"of the type {type(value).__name__}"
     raise Misfit(f"is {found}, but its annotation says {expected}")
 
 
@@ -172,7 +155,7 @@ def note(value: Any, seen: Seen) -> None:
     if seen is not None:
         if id(value) in seen:
             raise Misfit(
-                f"is the same {kind_of(value).__name__} as another part of the object, and would "
+                f"is the same {type(value).__name__} as another part of the object, and would "
                 "be saved as two: store a copy, or refer to it by its key"
             )
         seen[id(value)] = value
@@ -477,6 +460,13 @@ def dump_all(codec: Codec, items: Iterable[Any], seen: Seen, keys: Any = None) -
     return plains
 
 
+def load_all(codec: Codec, plains: list[Any]) -> list[Any]:
+    """Load the items of a container. The result may be the list that was given."""
+    if is_native(codec) and {*map(type, plains)} <= {*codec.classes}:
+        return plains
+    return [*map(codec.load, plains)]
+
+
 def _sequence(kind: type, item: Codec) -> Codec:
     """Return the codec of a list, or of a tuple of any length. Each accepts the other."""
 
@@ -488,10 +478,10 @@ def _sequence(kind: type, item: Codec) -> Codec:
         return dump_all(item, value, seen)
 
     def load(plain: Any) -> Any:
-        return kind(map(item.load, _expect(list, plain)))
+        return kind(load_all(item, _expect(list, plain)))
 
-    is_immutable, inside = kind is tuple and item.is_immutable, _inside([(_flattened, item)])
-    return Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,), inside)
+    shape, is_immutable = [kind.__name__, item.shape], kind is tuple and item.is_immutable
+    return Codec(shape, dump, load, (kind,), is_immutable, (item,), item.has_records)
 
 
 def check_container(codec: Codec, value: Any, seen: Seen) -> None:
@@ -505,27 +495,38 @@ def check_container(codec: Codec, value: Any, seen: Seen) -> None:
         _check_factory(value, codec.factory, codec.parts[1])
 
 
-def _spilling(codec: Codec) -> Codec:
-    """Return a codec that lets a long container have a table of its own, and accepts a lazy one."""
+def _spilling(codec: Codec, lazy: Any = None) -> Codec:
+    """Return a codec that lets a container have a table of its own, and accepts a lazy one."""
     may_spill = codec.classes[0] is collections.deque or codec.has_stable_keys
+    if lazy and not may_spill:
+        raise SchemaError(f"the keys of a {lazy.__name__} must be immutable: freeze their class")
 
     def dump(value: Any, seen: Seen) -> Any:
         spill = getattr(seen, "spill", None) if may_spill else None
         if spill is not None and (reference := spill(spilling, value)) is not None:
             return reference
-        if type(value) in LAZY_CLASSES:
-            note(value, seen)
-            value = value.copy()
-        return codec.dump(value, seen)
+        if type(value) not in LAZY:
+            return codec.dump(value, seen)
+        note(value, seen)
+        if lazy and kind_of(value) is set is codec.classes[0]:  # it keeps its order
+            return dump_all(codec.parts[0], value, seen, value)
+        return codec.dump(ordinary(value), seen)
 
     def load(plain: Any) -> Any:
-        return plain.open(spilling) if type(plain) is Reference else codec.load(plain)
+        if type(plain) is Reference:
+            return plain.open(spilling)
+        if lazy is None:
+            return codec.load(plain)
+        if LAZY[lazy] is set:
+            return lazy(map(codec.parts[0].load, _expect(list, plain)))
+        items = codec.load(plain)
+        return lazy(items) if LAZY[lazy] is dict else lazy(items, items.maxlen)
 
-    spilling = codec._replace(dump=dump, load=load)
+    spilling = codec._replace(dump=dump, load=load, lazy=lazy)
     return spilling
 
 
-def _deque(item: Codec) -> Codec:
+def _deque(item: Codec, lazy: Any = None) -> Codec:
     def dump(value: Any, seen: Seen) -> list[Any]:
         if type(value) is not collections.deque:
             _wrong(value, "deque")
@@ -536,10 +537,11 @@ def _deque(item: Codec) -> Codec:
         items, maxlen = plain
         return collections.deque(map(item.load, _expect(list, items)), maxlen)
 
-    return _spilling(Codec(["deque", item.shape], dump, load, (collections.deque,), False, (item,)))
+    codec = Codec(["deque", item.shape], dump, load, (collections.deque,), False, (item,))
+    return _spilling(codec, lazy)
 
 
-def _set(kind: type, item: Codec) -> Codec:
+def _set(kind: type, item: Codec, lazy: Any = None) -> Codec:
     def dump(value: Any, seen: Seen) -> list[Any]:
         if not isinstance(value, set | frozenset):
             _wrong(value, kind.__name__)
@@ -550,9 +552,9 @@ def _set(kind: type, item: Codec) -> Codec:
     def load(plain: Any) -> Any:
         return kind(map(item.load, _expect(list, plain)))
 
-    is_immutable, inside = kind is frozenset and item.is_immutable, _inside([(_flattened, item)])
-    codec = Codec([kind.__name__, item.shape], dump, load, (kind,), is_immutable, (item,), inside)
-    return _spilling(codec) if kind is set else codec
+    shape, is_immutable = [kind.__name__, item.shape], kind is frozenset and item.is_immutable
+    codec = Codec(shape, dump, load, (kind,), is_immutable, (item,), item.has_records)
+    return _spilling(codec, lazy) if kind is set else codec
 
 
 def _fixed_tuple(items: list[Codec]) -> Codec:
@@ -571,8 +573,8 @@ def _fixed_tuple(items: list[Codec]) -> Codec:
         return tuple([it.load(each) for it, each in zip(items, _expect(list, plain), strict=True)])
 
     shape = ["fixed", *(item.shape for item in items)]
-    inside = _inside((_column(operator.itemgetter(at)), item) for at, item in enumerate(items))
-    return Codec(shape, dump, load, (tuple,), all(it.is_immutable for it in items), (), inside)
+    is_immutable = all(item.is_immutable for item in items)
+    return Codec(shape, dump, load, (tuple,), is_immutable, (), any(it.has_records for it in items))
 
 
 def _check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
@@ -586,7 +588,7 @@ def _check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
         )
 
 
-def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None) -> Codec:
+def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None, lazy: Any = None) -> Codec:
     def dump(value: Any, seen: Seen) -> list[Any]:
         if type(value) is not kind and (seen is not None or not isinstance(value, Mapping)):
             _wrong(value, kind.__name__)
@@ -609,14 +611,14 @@ def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None) -> Codec:
         return loaded if kind is dict else kind(loaded)
 
     shape = [kind.__name__, key.shape, item.shape]
-    return _spilling(Codec(shape, dump, load, (kind,), False, (key, item), None, factory))
+    return _spilling(Codec(shape, dump, load, (kind,), False, (key, item), False, factory), lazy)
 
 
 def _factory_of(item: Codec) -> Callable[[], Any]:
     """Return the factory of a defaultdict with these values: their class, without arguments."""
     if item.shape[0] == "defaultdict":
         return lambda: item.load([[], []])
-    return item.classes[0]
+    return item.lazy or item.classes[0]
 
 
 def _union(options: dict[str, Codec], bare: str | None = None) -> Codec:
@@ -630,10 +632,7 @@ def _union(options: dict[str, Codec], bare: str | None = None) -> Codec:
     is_immutable = all(each.is_immutable for each in options.values())
     tagged = {tag: each for tag, each in options.items() if tag != "None"}
     has_none = len(tagged) < len(options)
-    inside = _inside(
-        (lambda values, own=each.classes: [it for it in values if type(it) in own], each)  # type: ignore[misc]
-        for each in tagged.values()
-    )
+    has_records = any(each.has_records for each in options.values())
     if len(tagged) == 1:
         [only] = tagged.values()
         return Codec(
@@ -642,7 +641,7 @@ def _union(options: dict[str, Codec], bare: str | None = None) -> Codec:
             lambda plain: None if plain is None else only.load(plain),
             classes,
             is_immutable,
-            inside=inside,
+            has_records=has_records,
         )
     tags_of = {kind: [tag for tag in tagged if kind in tagged[tag].classes] for kind in classes}
 
@@ -670,7 +669,7 @@ def _union(options: dict[str, Codec], bare: str | None = None) -> Codec:
             raise Misfit(f"is a {tag!r:.60}, but its annotation says {' | '.join(options)}")
         return tagged[tag].load(inner)
 
-    return Codec(shape, dump, load, classes, is_immutable, inside=inside)
+    return Codec(shape, dump, load, classes, is_immutable, has_records=has_records)
 
 
 def _any() -> Codec:
@@ -680,7 +679,7 @@ def _any() -> Codec:
     def dump(value: Any, seen: Seen) -> Any:
         if type(value) in _NATIVE:
             return _dump_int(value, seen) if type(value) is int else value
-        codec = by_class.get(kind := kind_of(value))
+        codec = by_class.get(kind := kind_of(value) if seen is None else type(value))
         if codec is None:
             raise Misfit(
                 f"is of the type {kind.__name__}, which `Any` does not cover, because it could not "
@@ -776,11 +775,8 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
     described |= dict.fromkeys(record.removed, shapes.REMOVED)
     shape = ["record", dict(sorted(described.items()))]
     is_immutable = record.is_frozen and all(codec.is_immutable for codec in codecs)
-    inside = _inside(
-        ((_column(operator.attrgetter(field.name)), codec) for field, codec in pairs),
-        is_record=not issubclass(cls, tuple),
-    )
-    return Codec(shape, dump, load, (cls,), is_immutable, inside=inside if is_immutable else None)
+    has_records = not issubclass(cls, tuple) or any(codec.has_records for codec in codecs)
+    return Codec(shape, dump, load, (cls,), is_immutable, has_records=has_records)
 
 
 def _is_live(value: Any, cls: type) -> bool:
@@ -844,6 +840,7 @@ _CONTAINERS: Final[dict[Any, type]] = {
     **dict.fromkeys((set, abc.Set, abc.MutableSet), set),
     **{kind: kind for kind in (tuple, frozenset, collections.deque, collections.defaultdict)},
     **{kind: kind for kind in (collections.OrderedDict, collections.Counter)},
+    **LAZY,
 }
 _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
 
@@ -991,12 +988,13 @@ class _Compiler(NamedTuple):
         first, second = [*parts, ANY, ANY][:2]
         if kind in (list, tuple):
             return _sequence(kind, first)
+        lazy = origin if (origin := typing.get_origin(annotation) or annotation) in LAZY else None
         if kind in (set, frozenset):
-            return _set(kind, first)
+            return _set(kind, first, lazy)
         if kind is collections.deque:
-            return _deque(first)
+            return _deque(first, lazy)
         if kind is collections.Counter:
             return _mapping(kind, first, _SINGLE[int])
         if kind is not collections.defaultdict:
-            return _mapping(kind, first, second)
+            return _mapping(kind, first, second, lazy=lazy)
         return _mapping(kind, first, second, _factory_of(second) if second.classes else _NONE)

@@ -134,7 +134,7 @@ class _Current(threading.local):
     Attributes:
         context: that of the commands that run, or None.
         name: the name of the object whose method runs, or None.
-        copy: the live copy on which a command runs, or None.
+        copy: the live copy on which a method runs, or None.
         is_worker: whether the thread exists to run methods, and so must not wait for any.
     """
 

@@ -10,7 +10,7 @@ cdef class LiveCopy:
     cdef readonly object name
     cdef readonly bint has_level_7
     cdef public dict alarms
-    cdef dict _attributes
+    cdef public object alarm_rows
     cdef object _base
     cdef dict _edits
     cdef object _fields
@@ -19,25 +19,25 @@ cdef class LiveCopy:
     cdef readonly bint is_unreadable
     cdef public bint saves_queries
     cdef object _instance_id
-    cdef object _method_name
-    cdef object _ordinary_max
+    cdef object _guard
+    cdef bint _is_running
+    cdef readonly bint is_command
     cdef list _is_loaded
     cdef object _rows
     cdef list _slots
 
-    cdef _begin(self)
+    cdef _begin(self, dict attributes)
     cdef _end(self)
     cdef _stored(self)
     cdef _row(self, row)
-    cpdef load(self, Py_ssize_t at)
-    cpdef tuple call(self, Signature method, arguments)
+    cpdef load(self, Py_ssize_t at, dict attributes)
+    cpdef tuple call(self, Signature method, arguments, guard=*)
     cdef tuple _call(self, Signature method, arguments)
-    cdef _blames_laziness(self, error)
-    @cython.locals(running=dict, has_raised=bint)
-    cdef tuple _attempt(self, Signature method, arguments)
+    @cython.locals(running=dict, attributes=dict, has_raised=bint)
+    cdef tuple _run(self, Signature method, arguments)
     cdef tuple _result(self, Signature method, value)
-    @cython.locals(attributes=dict, edits=dict, at=Py_ssize_t, found=Py_ssize_t, size=Py_ssize_t)
-    cdef dict _save(self, instance)
+    @cython.locals(edits=dict, at=Py_ssize_t, found=Py_ssize_t, size=Py_ssize_t)
+    cdef dict _save(self, instance, dict attributes)
 
 
 @cython.final

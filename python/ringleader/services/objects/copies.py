@@ -7,7 +7,6 @@ field that a call does not use costs nothing, and undoing a call means not savin
 
 from __future__ import annotations
 
-import math
 import threading
 from types import MemberDescriptorType
 from typing import Any, Final
@@ -16,7 +15,6 @@ from ringleader.errors import RemoteError, SnapshotRefused, StateError, VersionE
 from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_RESULT_BYTES_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.codec import LEVEL_7_ADVICE, Misfit
-from ringleader.services.objects.containers import is_caused_by_laziness
 from ringleader.services.objects.context import current
 from ringleader.services.objects.fields import Fields, Interrupted, is_derived
 from ringleader.services.objects.models import Model
@@ -47,6 +45,7 @@ class _Attributes:
 
 
 _set_attributes: Final = vars(_Attributes)["__dict__"].__set__
+_get_attributes: Final = vars(_Attributes)["__dict__"].__get__
 
 
 class _Loader:
@@ -64,7 +63,7 @@ class _Loader:
 
     def _load(self, instance: Any) -> Any:
         copy = _get(instance, "__live_copy__")
-        return copy.load(self._at)
+        return copy.load(self._at, _get_attributes(instance))
 
 
 def _live_class(model: Model) -> type:
@@ -72,7 +71,7 @@ def _live_class(model: Model) -> type:
     cls = model.cls
 
     def attributes(instance: Any) -> dict[str, Any]:
-        return _get(instance, "__live_copy__").all_attributes()  # type: ignore[no-any-return]
+        return _get(instance, "__live_copy__").load_all(_get_attributes(instance))  # type: ignore[no-any-return]
 
     def replace_attributes(instance: Any, new: dict[str, Any]) -> None:
         own, new = attributes(instance), dict(new)
@@ -117,27 +116,30 @@ class LiveCopy:
         has_level_7: whether the cluster has reached that feature level.
 
     Attributes:
+        alarm_rows: set this to the rows of the object's alarms, if it has any.
         alarms: the encoded alarms that the method has set, or None for those it has cancelled.
+        is_command: whether the running method is one.
         has_run: whether a call without an effect has raised on an object that does not exist.
         is_unreadable: whether the call has met a stored value that the class cannot load.
         saves_queries: set this to get the changes of a query too.
     """
 
     __slots__ = (
-        "_attributes",
         "_base",
         "_edits",
         "_fields",
+        "_guard",
         "_initial",
         "_instance_id",
         "_is_loaded",
-        "_method_name",
-        "_ordinary_max",
+        "_is_running",
         "_rows",
         "_slots",
+        "alarm_rows",
         "alarms",
         "has_level_7",
         "has_run",
+        "is_command",
         "is_unreadable",
         "model",
         "name",
@@ -152,55 +154,48 @@ class LiveCopy:
         self._rows: Any = rows
         #: The rows with which the object begins, if it does not exist.
         self._initial: Any = None
-        self._ordinary_max: float = 0
-        self._method_name = ""
-        self.has_run = self.is_unreadable = self.saves_queries = False
+        self._guard: Any = None
+        self.alarm_rows: RowView | None = None
+        self._is_running = self.has_run = self.is_unreadable = self.saves_queries = False
+        self.is_command = False
         self._fields: Any = None
         self.alarms: dict[str, bytes | None] | None = None
 
-    def _begin(self) -> Any:
-        """Return a new instance of which nothing is loaded, and forget any earlier one."""
+    def _begin(self, attributes: dict[str, Any]) -> Any:
+        """Return an instance of which nothing is loaded, and which has this empty dict."""
         model = self.model
-        self._end()
         if self._rows is None:
             self._initial = model.new_rows()
             self._rows = RowView(self._initial)
         self._base: Any = self._rows.base
         self._edits: Any = self._rows.edits
-        self.alarms = None
-        self._attributes: dict[str, Any] = {}
         self._is_loaded = [False] * len(self._slots)
         if model.is_custom:
-            return model.build([self.load(0)])
+            return model.build([self.load(0, {})])
         if (live_class := model.live_class) is None:
             live_class = model.live_class = _live_class(model)
         instance: Any = _new(live_class)
-        _set_attributes(instance, self._attributes)
+        _set_attributes(instance, attributes)
         _set(instance, "__live_copy__", self)
         return instance
 
     def _end(self) -> None:
-        if self._fields is not None:
-            self._fields.close()
+        self._is_running = False
+        if (fields := self._fields) is not None:
             self._fields = None
+            fields.close()
 
     def _stored(self) -> Fields:
         if self._fields is None:
-            self._fields = Fields(
-                self._rows,
-                self.model.cache,
-                self.name,
-                ordinary_max=self._ordinary_max,
-                tested_types=self.model.tested_types.get(self._method_name, ()),
-                has_level_7=self.has_level_7,
-            )
+            cache = self.model.cache if self._is_running else None
+            self._fields = Fields(self._rows, cache, self.name, self.has_level_7, self._guard)
         return self._fields  # type: ignore[no-any-return]
 
     def _row(self, row: tuple[str, int]) -> Any:
         """Do the same as `RowView.get`, without a call of Python code."""
         return self._edits.get(row, self._base.get(row))
 
-    def load(self, at: int) -> Any:
+    def load(self, at: int, attributes: dict[str, Any]) -> Any:
         """Load a field, and make it an attribute of the instance."""
         name, row, scalar, slot = self._slots[at]
         if self._is_loaded[at]:
@@ -208,16 +203,15 @@ class LiveCopy:
         data = None if scalar is None else self._row(row)
         if data is None or type(value := decode(data)) is not scalar:
             value = self._stored().load(slot)
-        self._is_loaded[at], self._attributes[name] = True, value
+        self._is_loaded[at], attributes[name] = True, value
         return value
 
-    def all_attributes(self) -> dict[str, Any]:
-        """Load all fields, and return the instance's dict."""
-        attributes = self._attributes
+    def load_all(self, attributes: dict[str, Any]) -> dict[str, Any]:
+        """Load all fields into the instance's dict, and return that."""
         if not all(self._is_loaded):
             for at, name in enumerate(self.model.fields):
                 if not self._is_loaded[at] and name not in attributes:
-                    self.load(at)
+                    self.load(at, attributes)
                 self._is_loaded[at] = True
             others = attributes.copy()
             attributes.clear()  # the fields come first, in their order
@@ -228,8 +222,11 @@ class LiveCopy:
         """Return whether a value is the `self` of the running method."""
         return id(value) == self._instance_id
 
-    def call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
+    def call(
+        self, method: Signature, arguments: bytes, guard: Any = None
+    ) -> tuple[bytes, RowEdits | None]:
         """Run a method. Return its result, and its changes or None if the call has no effect."""
+        self._guard = guard
         if (constants := self.model.constants) is None or not method.is_command:
             return self._call(method, arguments)
         before = constants.note()
@@ -244,31 +241,21 @@ class LiveCopy:
         return results.refusal(StateError, why), None
 
     def _call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
-        self._method_name = method.name
+        self._is_running, self.is_command = True, method.is_command
         try:
-            while True:
-                try:
-                    outcome = self._attempt(method, arguments)
-                except Interrupted:
-                    outcome = None
-                if (fields := self._fields) is None or not (
-                    fields.needs_ordinary or fields.problem
-                ):
-                    assert outcome is not None
-                    return outcome
-                if not fields.needs_ordinary:
-                    self.is_unreadable = True
-                    return results.refusal(VersionError, _unreadable(self.model, fields)), None
-                self._ordinary_max = fields.needs_ordinary
+            try:
+                outcome = self._run(method, arguments)
+            except Interrupted:
+                outcome = None
+            if self._fields is None or not self._fields.problem:
+                assert outcome is not None
+                return outcome
+            self.is_unreadable = True
+            return results.refusal(VersionError, _unreadable(self.model, self._fields)), None
         finally:
-            self._end()
+            self._end()  # the instance is gone by now, unless the method has left it somewhere
 
-    def _blames_laziness(self, error: BaseException) -> None:
-        """Have the call run again if it has failed because a container is not an ordinary one."""
-        if self._fields is not None and self._fields.lazy_sizes and is_caused_by_laziness(error):
-            self._fields.need_ordinary()
-
-    def _attempt(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
+    def _run(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
         try:
             args = method.read_arguments(arguments)
         except Misfit as error:
@@ -276,15 +263,15 @@ class LiveCopy:
             return results.refusal(VersionError, why), None
         except Exception:
             return results.INVALID_ARGUMENTS, None
+        attributes: dict[str, Any] = {}
         try:
-            instance = self._begin()
+            instance = self._begin(attributes)
         except (SnapshotRefused, Misfit) as error:
-            self._blames_laziness(error)
             return results.refusal(VersionError, str(error)), None
         self._instance_id = id(instance)  # a reference would make a cycle
         running = current.__dict__  # each use of `current` would look for this thread's part
         outer = running.get("name"), running.get("copy")
-        running["name"], running["copy"] = self.name, self if method.is_command else None
+        running["name"], running["copy"] = self.name, self
         has_raised = False
         try:
             value = method.invoke(instance, *args)
@@ -296,12 +283,12 @@ class LiveCopy:
             if isinstance(error, MemoryError):
                 why = f"{method.where} ran out of memory, and changed nothing"
                 return results.refusal(StateError, why), None
-            self._blames_laziness(error)
             result, has_raised = results.failure(error, method.exceptions), True
         finally:
             running["name"], running["copy"] = outer
         if not has_raised:
             result, problem = self._result(method, value)
+            value = None  # a further reference to a part of the state would have that encoded
             if problem and method.is_command:
                 why = f"{method.where} changed nothing: its result {problem}"
                 return results.refusal(StateError, why), None
@@ -317,13 +304,13 @@ class LiveCopy:
             return results.refusal(VersionError, f"it uses an alarm, which {LEVEL_7_ADVICE}"), None
         else:
             try:
-                edits = self._save(instance)
+                edits = self._save(instance, attributes)
             except Misfit as error:
                 why = f"{method.where} changed nothing: {error}"
                 return results.refusal(StateError, why), None
         if self._initial is None:
             return result, edits
-        if has_raised and not edits and not self.alarms:
+        if has_raised and not edits and not any((self.alarms or {}).values()):
             self.has_run = True
             return result, None  # a command that only raises makes no object
         return result, {row: it for row, it in (self._initial | edits).items() if it is not None}
@@ -333,22 +320,22 @@ class LiveCopy:
         try:
             result = method.write_result(value)
         except Exception as error:
-            self._blames_laziness(error)
             return b"", f"does not have the annotated type ({results.message_of(error)})"
         if len(result) > OBJECT_RESULT_BYTES_MAX:
             return b"", f"has {len(result)} bytes, and the limit is {OBJECT_RESULT_BYTES_MAX}"
         return result, ""
 
-    def _save(self, instance: Any) -> RowEdits:
+    def _save(self, instance: Any, attributes: dict[str, Any]) -> RowEdits:
         """Check the instance after a call, and return the rows that the call has changed."""
-        model, attributes = self.model, self._attributes
+        model = self.model
         if model.is_custom:
             try:
                 attributes = {model.fields[0]: model.state(instance)[0]}
             except Exception as error:
-                self._blames_laziness(error)
                 raise Misfit(f"the state of {model.name} cannot be read ({error!r})") from None
-        edits: RowEdits = {} if self._fields is None else self._fields.edits
+        edits: RowEdits = {}
+        if self._fields is not None:
+            self._fields.begin_saving(edits)
         found = 0
         value: Any
         data: Any
@@ -416,7 +403,6 @@ class LiveCopy:
         """
         if self._rows is None:
             return self.model.new()
-        self._ordinary_max = math.inf
         try:
             return self.model.build([*map(self._stored().load, self.model.slots)])
         except Interrupted:
@@ -443,7 +429,7 @@ def _check_size(model: Model, edits: RowEdits) -> None:
         where = "".join(f".{slot.name}" for slot in model.slots if slot.key == largest)
         raise Misfit(
             f"{model.name}{where} changes by more than {OBJECT_CHANGE_BYTES_MAX} bytes: use "
-            "several commands, and keep large data in dicts"
+            "several commands, and keep large data in a `Table`"
         )
 
 

@@ -4,24 +4,26 @@ A field has a *head* row. That holds the field's whole value, unless the field i
 or dict, whose items are in a table (`tables.py`). From feature level 7 on, a long deque, set or
 dict within any value gets a table of its own too, and the value holds a *reference* to that.
 
-Every value that was loaded and can change is encoded again after the call. No value outlives its
-call, so the next call begins with exactly what is stored.
+A value of a plain type is loaded whole, and kept for later calls (`kept.py`). A lazy container
+(`containers.py`) loads single items, and none of those outlives its call.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import count, islice
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
-from ringleader.limits import OBJECT_INLINE_ITEMS, OBJECT_PIECE_ITEMS, OBJECT_RERUN_ITEMS
-from ringleader.services.objects.cache import Cached, Decoded, PageCache
+from ringleader.limits import OBJECT_COSTLY_BYTES, OBJECT_INLINE_ITEMS, OBJECT_PIECE_ITEMS
+from ringleader.services.objects.cache import Cache, Cost, Entry, Key
 from ringleader.services.objects.codec import (
+    REFERENCE,
+    REFERENCE_START,
     Codec,
     Misfit,
     Reference,
@@ -30,22 +32,24 @@ from ringleader.services.objects.codec import (
     is_native,
     subscript,
 )
-from ringleader.services.objects.containers import LAZY, LAZY_CLASSES, kind_of, ordinary
+from ringleader.services.objects.containers import LAZY, kind_of
+from ringleader.services.objects.kept import KeptItems, KeptValue
 from ringleader.services.objects.keys import INDEX, KeyIndex
-from ringleader.services.objects.pages import DIRECTORY, Listing, Pages, paginate
+from ringleader.services.objects.pages import DIRECTORY, Pages, paginate
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
-from ringleader.services.objects.tables import PAIR, Table, checked_key, table_of
+from ringleader.services.objects.tables import PAIR, checked_key, table_of
 from ringleader.services.objects.values import encode
+
+if TYPE_CHECKING:
+    from ringleader.services.objects.guard import Guard
 
 #: The row with the number of the next table within a value. Such a table is named `@NUMBER`.
 _TABLE_COUNT: Final = ("@", HEAD)
-#: A reference is the MessagePack extension 1 with 8 bytes, and so begins with these two.
-_REFERENCE, _REFERENCE_START = 1, b"\xd7\x01"
 
 #: Making a `Decoder` for each call would cost more than decoding a few rows.
 _decode: Final = msgspec.msgpack.decode
 
-_Kept = TypeVar("_Kept", bound=Cached)
+_Entry = TypeVar("_Entry", bound=Entry)
 
 
 class Slot(NamedTuple):
@@ -84,81 +88,88 @@ class Fields(Saving):
     """The stored fields of one object, as one call uses them. One thread may use this.
 
     Args:
-        cache, owner: where decoded pages are kept, and what stands for the object there.
-        ordinary_max: a container with at most this many items is not lazy.
-        tested_types: nor is one of these types, unless it is a field and a dict or defaultdict.
-            Those never had their exact type, and released programs rely on their flat cost.
+        cache, name: where decoded values are kept, and the object's name. Without a cache, each
+            value is loaded in full, and has nothing to do with the rows.
+        guard: is paused while plain values are loaded and compared, however large they are.
 
     Attributes:
-        lazy_sizes: the stored size of each table for which the call has got a lazy container.
-        needs_ordinary: the `ordinary_max` with which the call must run again, or else 0.
         problem: the field or table with a value that the class cannot load, and the error.
     """
 
     def __init__(
         self,
         rows: RowView,
-        cache: PageCache,
-        owner: Any,
-        *,
-        ordinary_max: float,
-        has_level_7: bool,
-        tested_types: Collection[type] = (),
+        cache: Cache | None = None,
+        name: str = "",
+        has_level_7: bool = False,
+        guard: Guard | None = None,
     ) -> None:
-        self._tested_types = tested_types
-        self.rows, self.has_level_7, self._ordinary_max = rows, has_level_7, ordinary_max
+        self.rows, self.has_level_7 = rows, has_level_7
         self.spill = self._spill if has_level_7 else None
         self.decode: Callable[[bytes], Any] = partial(_decode, ext_hook=self._reference)
-        self.lazy_sizes: dict[str, int] = {}
-        self.needs_ordinary = 0
         self.problem: tuple[str, Exception] | None = None
         self.edits: RowEdits = {}
-        self._cache, self._owner = cache, owner
-        self._taken: dict[Hashable, Cached] = {}
-        #: What each field was loaded as, and its table if it has one, by stored name.
-        self._loaded: dict[str, tuple[Any, Table | None]] = {}
-        #: The same for the containers within values that have tables, by their `id`.
-        self._nested: dict[int, tuple[Any, Table]] = {}
+        self.opened, self.field = 0, ""
+        self._cache, self._name, self._guard = cache, name, guard
+        self._taken: dict[Key, Entry] = {}
+        self._seconds = 0.0
+        #: What each field was loaded from, by stored name: a `KeptValue`, `KeptItems` or a table.
+        self._sources: dict[str, Any] = {}
+        #: The containers within values that have tables, by `id`, with name, codec and source.
+        self._nested: dict[int, tuple[Any, str, Codec, Any]] = {}
+        #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
+        self._unchanged: list[str] = []
 
     def close(self) -> None:
-        """End the call, and leave no cycle to the garbage collector. Nothing can be loaded now."""
-        for key, decoded in self._taken.items():
-            if decoded.is_whole and decoded.page_count:
-                self._cache.give_back(key, decoded)
+        """End the call, and leave no cycle to the garbage collector. Nothing can be loaded now.
+
+        The caller must have dropped its own references to the values, or else they are forgotten.
+        """
         self.clear()
-        self._taken = {}
-        self._loaded, self._nested, self.spill, self.decode = {}, {}, None, _ended
+        taken, self._taken = [*self._taken.items()], {}
+        self._sources, self._nested, self.spill, self.decode = {}, {}, None, _ended
+        if taken and (cache := self._cache) is not None:
+            self._paused(cache.give_back, taken)
+            if cache.costs or sum([entry.size for _, entry in taken]) >= OBJECT_COSTLY_BYTES:
+                self._note_costs(cache.costs, [entry for _, entry in taken if entry.item_count])
+
+    def _note_costs(self, costs: dict[str, Cost], entries: list[Entry]) -> None:
+        """Share the call's time among its plain fields by their sizes, and note the large ones."""
+        total = sum(entry.size for entry in entries)
+        for field in {entry.field for entry in entries}:
+            own = [entry for entry in entries if entry.field == field]
+            if (size := sum(entry.size for entry in own)) >= OBJECT_COSTLY_BYTES:
+                items = sum(entry.item_count for entry in own)
+                costs[field] = Cost(self._name, items, size, self._seconds * size / total)
+            elif (cost := costs.get(field)) is not None and cost.name == self._name:
+                costs.pop(field, None)
+
+    def _paused(self, work: Callable[..., Any], *args: Any) -> Any:
+        """Do some work outside the method's deadline."""
+        if (guard := self._guard) is None:
+            return work(*args)
+        self._guard, began = None, guard.pause()
+        try:
+            return work(*args)
+        finally:
+            self._guard = guard
+            self._seconds += guard.resume(began)
 
     # --- what tables need ----------------------------------------------------------------------
-
-    def need_ordinary(self, name: str | None = None) -> None:
-        """Have the call run again with an ordinary container for a table, or for the smallest.
-
-        That holds for all of a similar size, so a call runs only a few times, and yet a much larger
-        container is not loaded because of a small one.
-        """
-        if self.decode is not _ended:
-            size = min(self.lazy_sizes.values()) if name is None else self.lazy_sizes[name]
-            self.needs_ordinary = max(self.needs_ordinary, 8 * size, OBJECT_RERUN_ITEMS)
-            raise Interrupted
 
     def unreadable(self, name: str, error: Exception) -> BaseException:
         """Return what ends the call, because the class cannot load a stored value."""
         self.problem = self.problem or (name, error)
         return Interrupted()
 
-    def decoded(self, table: Table, what: str) -> Decoded:
-        """Return the cached keys or items of a table, which no other call uses meanwhile."""
-        return self._cached((self._owner, table.name, table.codec.load, what), Decoded)
-
-    def listed(self, rows: RowView, name: str) -> dict[int, bytes]:
-        """Return the pages of a table without a directory, by id and in order."""
-        return self._cached((self._owner, name), Listing).pages_in(rows, name)
-
-    def _cached(self, key: Hashable, kind: type[_Kept]) -> _Kept:
-        if key not in self._taken:
-            self._taken[key] = self._cache.take(key) or kind()
-        return self._taken[key]  # type: ignore[return-value]
+    def kept(self, kind: type[_Entry], name: str, codec: Codec, size: int) -> _Entry:
+        """Return what earlier calls have decoded of a table. No other call uses that meanwhile."""
+        if self._cache is None or self.decode is _ended:
+            return kind()
+        if (entry := self._taken.get(key := (self._name, name, codec.load, kind))) is None:
+            entry = self._taken[key] = self._cache.take(key, kind, size)
+            entry.field = self.field
+        return entry  # type: ignore[return-value]
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
@@ -169,101 +180,120 @@ class Fields(Saving):
         if not is_native(codec):
             codec.load(_decode_unopened(data))
 
-    def encoded(self, codec: Codec, value: Any, stored: bytes | None = None) -> bytes:
-        """Check and encode a value. Unless that gives `stored`, check that it can be loaded."""
-        if (data := encode(codec.dump(value, self))) != stored:
-            self.check(codec, data)
-        return data
-
     # --- loading -------------------------------------------------------------------------------
 
     def load(self, slot: Slot) -> Any:
         """Return the value of a field, or raise `Interrupted` if the class cannot load it."""
-        head, table = self.rows.get((slot.key, HEAD)), None
+        head, codec, self.field = self.rows.get((slot.key, HEAD)), slot.codec, slot.name
         try:
             if head is not None and slot.is_paged:
-                value = self._container(table := table_of(self, slot.key, slot.codec), True)
-            else:
-                value = slot.codec.load(self.decode(head or slot.default))
+                value, self._sources[slot.key] = self._open(slot.key, codec)
+            elif slot.is_paged or self._cache is None:
+                value = codec.load(self.decode(head or slot.default))
                 if slot.is_paged and type(value) is defaultdict:
-                    value.default_factory = slot.codec.factory
+                    value.default_factory = codec.factory
+            else:
+                value = self._paused(self._load_value, slot.key, codec, head or slot.default)
         except MemoryError:
             raise
         except Exception as error:
             raise self.unreadable(slot.key, error) from None
-        self._loaded[slot.key] = value, table
         return value
 
-    def has_default(self, slot: Slot) -> bool:
-        """Return whether a field with a table equals its default."""
-        try:
-            table = table_of(self, slot.key, slot.codec)
-            if table.size != len(slot.codec.load(self.decode(slot.default))):
-                return False
-            return encode(slot.codec.dump(table.ordinary(), None)) == slot.default
-        except Interrupted:
-            return False
+    def _load_value(self, name: str, codec: Codec, data: bytes) -> Any:
+        kept = self._sources[name] = self.kept(KeptValue, name, codec, len(data))
+        return kept.load(self, codec, data)
 
-    def _container(self, table: Table, is_field: bool) -> Any:
-        lazy = LAZY.get(kind := table.codec.classes[0])
-        is_tested = kind in self._tested_types and not (is_field and kind in (dict, defaultdict))
-        if lazy is None or is_tested or table.size <= self._ordinary_max or table.is_small:
-            return table.ordinary()
-        self.lazy_sizes[table.name] = table.size
-        return lazy(table)
+    def _open(self, name: str, codec: Codec) -> tuple[Any, Any]:
+        """Return the container for a table, and its source."""
+        if self._cache is None:
+            return table_of(self, name, codec).detached(), None
+        if codec.lazy is None:
+            return self._paused(self._load_items, name, codec)  # type: ignore[no-any-return]
+        value = object.__new__(codec.lazy)
+        value._items = table_of(self, name, codec)
+        return value, value._items
+
+    def _load_items(self, name: str, codec: Codec) -> tuple[Any, KeptItems]:
+        kept = self.kept(KeptItems, name, codec, (pages := Pages(self.rows, name)).size())
+        return kept.load(self, codec, pages), kept
 
     def _reference(self, code: int, data: memoryview) -> Any:
-        if code != _REFERENCE:
+        if code != REFERENCE:
             return Ext(code, bytes(data))
         name = _table_name(data)
 
         def open(codec: Codec) -> Any:
-            value = self._container(table := table_of(self, name, codec), False)
-            self._nested[id(value)] = value, table
+            self.opened += 1
+            value, source = self._open(name, codec)
+            self._nested[id(value)] = value, name, codec, source
             return value
 
         return Reference(open)
 
+    def has_default(self, slot: Slot) -> bool:
+        """Return whether a field with a table equals its default. There must be no cache."""
+        try:
+            table = table_of(self, slot.key, slot.codec)
+            count = len(slot.codec.load(self.decode(slot.default)))
+            if next(islice(iter(table), count, None), self) is not self:
+                return False
+            return encode(slot.codec.dump(table.detached(), None)) == slot.default
+        except Interrupted:
+            return False
+
     # --- saving --------------------------------------------------------------------------------
+
+    def begin_saving(self, edits: RowEdits) -> None:
+        """Compare the values that are stored whole, while only their attributes refer to them."""
+        self.edits = edits
+        for name, source in self._sources.items():
+            if type(source) is KeptValue and self._paused(source.is_unchanged):
+                self._unchanged.append(name)
 
     def save(self, slot: Slot, value: Any) -> None:
         """Add the rows of a field that may differ to `edits`, or raise `Misfit`."""
-        loaded, table = self._loaded.get(slot.key, (self, None))
+        source = self._sources.get(slot.key)
         if slot.is_paged:
-            self._save(table or table_of(self, slot.key, slot.codec), value, value is loaded)
-        elif not (slot.codec.is_sealed and value is loaded):
-            row = slot.key, HEAD
-            self.edits[row] = self.encoded(slot.codec, value, self.rows.get(row))
+            self._paused(self._save, slot.key, slot.codec, value, source)
+        elif slot.key not in self._unchanged or value is not source.value:  # type: ignore[union-attr]
+            self._paused(self._save_value, (slot.key, HEAD), slot.codec, value)
 
-    def _save(self, table: Table, value: Any, is_own: bool) -> None:
-        check_container(table.codec, value, self)
-        if is_own and type(value) in LAZY_CLASSES:
-            table.save(self.edits)
-        else:  # a table of its own, because the value may be a lazy container of this one
-            table = table if is_own else table_of(self, table.name, table.codec)
-            table.assign(ordinary(value), self.edits)
+    def _save_value(self, row: tuple[str, int], codec: Codec, value: Any) -> None:
+        if (data := self.dumped(codec, value)) != self.rows.get(row):
+            self.check(codec, data)
+            self.edits[row] = data
+
+    def _save(self, name: str, codec: Codec, value: Any, source: Any) -> None:
+        check_container(codec, value, self)
+        if type(value) in LAZY and value._items is source:
+            source.save()
+        elif not (
+            type(source) is KeptItems
+            and type(value) is codec.classes[0]
+            and source.save(self, name, value)
+        ):
+            table_of(self, name, codec).assign(value)
 
     def _spill(self, codec: Codec, value: Any) -> Ext | None:
-        """Save a container within a value in a table, and return the reference, if it is long."""
+        """Save a container within a value in a table, and return the reference, if it needs one."""
         if kind_of(value) is not codec.classes[0]:
             return None
-        _, table = self._nested.get(id(value), (None, None))
-        if table is not None and table.codec.shape != codec.shape:
-            table = None
-        if len(value) <= OBJECT_INLINE_ITEMS // (1 if table is None else 4):
+        _, name, own, source = self._nested.get(id(value), (None, "", codec, None))
+        if own.shape != codec.shape:
+            name, own, source = "", codec, None
+        if len(value) <= (0 if codec.lazy else OBJECT_INLINE_ITEMS // (4 if name else 1)):
             return None
-        if not (is_own := table is not None):
+        if not name:
             stored = self.edits.get(_TABLE_COUNT) or self.rows.get(_TABLE_COUNT)
             number = 0 if stored is None else self.decode(stored)
-            self.edits[_TABLE_COUNT] = encode(number + 1)
-            table = table_of(self, f"@{number}", codec)
-        assert table is not None
-        self._save(table, value, is_own)
-        return Ext(_REFERENCE, int(table.name[1:]).to_bytes(8, "little"))
+            self.edits[_TABLE_COUNT], name = encode(number + 1), f"@{number}"
+        self._save(name, own, value, source)
+        return Ext(REFERENCE, int(name[1:]).to_bytes(8, "little"))
 
     def index(self, slot: Slot) -> None:
         """Add the directory and the index of a field's table to `edits`, if it needs them."""
-        table_of(self, slot.key, slot.codec).save(self.edits)
+        table_of(self, slot.key, slot.codec).save()
 
     def erase(self, name: str) -> None:
         """Add the deletion of a field or a table to `edits`, whatever its type was."""
@@ -293,7 +323,7 @@ def _table_name(data: memoryview) -> str:
 
 
 def _unopened(code: int, data: memoryview) -> Any:
-    return Reference(lambda codec: None) if code == _REFERENCE else Ext(code, bytes(data))
+    return Reference(lambda codec: None) if code == REFERENCE else Ext(code, bytes(data))
 
 
 _decode_unopened: Final = Decoder(ext_hook=_unopened).decode
@@ -304,11 +334,11 @@ def _references(rows: Iterable[tuple[str, int]], contents: Iterable[bytes | None
     found: set[str] = set()
 
     def note(code: int, data: memoryview) -> None:
-        if code == _REFERENCE:
+        if code == REFERENCE:
             found.add(_table_name(data))
 
     for (name, _), data in zip(rows, contents, strict=True):
-        if data and _REFERENCE_START in data and not is_derived(name):
+        if data and REFERENCE_START in data and not is_derived(name):
             _decode(data, ext_hook=note)
     return found
 
@@ -344,7 +374,7 @@ def rows_of(slot: Slot, value: Any, seen: dict[int, Any]) -> Iterator[dict[int, 
         return data
 
     items: Iterator[bytes] = map(encoded, count(), value)
-    numbered = enumerate(sorted(items) if kind is set else items)
+    numbered = enumerate(sorted(items) if isinstance(value, set | frozenset) else items)
     while part := {at: msgspec.Raw(data) for at, data in islice(numbered, OBJECT_PIECE_ITEMS)}:
         yield paginate(next(iter(part)), part)
     size = len(value)

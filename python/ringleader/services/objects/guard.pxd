@@ -16,6 +16,7 @@ cdef class Guard:
     cdef readonly bint is_local
     cdef public bint is_revoked
     cdef dict _running
+    cdef double _paused_s
 
     cpdef tuple begin(self, deadline_s, where)
     cpdef end(self, tuple ticket)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 
 from ringleader.errors import DeadlineExceeded
+from ringleader.limits import OBJECT_CONVERSION_S
 from ringleader.services.objects import results
 from ringleader.services.objects.copies import Abandoned
 
@@ -44,19 +45,33 @@ class Guard:
         is_local: whether the method runs on its caller's thread, which can still ask the leader.
     """
 
-    __slots__ = ("_running", "is_local", "is_revoked", "timer")
+    __slots__ = ("_paused_s", "_running", "is_local", "is_revoked", "timer")
 
     def __init__(self, timer: Callable[[], float], *, is_local: bool = False) -> None:
         self.timer = timer
         self.is_local, self.is_revoked = is_local, False
         #: The running method by its start. Whoever removes it decides, in one atomic step.
         self._running: dict[float, Ticket] = {}
+        #: The time that does not count towards the deadline of that method.
+        self._paused_s = 0.0
 
     def begin(self, deadline_s: float, where: str) -> Ticket:
         """Note that a method begins."""
         ticket = self.timer(), deadline_s, where
+        self._paused_s = 0.0
         self._running[ticket[0]] = ticket
         return ticket
+
+    def pause(self) -> float:
+        """Stop the method's clock, though not for ever, and return the time for `resume`."""
+        self._paused_s += OBJECT_CONVERSION_S
+        return self.timer()
+
+    def resume(self, began: float) -> float:
+        """Let the method's clock go on, and return the duration of the pause."""
+        seconds = self.timer() - began
+        self._paused_s += seconds - OBJECT_CONVERSION_S
+        return seconds
 
     def end(self, ticket: Ticket) -> float:
         """Return the time at which a method ends, or raise `Abandoned` if it was revoked."""
@@ -67,7 +82,7 @@ class Guard:
     def revoke(self, *, at_once: bool = False) -> Ticket | None:
         """Take the job away if its method is overdue, and return that method."""
         for ticket in self._running.copy().values():
-            is_due = at_once or self.timer() > ticket[0] + ticket[1]
+            is_due = at_once or self.timer() > ticket[0] + ticket[1] + self._paused_s
             if is_due and (taken := self._running.pop(ticket[0], None)) is not None:
                 self.is_revoked = True
                 return taken

@@ -14,6 +14,7 @@ from typing import Any
 from ringleader.errors import ArgumentError, RemoteError
 from ringleader.kernels import hashing
 from ringleader.limits import (
+    OBJECT_ALARM_ATTEMPTS,
     OBJECT_ALARM_RETRY_MS,
     OBJECT_ALARM_RETRY_MS_MAX,
     OBJECT_BATCH_BYTES,
@@ -40,10 +41,11 @@ from ringleader.services.objects.rows import (
     HEAD,
     KEY_ROW,
     KEYS,
+    NEVER_MS,
     STAGED,
-    Alarm,
     Due,
     ObjectRows,
+    RetriedAlarm,
     RowEdits,
     Rows,
     RowView,
@@ -66,6 +68,7 @@ class Draft:
         sessions: copies of the sessions that batches in flight have used.
         indexed: the large objects whose tables are known to have their indexes.
         has_alarms: whether a batch that runs alarms is being made, or is in flight.
+        sets_alarms: whether a batch has changed any alarm.
         is_staging: whether a series of batches is being logged, which no job may come between.
     """
 
@@ -79,6 +82,7 @@ class Draft:
     sessions: dict[SessionId, Session[bytes]] = field(default_factory=dict)
     indexed: set[tuple[str, str]] = field(default_factory=set)
     has_alarms: bool = False
+    sets_alarms: bool = False
     is_staging: bool = False
 
 
@@ -133,6 +137,7 @@ class CommandJob:
         #: The method of the last command, and its counters.
         self._counted: Signature | None = None
         self._counters = MethodCounters()
+        self._may_have_alarms = draft.sets_alarms or ALARMS in draft.rows.tables
         self._kept_up: RowView | None = None
         self._newest_claim = machine.claim
         self._ahead = [*draft.ahead.values(), self.changes]
@@ -263,14 +268,19 @@ class CommandJob:
             result, has_effect = self._run_command(model, method, name, alarm.arguments, guard, key)
         what = f"the alarm {key!r} of the object {name!r}"
         if not has_effect:
+            why = results.text_of(result) if method else f"the class lacks {alarm.method}"
             wait_ms = min(
                 OBJECT_ALARM_RETRY_MS << min(alarm.failures, 32), OBJECT_ALARM_RETRY_MS_MAX
             )
-            later = Alarm(now_ms + wait_ms, alarm.method, alarm.arguments, alarm.failures + 1)
+            due_ms, outcome = now_ms + wait_ms, f"runs again in {wait_ms / 1000:g} s"
+            if alarm.failures + 1 >= OBJECT_ALARM_ATTEMPTS and results.was_raised(result):
+                due_ms, outcome = NEVER_MS, "has failed for good"
+            first_ms = alarm.due_ms if alarm.first_ms is None else alarm.first_ms
+            later = RetriedAlarm(
+                due_ms, alarm.method, alarm.arguments, alarm.failures + 1, first_ms, why[:200]
+            )
             self._record((ALARMS, owner), False, {(key, HEAD): encode(later)})
-            why = f"the class has no command {alarm.method}" if method is None else None
-            why = why or str(results.exception(result, {}))
-            self.failures.append(f"{what} runs again in {wait_ms / 1000:g} s, because {why}")
+            self.failures.append(f"{what} {outcome} ({why})")
         elif result.startswith(results.FAILED):
             self.failures.append(f"{what} has raised {results.exception(result, {})}")
 
@@ -289,25 +299,32 @@ class CommandJob:
         if method is model.delete:
             if view is not None:
                 self._record(key, True, None)
+                model.cache.forget(name)
             if self._view(alarms_key := (ALARMS, rows.owner_of(*key))) is not None:
                 self._record(alarms_key, True, None)
             return method.encode_result(view is not None), True
         if view is not self._kept_up and view is not None and self._has_level_7:
             self._keep_up(model, key, view)
         copy = LiveCopy(model, name, view, self._has_level_7)
+        if self._may_have_alarms:
+            copy.alarm_rows = self._view((ALARMS, rows.owner_of(*key)))
+        if alarm is not None:
+            copy.alarms = {alarm: None}  # it is used up, unless the command sets it again
         ticket = guard.begin(method.deadline_s, method.where)
-        result, edits = copy.call(method, arguments)
+        result, edits = copy.call(method, arguments, guard)
         seconds = guard.end(ticket) - ticket[0]
         self._seconds += seconds
         if method is not self._counted:
             self._counted, self._counters = method, self._machine.counters_of(model, method)
         self._counters.add(result, seconds)
-        if alarm is not None and (edits is not None or copy.has_run):
-            self._set_alarms(key, {alarm: None})
-        if edits is None:
-            return result, alarm is not None and copy.has_run
+        if alarm is not None and method.is_atomic and result.startswith(results.FAILED):
+            return result, False  # it has changed nothing, so it may run again
+        if edits is None and not (alarm is not None and copy.has_run):
+            return result, False
         if copy.alarms:
             self._set_alarms(key, copy.alarms)
+        if edits is None:
+            return result, True
         if edits or view is None:
             self._record(key, view is None, edits)
         if self._drops and model.may_drop and model.has_defaults(self._view(key)):
@@ -339,6 +356,7 @@ class CommandJob:
             if data != (None if view is None else view.get((name, HEAD)))
         }
         if edits:
+            self._may_have_alarms = self._draft.sets_alarms = True
             self._record(id, view is None, edits)
 
     def _record(self, key: tuple[str, str], is_new: bool, edits: RowEdits | None) -> None:
@@ -447,6 +465,9 @@ class UpgradeJob:
         with lock:
             names = sorted(committed.tables.get(self.old.kind, ()))
             has_dropped = committed.get(DROPPED, self.old.kind) is not None
+            commands = committed.schedule.commands_of(self.old.kind)
+        if why := self.new.stranded(filter(self.old.command_of, commands)):
+            self.failure = results.refusal(RemoteError, f"the shard was not upgraded, because {why}")
         if has_dropped and self.failure is None and self._machine.catalog.choice is not False:
             self._check_defaults(guard)
         for position, name in enumerate(names):

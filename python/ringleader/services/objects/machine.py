@@ -25,10 +25,10 @@ from ringleader.services.objects import entries, results, snapshots
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.entries import AGAIN, Args, Batch, Checkpoint, Switch
 from ringleader.services.objects.guard import Guard, MethodCounters
-from ringleader.services.objects.models import Binding, Catalog, Model
+from ringleader.services.objects.models import Binding, Catalog, Model, has_other_commands
 from ringleader.services.objects.readers import Readers
 from ringleader.services.objects.replay import ReplayMachine, Steps
-from ringleader.services.objects.rows import DROPPED, STAGED, Rows, is_class, size_of
+from ringleader.services.objects.rows import ALARMS, DROPPED, STAGED, Rows, is_class, name_of, size_of
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
@@ -215,7 +215,13 @@ class ObjectMachine(ReplicaMachine):
 
     def admit(self) -> Binding:
         """Return `binding` for a replica that is current, and note if the classes fit."""
-        binding = self.binding
+        binding, rows = self.binding, self.rows
+        assert rows is not None
+        for kind, model in () if self.is_admitted else binding.models.items():
+            problem = model.stranded(rows.schedule.commands_of(kind))
+            # If the stored class lacks the command too, release 0.5.0 has accepted the change.
+            if problem and has_other_commands(model, rows.outlines[kind]):
+                return Binding({}, {}, {}, f"the stored data does not fit the class: {problem}")
         self.is_admitted |= not binding.problem
         return binding
 
@@ -414,8 +420,8 @@ class ObjectMachine(ReplicaMachine):
         rows.expire_keys(self._now_ms, len(batch.changes) + OBJECT_RUN_CALLS_MAX)
         rows.apply(batch.changes)
         for kind, name, _, _ in batch.changes:
-            if is_class(kind):
-                self.touched[name] = None
+            if is_class(kind) or kind == ALARMS:
+                self.touched[name_of(name) if kind == ALARMS else name] = None
         if batch.promoted is not None:
             rows.promote(batch.promoted)
             self.upgraded_index = index

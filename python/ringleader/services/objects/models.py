@@ -13,8 +13,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import dataclasses
-from collections import Counter, OrderedDict, deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple
 
@@ -24,15 +23,14 @@ from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
 from ringleader.services.objects.bounded import is_bounded
-from ringleader.services.objects.cache import PageCache
-from ringleader.services.objects.codec import LEVEL_7_ADVICE, Codec, Misfit, codec_of
+from ringleader.services.objects.cache import Cache
+from ringleader.services.objects.codec import EMPTY_FACTORIES, LEVEL_7_ADVICE, Codec, Misfit, codec_of
 from ringleader.services.objects.constants import Constants
 from ringleader.services.objects.declarations import (
     Declaration,
     fingerprint_of,
     predecessor,
 )
-from ringleader.services.objects.exact_types import tested_types
 from ringleader.services.objects.fields import Slot
 from ringleader.services.objects.methods import CodedMethod, built_in
 from ringleader.services.objects.rows import HEAD, ObjectRows, RowView
@@ -40,7 +38,6 @@ from ringleader.services.objects.schema import Schema
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, decoder, encode
 
-_EMPTY_FACTORIES: Final = (list, dict, set, deque, Counter, OrderedDict)
 _REMEDY: Final = (
     "Run the class that wrote the data. For such a change, keep that class, and add a new one with "
     "the class method `upgrade(cls, old)`."
@@ -77,7 +74,6 @@ class Model(Declaration):
     Attributes:
         forms: all forms of all methods, by fingerprint.
         bounded: the fingerprints of the methods that can neither wait nor loop.
-        tested_types: the types of container that each method needs as ordinary ones, by its name.
         delete, names: the built-in methods.
         coded: the coded form of each method.
         constants: the class attributes that no command may change, if there are any.
@@ -116,7 +112,6 @@ class Model(Declaration):
             if is_bounded(method.function, cls, self.fields, state + method.shapes)
             for form in (method, method.preferred)
         }
-        self.tested_types = {name: tested_types(it, cls) for name, it in self.marked.items()}
         first, second = self.new_pair()
         self.slots = [
             fields.slot_of(name, records.key_of(name, it), codec, default)
@@ -129,7 +124,7 @@ class Model(Declaration):
         self.has_constant_defaults = self.is_custom or _has_constant_defaults(cls)
         self.may_drop = True
         self.live_class: type | None = None
-        self.cache = PageCache()
+        self.cache = Cache()
         older = predecessor(cls)
         outline = Outline(
             self.name,
@@ -178,7 +173,7 @@ class Model(Declaration):
         if shape == self.outline.shape:
             return self
         model, stored = copy.copy(self), shapes.fields_of(shape)
-        model.slots, model.cache = [], PageCache()
+        model.slots, model.cache = [], Cache()
         vars(model).pop("heads", None)
         for slot, annotation in zip(self.slots, self.annotations.values(), strict=True):
             own, *default = stored[slot.key]
@@ -186,6 +181,10 @@ class Model(Declaration):
                 codec = codec_of(annotation, f"{self.name}.{slot.name}", own)
                 codec = codec if slot.scalar else codec._replace(factory=slot.codec.factory)
                 slot = slot._replace(codec=codec, default=default[0])
+            if slot.is_paged and own[0] in ("Counter", "OrderedDict"):  # it is stored as it was
+                rows = {row: it for row, it in model.default_rows.items() if row[0] != slot.key}
+                model.default_rows = rows | {(slot.key, HEAD): self.slots[len(model.slots)].default}
+                slot = slot._replace(is_paged=False)
             model.slots.append(slot)
         keys = {slot.key for slot in self.slots}
         model.removed = tuple(it for it in stored.keys() - keys if stored[it] == shapes.REMOVED)
@@ -219,6 +218,16 @@ class Model(Declaration):
                 return method
         found = (it for it in self.earlier_forms if it.is_command and it.call_text == call_text)
         return next(found, None)
+
+    def stranded(self, call_texts: Iterable[str]) -> str:
+        """Return a sentence on the waiting alarms if this class lacks one of their commands."""
+        for text in sorted(call_texts):
+            if self.command_of(text) is None:
+                return (
+                    f"alarms wait for the command {text}, which {self.name} lacks. Keep a command "
+                    "with that name and those parameters until they have run or are cancelled"
+                )
+        return ""
 
     def new_rows(self) -> ObjectRows:
         """Return the rows with which an object begins now. The caller must not change them.
@@ -276,7 +285,7 @@ class Model(Declaration):
                 paged.append(slot)
         if not paged:
             return True
-        stored = fields.Fields(rows, self.cache, None, ordinary_max=0, has_level_7=False)
+        stored = fields.Fields(rows)
         try:
             return all(map(stored.has_default, paged))
         finally:
@@ -303,7 +312,7 @@ def _has_constant_defaults(cls: type) -> bool:
         records.is_generated(cls.__init__)  # type: ignore[misc]
         and not hasattr(cls, "__post_init__")
         and all(
-            it.default_factory is dataclasses.MISSING or it.default_factory in _EMPTY_FACTORIES
+            it.default_factory is dataclasses.MISSING or it.default_factory in EMPTY_FACTORIES
             for it in dataclasses.fields(cls)
         )
     )
@@ -334,6 +343,11 @@ class Binding(NamedTuple):
                     if form.fingerprint == fingerprint:
                         return self.forms.setdefault(fingerprint, (model, form))
         return None
+
+
+def has_other_commands(model: Model, outline: bytes) -> bool:
+    """Return whether a class has other commands than the one which has stored an outline."""
+    return bool(model.outline.commands != _decode_outline(outline).commands)
 
 
 class Catalog:

@@ -10,7 +10,7 @@ Without one, as below feature level 7, the ids are collected from all rows of th
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, repeat
 from typing import Any, Final, TypeAlias
 
@@ -38,85 +38,23 @@ def _row(id: int) -> int:
     return id if id >= 0 else id - 1
 
 
-def _pages_among(rows: RowEdits, name: str) -> dict[int, bytes]:
-    """Return the pages of a table by id and in order, given all rows of its object."""
-    found = [
-        (id + (id < 0), data)
-        for (own, id), data in rows.items()
-        if own == name and id != HEAD and data is not None
-    ]
-    return dict(sorted(found))
-
-
-class Listing:
-    """Remembers the pages of a table without a directory, and finds what has changed since.
-
-    Attributes:
-        is_whole: False while it is being changed, and so also if that was interrupted.
-    """
-
-    __slots__ = ("_pages", "_rows", "is_whole")
-
-    def __init__(self) -> None:
-        self._rows: RowEdits = {}
-        self._pages: dict[int, bytes] = {}
-        self.is_whole = True
-
-    @property
-    def page_count(self) -> int:
-        """The number of rows that this keeps."""
-        return len(self._rows)
-
-    def pages_in(self, view: RowView, name: str) -> dict[int, bytes]:
-        """Return the pages by id and in order. The result never changes."""
-        if view.equals(self._rows):
-            return self._pages
-        self.is_whole = False
-        old, rows, pages = self._rows, view.merged(), self._pages.copy()
-        last = next(reversed(pages), None)
-        changed = {id for (own, id), _ in old.items() ^ rows.items() if own == name} if old else ()
-        for row in sorted({*changed} - {HEAD}):
-            if (data := rows.get((name, row))) is None:
-                pages.pop(row + (row < 0), None)
-            elif (id := row + (row < 0)) in pages or (last is not None and id > last):
-                pages[id] = data
-            else:
-                last = None  # a new page is out of order
-                break
-        self._rows, self._pages = rows, _pages_among(rows, name) if last is None else pages
-        self.is_whole = True
-        return self._pages
+def items_in(page: bytes) -> dict[int, Raw]:
+    """Return the encodings of a page's items, by number."""
+    numbers, raws = _split(page)
+    return dict(zip(numbers, raws, strict=True))
 
 
 class Pages:
     """The stored pages of one table. They stay as they are, whatever `write` returns.
 
-    Args:
-        find_all: finds the pages of a large object without a directory, as `Listing` does.
-
     Attributes:
         has_directory: whether the rows have one.
     """
 
-    __slots__ = (
-        "_all",
-        "_blocks",
-        "_find_all",
-        "_last",
-        "_name",
-        "_opened",
-        "_root",
-        "_rows",
-        "has_directory",
-    )
+    __slots__ = ("_all", "_blocks", "_last", "_name", "_opened", "_root", "_rows", "has_directory")
 
-    def __init__(
-        self,
-        rows: RowView,
-        name: str,
-        find_all: Callable[[RowView, str], dict[int, bytes]] | None = None,
-    ) -> None:
-        self._rows, self._name, self._find_all = rows, name, find_all
+    def __init__(self, rows: RowView, name: str) -> None:
+        self._rows, self._name = rows, name
         root = rows.get((name + DIRECTORY, HEAD))
         self.has_directory = root is not None
         self._root: list[int] = [_ONLY_BLOCK] if root is None else decode(root)
@@ -125,6 +63,11 @@ class Pages:
         #: The items of the pages that were used by id, and those of the last such page.
         self._opened: dict[int, dict[int, Raw]] = {}
         self._last: dict[int, Raw] = {}
+
+    def head(self) -> Any:
+        """Return the content of the table's head, or None if there is no such table."""
+        data = self._rows.get((self._name, HEAD))
+        return None if data is None else decode(data)
 
     def _block(self, number: int) -> list[int]:
         if (ids := self._blocks.get(number)) is None:
@@ -174,21 +117,20 @@ class Pages:
             rows = ids if not ids or ids[0] >= 0 else map(_row, ids)
             found = self._rows.get_all([*zip(repeat(self._name), rows)])
             self._all = dict(zip(ids, found if all(found) else map(self.data, ids), strict=True))
-        elif self._find_all is not None and self._rows.is_large:
-            self._all = self._find_all(self._rows, self._name)
         else:
-            self._all = _pages_among(self._rows.merged(), self._name)
+            name, merged = self._name, self._rows.merged().items()
+            pages = [(id + (id < 0), it) for (own, id), it in merged if own == name and id != HEAD]
+            self._all = dict(sorted(page for page in pages if page[1] is not None))  # type: ignore[misc]
         return self._all
 
-    def item_count(self) -> int:
-        """Return the number of items. This looks at every page."""
-        return sum(len(_split(data)[0]) for data in self.all_data().values())
+    def size(self) -> int:
+        """Return about the bytes of all pages, without looking at them."""
+        return len(self.all_data()) * OBJECT_PAGE_BYTES
 
     def items(self, id: int) -> dict[int, Raw]:
         """Return the encodings of a page's items, by number."""
         if (items := self._opened.get(id)) is None:
-            numbers, raws = _split(self.data(id))
-            items = self._opened[id] = dict(zip(numbers, raws, strict=True))
+            items = self._opened[id] = items_in(self.data(id))
         self._last = items
         return items
 

@@ -17,7 +17,7 @@ from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.entries import AGAIN
 from ringleader.services.objects.guard import Guard, MethodCounters
 from ringleader.services.objects.models import Binding, Model
-from ringleader.services.objects.rows import Rows
+from ringleader.services.objects.rows import ALARMS, Rows, owner_of
 from ringleader.services.objects.signatures import Signature
 
 
@@ -53,16 +53,18 @@ class Readers:
             if self._rows.outlines is not self._outlines:
                 return AGAIN
             view = self._rows.view(model.kind, name)
-            shared = view if view is not None and view.is_large else None
+            alarms = self._rows.view(ALARMS, owner_of(model.kind, name))
         copy = LiveCopy(model, name, view)
+        copy.alarm_rows = alarms
         try:
             ticket = guard.begin(method.deadline_s, method.where)
-            result, _ = copy.call(method, arguments)
+            result, _ = copy.call(method, arguments, guard)
             seconds = guard.end(ticket) - ticket[0]
         finally:
-            if shared is not None:
-                with self._lock:
-                    self._rows.end_view(shared)
+            for shared in (view, alarms):
+                if shared is not None and shared.is_large:
+                    with self._lock:
+                        self._rows.end_view(shared)
         if guard.is_local and copy.is_unreadable:
             return AGAIN  # the leader may have a newer class
         self._counters(model, method).add(result, seconds)

@@ -231,6 +231,12 @@ def _typed_dict(cls: Any, hints: dict[str, Any]) -> Record:
     return Record(dict, cls.__name__, fields, False, lambda values, _: values, dict.get, undeclared)
 
 
+def is_record(cls: type) -> bool:
+    """Return whether a class is a record that keeps its fields in attributes."""
+    marks = "__dataclass_fields__", "__attrs_attrs__", "__pydantic_fields_set__"
+    return issubclass(cls, msgspec.Struct) or any(hasattr(cls, mark) for mark in marks)
+
+
 def record_of(cls: type, where: str) -> Record | None:
     """Describe a class with named fields, or return None for any other class.
 

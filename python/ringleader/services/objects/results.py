@@ -99,6 +99,17 @@ def failure(error: BaseException, known: Exceptions) -> bytes:
     return FAILED + encode((name, _bounded(message), details, _bounded(trace)))
 
 
+def text_of(result: bytes) -> str:
+    """Return the type and the message of the exception in a result."""
+    name, message, _, _ = _decode_failure(result[1:])
+    return str(message if name in _OWN else f"{name}: {message}")
+
+
+def was_raised(result: bytes) -> bool:
+    """Return whether a failure is the method's own exception. Only that has a traceback."""
+    return bool(_decode_failure(result[1:])[3])
+
+
 def message_of(error: BaseException) -> str:
     """Return the message of an exception, even if its `__str__` fails."""
     try:

@@ -7,7 +7,7 @@ they have, and a snapshot only copies bytes.
 from __future__ import annotations
 
 from bisect import bisect_left, insort
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice, takewhile
 from operator import itemgetter
@@ -35,6 +35,8 @@ KEYS: Final = "-keys"
 ALARMS: Final = "-alarms"
 STAGED: Final = "-staged"
 DROPPED: Final = "-dropped"
+#: The time of an alarm that has failed for good.
+NEVER_MS: Final = 2**62
 #: The only row of an idempotency key.
 KEY_ROW: Final = ("", HEAD)
 
@@ -65,8 +67,20 @@ class Alarm(Struct, array_like=True):
     failures: Number = 0
 
 
+class RetriedAlarm(Alarm):
+    """An alarm that may have been put off. Release 0.5.0 ignores the further items.
+
+    Attributes:
+        first_ms: the time for which it was set, or None if that is `due_ms`.
+        error: why its last attempt has had no effect.
+    """
+
+    first_ms: Number | None = None
+    error: str = ""
+
+
 decode_key_row: Final = decoder(KeyRow)
-decode_alarm: Final = decoder(Alarm)
+decode_alarm: Final = decoder(RetriedAlarm)
 
 
 def size_of(rows: Mapping[tuple[str, int], bytes | None]) -> int:
@@ -135,15 +149,25 @@ NO_ROWS: Final = RowView({})
 
 #: The time of an alarm, the name under which its object's alarms are stored, and its key.
 Due: TypeAlias = tuple[int, str, str]
+_last: Final = itemgetter(-1)
 
 
 class Schedule:
-    """The waiting alarms of a shard in the order of their times, in short sorted lists."""
+    """The waiting alarms of a shard in the order of their times, in short sorted lists.
+
+    Attributes:
+        commands: how many of them each command has, by kind and `Alarm.method`.
+        failed: the error of each alarm that waits no longer, by owner and key.
+    """
 
     _RUN_MAX: Final = 1024
 
     def __init__(self) -> None:
+        self.commands: Counter[tuple[str, str]] = Counter()
+        self.failed: dict[tuple[str, str], str] = {}
         self._runs: list[list[Due]] = []
+        #: How many alarms were put off to each time.
+        self._retries: Counter[int] = Counter()
 
     def __len__(self) -> int:
         return sum(map(len, self._runs))
@@ -157,26 +181,47 @@ class Schedule:
         """Return the first of the alarms whose time has come."""
         return [*takewhile(lambda it: it[0] <= now_ms, islice(chain(*self._runs), count_max))]
 
+    def overdue(self, since_ms: int) -> int:
+        """Return the number of alarms that were due before a time, or have been put off."""
+        late = sum(bisect_left(run, (since_ms,)) for run in self._runs)
+        return late + sum(count for at, count in self._retries.items() if at >= since_ms)
+
+    def commands_of(self, kind: str) -> list[str]:
+        """Return the commands for which alarms of a kind's objects wait."""
+        return [method for own, method in self.commands if own == kind]
+
     def replace(self, owner: str, key: str, old: bytes | None, new: bytes | None) -> None:
         """Note that the row of an alarm changes. Raise FormatError if that is invalid."""
-        runs = self._runs
         try:
-            gone: Due = decode_alarm(old).due_ms if old else 0, owner, key
-            due: Due = decode_alarm(new).due_ms if new else 0, owner, key
+            gone, alarm = (decode_alarm(data) if data else None for data in (old, new))
         except DECODE_ERRORS as error:
             raise FormatError(f"a stored alarm is invalid: {error!r}") from None
-        if old:
-            run = runs[at := bisect_left(runs, gone, key=itemgetter(-1))]
-            del run[bisect_left(run, gone)]
+        runs = self._runs
+        if gone and self.failed.pop((owner, key), None) is None:
+            self._count(owner, gone, -1)
+            run = runs[at := bisect_left(runs, due := (gone.due_ms, owner, key), key=_last)]
+            del run[bisect_left(run, due)]
             if not run:
                 del runs[at]
-        if new and not runs:
-            runs.append([due])
-        elif new:
-            at = min(bisect_left(runs, due, key=itemgetter(-1)), len(runs) - 1)
+        if alarm and alarm.due_ms == NEVER_MS:
+            self.failed[owner, key] = alarm.error
+        elif alarm:
+            self._count(owner, alarm, 1)
+            due = alarm.due_ms, owner, key
+            if not runs:
+                runs.append([due])
+                return
+            at = min(bisect_left(runs, due, key=_last), len(runs) - 1)
             insort(run := runs[at], due)
             if len(run) > self._RUN_MAX:
                 runs[at : at + 1] = run[: len(run) // 2], run[len(run) // 2 :]
+
+    def _count(self, owner: str, alarm: Alarm, step: int) -> None:
+        counted: list[tuple[Any, Any]] = [(self.commands, (owner.partition(":")[0], alarm.method))]
+        for counts, key in counted + [(self._retries, alarm.due_ms)] * (alarm.failures > 0):
+            counts[key] += step
+            if not counts[key]:
+                del counts[key]
 
 
 class Rows:
@@ -308,6 +353,11 @@ def is_class(kind: str) -> bool:
 def owner_of(kind: str, name: str) -> str:
     """Return the name under which the alarms of an object are stored. Its keys begin with that."""
     return f"{kind}:{len(name)}:{name}"
+
+
+def name_of(owner: str) -> str:
+    """Return the name of the object whose alarms are stored under this one."""
+    return owner.split(":", 2)[-1]
 
 
 def pieces(tables: Tables, piece_bytes: int = OBJECT_SLICE_BYTES) -> Iterator[list[Change]]:

@@ -20,6 +20,8 @@ _WIDER: Final = (("int", "float"), ("int", "Decimal"))
 _BARE: Final = frozenset(
     ("bool", "int", "float", "str", "bytes", "Decimal", "UUID", "date", "enum", "record")
 )
+#: These may become a dict or a `Table`.
+_MAPPINGS: Final = ("defaultdict", "Counter", "OrderedDict")
 #: A field of these types is stored in another way than a union is.
 _PAGED: Final = ("list", "deque", "set", "dict", "defaultdict")
 
@@ -46,6 +48,8 @@ def _merged(old: list[Any], new: list[Any], where: str) -> list[Any]:
         return new
     if new[0] == "union":
         return _merged_union(old, new, where)
+    if new[0] == "dict" and kind in _MAPPINGS:  # it keeps the stored form, so that it can go back
+        new = [kind, *new[1:]]
     if kind != new[0] or len(old) != len(new):
         raise _other_type(old, new, where)
     if kind in _WITH_NAMES:
@@ -150,9 +154,11 @@ def _is_same(old: Any, new: Any) -> bool:
 
 def _as(stored: list[Any] | None, kind: str) -> list[Any] | None:
     """Return a stored shape if it is of this kind. A class that lags may meet a union around it."""
+    kinds = (kind, *_MAPPINGS) if kind == "dict" else (kind,)
     if stored is not None and stored[0] == "union" and kind != "union":
-        return next((shape for shape in stored[1].values() if shape[0] == kind), None)
-    return stored if stored is not None and stored[0] == kind else None
+        found = [shape for own in kinds for shape in stored[1].values() if shape[0] == own]
+        return found[0] if found else None
+    return stored if stored is not None and stored[0] in kinds else None
 
 
 def part_of(stored: list[Any] | None, kind: str, step: int | str) -> Any:

@@ -1,64 +1,63 @@
 """What one call has read and changed of a container whose items are in pages.
 
-A table never changes its stored rows. It keeps each item that the call has set, and each that the
-call has read and could change. `save` encodes all of those, so no change of an item can be missed.
+A table never changes its stored rows. It keeps each item that the call has set or read, and `save`
+encodes all of those that can change, so no change of an item can be missed. Its methods for items
+are those of an `OrderedDict` or a `deque`, for the lazy containers of `containers.py`.
 
-A container that the call got as an ordinary one, or has replaced, is saved by `assign`, which
-compares it with the stored items.
+A container that the call has replaced is saved by `assign`, which compares it with the stored items.
 """
 
 from __future__ import annotations
 
+import operator
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
-from itertools import chain, compress, count, islice, repeat
-from operator import is_not, itemgetter, ne
-from typing import Any, Final, Protocol
+from itertools import chain, compress, count, repeat
+from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
-from ringleader.limits import OBJECT_ORDINARY_ITEMS, OBJECT_PAGE_ITEMS
-from ringleader.services.objects.cache import Decoded, is_same
+from ringleader.kernels import shadows
+from ringleader.services.objects.cache import Entry
 from ringleader.services.objects.codec import Codec, Misfit, is_native, subscript
 from ringleader.services.objects.keys import KeyIndex, NoStableHash, stable_hash
 from ringleader.services.objects.pages import Edits, Pages, decode
 from ringleader.services.objects.rows import HEAD, NO_ROWS, RowEdits, RowView
-from ringleader.services.objects.scans import KEYS, NUMBERS, VALUES, Columns, Scan
 from ringleader.services.objects.values import encode
 
 #: The first byte of an item of a dict, which is an array of the key and the value.
 PAIR: Final = b"\x92"
-_split_pair: Final = msgspec.msgpack.Decoder(tuple[msgspec.Raw, msgspec.Raw]).decode
+split_pair: Final = msgspec.msgpack.Decoder(tuple[msgspec.Raw, msgspec.Raw]).decode
 
-
-#: Stands for a value that is not loaded, and for the plain form of an item that is not stored.
+#: Stands for the plain form of an item that is not stored.
 _ABSENT: Final[Any] = object()
+
+_Entry = TypeVar("_Entry", bound=Entry)
 
 
 class Owner(Protocol):
     """The call to which a table belongs.
 
     Attributes:
+        edits: the rows that may have changed.
         has_level_7: whether directories, indexes and negative numbers may be stored.
         decode: decodes a row, in which references to other tables may occur.
+        opened: how many of those references have been followed.
+        field: the name of the field whose values are being loaded.
     """
 
     rows: RowView
+    edits: RowEdits
     has_level_7: bool
     decode: Callable[[Any], Any]
-
-    def need_ordinary(self, name: str) -> None:
-        """Have the call run again with an ordinary container for a table."""
+    opened: int
+    field: str
 
     def unreadable(self, name: str, error: Exception) -> BaseException:
         """Return what ends the call, because the class cannot load a stored value."""
 
-    def decoded(self, table: Table, what: str) -> Decoded:
-        """Return the cached keys or items of a table, which no other call uses meanwhile."""
-
-    def listed(self, rows: RowView, name: str) -> dict[int, bytes]:
-        """Return the pages of a table without a directory, by id and in order."""
+    def kept(self, kind: type[_Entry], name: str, codec: Codec, size: int) -> _Entry:
+        """Return what earlier calls have decoded of a table. No other call uses that meanwhile."""
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
@@ -66,40 +65,61 @@ class Owner(Protocol):
     def check(self, codec: Codec, data: bytes) -> None:
         """Raise unless an encoding can be loaded."""
 
-    def encoded(self, codec: Codec, value: Any, stored: bytes | None = None) -> bytes:
-        """Do both. An encoding that equals `stored` needs no check."""
+
+def with_value(owner: Owner, codec: Any, stored: Any, value: Any) -> bytes | None:
+    """Return the encoding of a dict's stored item with this value, or None if it is the same."""
+    key_data, old = split_pair(stored)
+    if (data := owner.dumped(codec, value)) == bytes(old):
+        return None
+    owner.check(codec, data)
+    return b"".join((PAIR, key_data, data))
 
 
-class Table:
+class _KeptKeys(Entry):
+    """The number of each key of a table, for the lookups that no index answers."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._pages: dict[int, bytes] = {}
+        self._numbers: dict[Any, int] = {}
+
+    def load(self, pages: dict[int, bytes], keys_in: Callable[[bytes], Any]) -> dict[Any, int]:
+        """Return the number of each key in these pages."""
+        self.is_whole, old = False, self._pages
+        if old != pages:
+            for page in [page for id, page in old.items() if page != pages.get(id)]:
+                for key in keys_in(page):
+                    del self._numbers[key]
+            for page in [page for id, page in pages.items() if page != old.get(id)]:
+                self._numbers.update(keys_in(page))
+            self.size = sum(map(len, pages.values()))
+        self.is_whole, self._pages = True, pages
+        return self._numbers
+
+
+class StoredTable:
     """The base class of the tables.
 
     Attributes:
         name: the name of its rows, which is that of a field, or else begins with `@`.
-        size: the number of items, with the changes of the call.
     """
 
-    size: int
-
-    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
-        self.name, self.codec, self._owner = name, codec, owner
+    def __init__(self, owner: Owner, name: str, codec: Codec, pages: Pages | None = None) -> None:
+        self.name, self.codec, self._owner, self._field = name, codec, owner, owner.field
         #: Counts the changes that end an iteration.
         self._version = 0
-        self._open(owner.rows)
+        self._open(owner.rows, pages or Pages(owner.rows, name))
 
-    def _open(self, rows: RowView) -> None:
-        self._pages = Pages(rows, self.name, self._owner.listed)
-        head = rows.get((self.name, HEAD))
-        self._head: Any = None if head is None else decode(head)
+    def _open(self, rows: RowView, pages: Pages) -> None:
+        self._pages, self._head = pages, pages.head()
         #: The number and the plain form of the item that was used last.
         self._last: tuple[int | None, Any] = None, None
-        #: The items that were set, and those that were read and can change, by number.
+        #: The items that were set or can change, and the others that were read, by number.
         self._values: dict[int, Any] = {}
-
-    def need_ordinary(self) -> None:
-        """Have the call run again with an ordinary container for this table."""
-        self._owner.need_ordinary(self.name)
+        self._sealed: dict[int, Any] = {}
 
     def _loaded(self, codec: Codec, plain: Any) -> Any:
+        self._owner.field = self._field
         try:
             return codec.load(plain)
         except MemoryError:
@@ -107,63 +127,48 @@ class Table:
         except Exception as error:
             raise self._owner.unreadable(self.name, error) from None
 
-    def _all_loaded(self, codec: Codec, plains: Any) -> Any:
-        if is_native(codec) and {*map(type, plains)} <= {*codec.classes}:
-            return plains
-        return [self._loaded(codec, plain) for plain in plains]
-
-    def _page(self, id: int) -> list[list[Any]]:
-        return self._owner.decode(self._pages.data(id))  # type: ignore[no-any-return]
-
     def _plain(self, number: int) -> Any:
         if self._last[0] != number:
             self._last = number, self._owner.decode(self._pages.item(number))
         return self._last[1]
 
-    @property
-    def is_small(self) -> bool:
-        """Whether loading and comparing all stored items costs about as much as a lazy one does."""
-        return self.size <= OBJECT_ORDINARY_ITEMS and len([*islice(self._pages.ids(), 2)]) < 2
+    def _value(self, number: int, *, is_pair: bool) -> Any:
+        """Return the value of an item, which stays the same object for the whole call."""
+        if (value := self._values.get(number, self._sealed.get(number, _ABSENT))) is _ABSENT:
+            codec, plain = self.codec.parts[-1], self._plain(number)
+            value = self._loaded(codec, plain[1] if is_pair else plain)
+            (self._sealed if codec.is_sealed else self._values)[number] = value
+        return value
 
-    def _write(self, edits: Edits, head: Any, out: RowEdits) -> bool:
+    def _write(self, edits: Edits, head: Any) -> bool:
         """Add the rows for some edits of items, and return whether the table has a directory."""
         if not edits and head == self._head and self._pages.has_directory:
             return True
-        is_listed = self._pages.write(edits, out, may_list=self._owner.has_level_7)
-        out[self.name, HEAD] = encode(head)
+        is_listed = self._pages.write(edits, self._owner.edits, may_list=self._owner.has_level_7)
+        self._owner.edits[self.name, HEAD] = encode(head)
         return is_listed
 
-    def ordinary(self) -> Any:
-        """Return an ordinary container with the stored items. Only `assign` saves its changes."""
-        raise NotImplementedError
-
-    def save(self, out: RowEdits) -> None:
-        """Add the rows that the use of a lazy container may have changed, or raise `Misfit`."""
-        raise NotImplementedError
-
-    def assign(self, value: Any, out: RowEdits) -> None:
-        """Add the rows that may differ if the table holds these items, or raise `Misfit`."""
-        raise NotImplementedError
+    def _plains(self) -> Iterator[Any]:
+        return chain.from_iterable(
+            self._owner.decode(page)[1] for page in self._pages.all_data().values()
+        )
 
 
-class KeyedTable(Table):
+class KeyedTable(StoredTable):
     """The items of a dict or a set. Its head is the next number."""
 
-    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
+    def __init__(self, owner: Owner, name: str, codec: Codec, pages: Pages | None = None) -> None:
         self._key = codec.parts[0]
         self._item = codec.parts[1] if len(codec.parts) > 1 else None
         #: The stored rows that `clear` has made void.
         self._erased: list[tuple[str, int]] = []
-        self._scan: Scan | None = None
-        super().__init__(owner, name, codec)
+        super().__init__(owner, name, codec, pages)
 
-    def _open(self, rows: RowView) -> None:
-        super()._open(rows)
+    def _open(self, rows: RowView, pages: Pages) -> None:
+        super()._open(rows, pages)
         self._next: int = self._head or 0
         shape = "" if len(self._key.shape) == 1 else repr(self._key.shape)
         self._index = KeyIndex(rows, self.name, stable_hash(shape) if "record" in shape else 0)
-        #: For each key that `ordinary` has given: its number, the key itself, and its value.
-        self._given: dict[Any, tuple[int, Any, Any]] | None = None
         #: The number of each key that was found or added, and the reverse.
         self._numbers: dict[Any, int] = {}
         self._keys: dict[int, Any] = {}
@@ -175,68 +180,92 @@ class KeyedTable(Table):
         #: No stored item is left before the first of these numbers, or after the second.
         self._ends: list[int | None] = [None, None]
         self._all_numbers: dict[Any, int] | None = None
-        #: The values of all stored items by number, once a scan has looked up many of its keys.
-        self._scanned: dict[int, Any] = {}
-        if self._head is None or self._index.is_stored:
-            self.size = self._index.size
-        elif self._owner.has_level_7 or len(self._pages.all_data()) < 2:  # no key may be needed
-            self.size = self._pages.item_count()
-        else:
-            self.size = len(self._stored_numbers())
-
-    def clear(self) -> None:
-        """Remove all items. No number is used again, on which replicas of release 0.4.0 rely."""
-        number = self._next
-        self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
-        self._open(NO_ROWS)
-        self._next = number
-        self._end_iterations()
-
-    def _end_iterations(self) -> None:
-        self._version += 1
-        if self._scan is not None:
-            self._scan.end()
-            self._scan = None
-
-    @property
-    def _is_sealed(self) -> bool:
-        return self._key.is_sealed and (self._item is None or self._item.is_sealed)
-
-    @cached_property
-    def _plain_classes(self) -> tuple[Any, Any] | None:
-        """The classes of a key and a value that are their own plain forms and equal themselves."""
-        if not all(map(is_native, self.codec.parts)) or self._key.classes[0] is float:
-            return None
-        return self._key.classes[0], self._item.classes[0] if self._item else type(None)
 
     def _key_of(self, plain: Any) -> Any:
         return self._loaded(self._key, plain if self._item is None else plain[0])
-
-    def _stored_numbers(self) -> dict[Any, int]:
-        """Return the number of each stored key. This is for the lookups that no index answers."""
-        if self._all_numbers is None:
-            pages = self._pages.all_data()
-            decoded = self._owner.decoded(self, "keys") if len(pages) > 1 else Decoded()
-            self._all_numbers = decoded.numbers_in(pages, self._keys_in)
-        return self._all_numbers
 
     def _keys_in(self, page: bytes) -> dict[Any, int]:
         numbers, plains = self._owner.decode(page)
         return dict(zip(map(self._key_of, plains), numbers, strict=True))
 
+    def _stored_numbers(self) -> dict[Any, int]:
+        if self._all_numbers is None:
+            pages = self._pages.all_data()
+            kept = self._owner.kept(_KeptKeys, self.name, self.codec, self._pages.size())
+            self._all_numbers = kept.load(pages, self._keys_in)
+        return self._all_numbers
+
+    def _stored_count(self) -> int:
+        if self._head is None or self._index.is_stored:
+            return self._index.size
+        return len(self._stored_numbers())
+
     # --- items ---------------------------------------------------------------------------------
 
-    def find(self, key: Any) -> int | None:
-        """Return the number of a key's item, or None."""
+    def __len__(self) -> int:
+        return self._stored_count() - len(self._gone) + len(self._front) + len(self._back)
+
+    def __contains__(self, key: Any) -> bool:
+        return self._find(key) is not None
+
+    def __getitem__(self, key: Any) -> Any:
+        return self._value(self._number_of(key), is_pair=True)
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        if (number := self._find(key)) is None:
+            self._back[self._next] = None
+            self._add(self._next, key, value)
+            self._next += 1
+        else:
+            self._values[number] = value
+
+    def __delitem__(self, key: Any) -> None:
+        key = self._keys.pop(number := self._number_of(key))
+        del self._numbers[key]
+        self._values.pop(number, None)
+        if self._front.pop(number, True) and self._back.pop(number, True):
+            self._gone[number] = key
+        self._version += 1
+
+    def __iter__(self) -> Iterator[Any]:
+        return self._walk(self._version, backwards=False)
+
+    def __reversed__(self) -> Iterator[Any]:
+        return self._walk(self._version, backwards=True)
+
+    def clear(self) -> None:
+        """Remove all items. No number is used again, on which replicas of release 0.4.0 rely."""
+        number = self._next
+        self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
+        self._open(NO_ROWS, Pages(NO_ROWS, self.name))
+        self._next, self._version = number, self._version + 1
+
+    def move_to_end(self, key: Any, last: bool) -> None:
+        """Make an item the last one, or the first."""
+        number = self._number_of(key)
+        if (end := next(self._entries(bool(last)))[0]) != number:
+            key, value = self._keys[number], self[key]
+            del self[key]
+            if last:
+                self[key] = value
+            else:
+                self._add(number := min(end, self._first_stored()) - 1, key, value)
+                self._front[number] = None
+                self._front.move_to_end(number, last=False)
+
+    def _first_stored(self) -> int:
+        """Return a number that is no higher than any which the stored items have or had."""
+        first = next(self._pages.ids(), None)
+        return self._head or 0 if first is None else next(iter(self._pages.items(first)))
+
+    def _number_of(self, key: Any) -> int:
+        if (number := self._find(key)) is None:
+            raise KeyError(key)
+        return number
+
+    def _find(self, key: Any) -> int | None:
         if (number := self._numbers.get(key)) is not None or self._head is None:
             return number
-        scan = self._scan
-        if scan is not None and not self._scanned and len(self._numbers) > self.size // 128:
-            keys, numbers = scan.column(KEYS), scan.column(NUMBERS)
-            self._numbers.update(zip(keys, numbers, strict=True))
-            self._keys.update(zip(numbers, keys, strict=True))
-            self._scanned = dict(zip(numbers, scan.column(VALUES), strict=True))
-            return self._numbers.get(key)
         for number in self._candidates(key):
             if number not in self._gone and (own := self._key_of(self._plain(number))) == key:
                 self._numbers[own], self._keys[number] = number, own
@@ -252,72 +281,15 @@ class KeyedTable(Table):
         number = self._stored_numbers().get(key)
         return [] if number is None else [number]
 
-    def value(self, number: int) -> Any:
-        """Return the value of an item that `find` has found."""
-        if number in self._values:
-            return self._values[number]
-        if self._scanned:
-            return self._scanned[number]
-        return self._kept(number, self._plain(number)[1])
-
-    def _kept(self, number: int, plain: Any) -> Any:
-        """Load an item's value, and keep that if it can change."""
-        assert self._item is not None
-        value = self._loaded(self._item, plain)
-        if not self._item.is_sealed:
-            self._values[number] = value
-        return value
-
-    def put(self, key: Any, value: Any) -> None:
-        """Set the value of a key."""
-        if (number := self.find(key)) is None:
-            self.append(key, value)
-        else:
-            self._values[number] = value
-            if self._scan is not None:
-                self._scan.put(number, value)
-
-    def append(self, key: Any, value: Any) -> None:
-        """Add a new key after all others."""
-        self._back[self._next] = None
-        self._add(self._next, key, value)
-        self._next += 1
-
     def _add(self, number: int, key: Any, value: Any) -> None:
         self._numbers[key], self._keys[number], self._values[number] = number, key, value
-        self.size += 1
-        self._end_iterations()
-
-    def remove(self, number: int) -> None:
-        """Remove an item that `find` has found."""
-        key = self._keys.pop(number)
-        del self._numbers[key]
-        self._values.pop(number, None)
-        if self._front.pop(number, True) and self._back.pop(number, True):
-            self._gone[number] = key
-        self.size -= 1
-        self._end_iterations()
-
-    def move(self, number: int, *, to_front: bool) -> None:
-        """Make an item that `find` has found the first or the last."""
-        end = next(self._entries(not to_front))[0]
-        if end == number:
-            return
-        key, value = self._keys[number], self.value(number)
-        self.remove(number)
-        if to_front:
-            stored = next(chain.from_iterable(self._stored_runs(False)), (self._head or 0,))[0]
-            self._add(number := min(end, stored) - 1, key, value)
-            self._front[number] = None
-            self._front.move_to_end(number, last=False)
-        else:
-            self.append(key, value)
+        self._version += 1
 
     def _stored_runs(self, backwards: bool) -> Iterator[Iterable[tuple[int, Any]]]:
         """Yield for each page the number and the plain form of each of its items that is left."""
         is_first = True
         for id in self._pages.ids(self._ends[backwards], backwards=backwards):
-            run: list[tuple[int, Any]] = [*zip(*self._page(id), strict=True)]
+            run: list[Any] = [*zip(*self._owner.decode(self._pages.data(id)), strict=True)]
             if is_first:
                 self._ends[backwards] = id
             if self._gone:
@@ -335,172 +307,136 @@ class KeyedTable(Table):
             zip(order(before), repeat(_ABSENT)), stored, zip(order(after), repeat(_ABSENT))
         )
 
-    def walk(
-        self, *, keys: bool = True, values: bool = True, backwards: bool = False
-    ) -> Iterator[Any]:
-        """Return an iterator over the keys, the values, or the pairs of both."""
-        version, entries = self._version, self._entries(backwards)
-        stored = self.size - len(self._back)
-        is_plain = self._is_sealed and not (backwards or self._front or self._gone)
-        if not is_plain or stored <= OBJECT_PAGE_ITEMS:
-            return self._walk(version, entries, keys, values)
-        # A scan needs all pages, so it serves only an iteration that has cost about as much.
-        is_cached = self._owner.decoded(self, "items").page_count > 0
-        start = max(OBJECT_PAGE_ITEMS, stored // (512 if is_cached else 32))
-
-        def parts() -> Iterator[Iterator[Any]]:
-            yield self._walk(version, islice(entries, start), keys, values)
-            if version == self._version:
-                scan = self._scan or self._begin_scan()
-                columns = [scan.iterate(it, start) for it in [KEYS] * keys + [VALUES] * values]
-                yield zip(*columns, strict=True) if keys and values else columns[0]
-            yield self._walk(version, zip(self._back, repeat(_ABSENT)), keys, values)
-
-        return chain.from_iterable(parts())
-
-    def _begin_scan(self) -> Scan:
-        decoded = self._owner.decoded(self, "items")
-        pages, _ = decoded.items_in(self._pages.all_data(), lambda it: [self._columns(it)], None)
-        scan = self._scan = Scan(pages)
-        for number, value in self._values.items():
-            scan.put(number, value)
-        return scan
-
-    def _columns(self, page: bytes) -> Columns:
-        numbers, plains = self._owner.decode(page)
-        if self._item is None:
-            return numbers, self._all_loaded(self._key, plains), (None,) * len(numbers)
-        keys, values = map(self._all_loaded, self.codec.parts, zip(*plains, strict=True))
-        return numbers, keys, values
-
-    def _walk(
-        self, version: int, entries: Iterator[tuple[int, Any]], has_keys: bool, has_values: bool
-    ) -> Iterator[Any]:
-        item, kept, key, value = self._item, self._values, None, None
-        notes_keys = not self._is_sealed  # the value of each key is likely to be looked up next
-        # A plain form of these classes needs no loading.
-        key_class = item and is_native(self._key) and self._key.classes[0]
-        value_class = item and is_native(item) and item.classes[0]
-        for number, plain in entries if version == self._version else ():
-            if plain is _ABSENT:
-                key = self._keys[number]
-            elif has_keys and not (key_class and type(key := plain[0]) is key_class):
-                key = self._key_of(plain)
-            if not has_values:
-                if notes_keys:
-                    self._numbers[key], self._keys[number] = number, key
-            elif number in kept:
-                value = kept[number]
-            elif type(value := plain[1]) is not value_class:
-                value = self._kept(number, value)
-            yield key if not has_values else (key, value) if has_keys else value
+    def _walk(self, version: int, *, backwards: bool) -> Iterator[Any]:
+        keys = self._keys
+        for number, plain in self._entries(backwards) if version == self._version else ():
+            if plain is not _ABSENT:
+                self._last = number, plain  # its value is likely to be looked up next
+            if (key := keys.get(number, _ABSENT)) is _ABSENT:
+                key = keys[number] = self._key_of(plain)
+                self._numbers[key] = number
+            yield key
             if version != self._version:
                 break
         if version != self._version:
-            raise RuntimeError(f"{'dictionary' if item else 'Set'} changed size during iteration")
+            raise RuntimeError("the table has changed during an iteration")
 
-    def ordinary(self) -> Any:
-        """Return an ordinary container with the stored items."""
-        kind = self.codec.classes[0]
-        pages = (zip(*self._columns(it), strict=True) for it in self._pages.all_data().values())
-        self._given = {item[KEYS]: item for item in chain.from_iterable(pages)}
-        if self._item is None:
-            return set(self._given)
-        items = {key: given[2] for key, given in self._given.items()}
-        if kind is defaultdict:
-            return kind(self.codec.factory, items)
-        return items if kind is dict else kind(items)
+    def detached(self) -> Any:
+        """Return a container of the annotated type with all stored items."""
+        kind, item = self.codec.lazy or self.codec.classes[0], self._item
+        if item is None:
+            return kind(map(self._key_of, self._plains()))
+        items = {self._key_of(plain): self._loaded(item, plain[1]) for plain in self._plains()}
+        return kind(self.codec.factory, items) if kind is defaultdict else kind(items)
 
     # --- saving --------------------------------------------------------------------------------
 
-    def _with_value(self, key_data: Any, value: Any, stored: Any = None) -> bytes:
-        if self._item is None:
-            return bytes(key_data)
-        return b"".join((PAIR, key_data, self._owner.encoded(self._item, value, stored)))
-
     def _new_item(self, key: Any, value: Any) -> tuple[bytes, Any]:
         """Return the encoding of a new item, and its key as that will be loaded."""
-        if (type(key), type(value)) == self._plain_classes:
-            try:
-                return encode(key if self._item is None else (key, value)), key
-            except OverflowError:
-                pass
-        data = self._owner.dumped(self._key, key)
-        return self._with_value(data, value), checked_key(key, self._key.load(decode(data)))
-
-    def save(self, out: RowEdits) -> None:
-        """Add the rows that the use of a lazy container may have changed."""
-        edits: Edits = dict.fromkeys(self._gone)
-        added = {}
+        owner, codec = self._owner, self._key
         try:
-            for number in sorted(self._values):
-                value = self._values[number]
-                if number in self._back or number in self._front:
-                    edits[number], added[number] = self._new_item(self._keys[number], value)
-                else:
-                    stored: Any = self._pages.item(number)
-                    key_data, old = _split_pair(stored)
-                    if (data := self._with_value(key_data, value, bytes(old))) != bytes(stored):
-                        edits[number] = data
+            data, loaded = owner.dumped(codec, key), key
+            if type(key) not in (int, str) or not is_native(codec) or codec.classes[0] is float:
+                loaded = checked_key(key, codec.load(decode(data)))
+            if self._item is not None:
+                owner.check(self._item, own := owner.dumped(self._item, value))
+                data = PAIR + data + own
         except Misfit as error:
-            key = self._keys[number] if number in self._keys else self._key_of(self._plain(number))
             raise error.within(subscript(key)) from None
-        self._write_keyed(edits, self._gone, added, self._next, self.size, out)
+        return data, loaded
 
-    def assign(self, value: Any, out: RowEdits) -> None:
-        """Add the rows that may differ. A dict's keys keep their place until one is out of line."""
-        is_set, owner = self._item is None, self._owner
-        if (stored := self._given) is None:
-            pages = (self._keys_in(page).items() for page in self._pages.all_data().values())
-            stored = {key: (number, key, _ABSENT) for key, number in chain.from_iterable(pages)}
-        is_sealed = self._item is None or self._item.is_sealed
+    def _changed(self, number: int, key: Any, value: Any) -> Edits:
+        try:
+            data = with_value(self._owner, self._item, self._pages.item(number), value)
+        except Misfit as error:
+            raise error.within(subscript(key)) from None
+        return {} if data is None else {number: data}
+
+    def save(self) -> None:
+        """Add the rows that the use of a lazy container may have changed, or raise `Misfit`."""
+        if self._front and not self._owner.has_level_7:  # see docs/formats/objects.md
+            KeyedTable(self._owner, self.name, self.codec).assign({key: self[key] for key in self})
+            return
         edits: Edits = {}
-        new: list[tuple[bytes, Any]] = []
-        last = None
-        try:
-            for key, item in zip(value, repeat(None)) if is_set else value.items():
-                number, own_key, own = stored.get(key) or (None, None, None)
-                if (
-                    number is None
-                    or (not is_set and (new or (last is not None and number < last)))
-                    or (key is not own_key and self._differs(key, own_key))
-                ):
-                    new.append(self._new_item(key, item))
-                    continue
-                last = number
-                del stored[key]
-                if self._item and not (is_sealed and item is own):
-                    key_data, old = _split_pair(self._pages.item(number))
-                    if (now := owner.encoded(self._item, item, data := bytes(old))) != data:
-                        edits[last] = PAIR + bytes(key_data) + now
-        except Misfit as error:
-            raise error.within(subscript(key)) from None
-        gone = {number: key for number, key, _ in stored.values()}
-        edits.update(dict.fromkeys(gone))
         added = {}
-        if is_set:
-            new.sort(key=itemgetter(0))
-        for number, (data, key) in enumerate(new, self._next):
-            edits[number], added[number] = data, key
-        self._write_keyed(edits, gone, added, self._next + len(new), len(value), out)
+        for number, value in sorted(self._values.items()):
+            if number in self._back or number in self._front:
+                added[number] = self._new_item(self._keys[number], value)
+            else:
+                edits |= self._changed(number, self._keys[number], value)
+        self._write_keyed(edits, self._gone, added, self._next, self._stored_count)
+
+    def assign(self, value: Any) -> None:
+        """Add the rows that may differ if the table holds these items, or raise `Misfit`.
+
+        The keys of any container but a set keep their places until one is out of line.
+        """
+        is_ordered, item = not isinstance(value, set | frozenset), self._item
+        pages = (self._keys_in(page).items() for page in self._pages.all_data().values())
+        stored = {key: (number, key) for key, number in chain.from_iterable(pages)}
+        edits: Edits = {}
+        new: list[tuple[Any, Any]] = []
+        size, last = len(stored), None
+        for key, own in zip(value, repeat(None)) if item is None else value.items():
+            number, stored_key = stored.get(key) or (None, None)
+            if (
+                number is None
+                or (is_ordered and (new or (last is not None and number < last)))
+                or self._differs(key, stored_key)
+            ):
+                new.append((key, own))
+            else:
+                last = stored.pop(key)[0]
+                edits |= {} if item is None else self._changed(number, key, own)
+        self.write(edits, dict(stored.values()), new, size, is_sorted=not is_ordered)
 
     def _differs(self, key: Any, equal: Any) -> bool:
         """Return whether two equal keys are stored differently, as `1.0` and `1.00` are."""
-        return encode(self._key.dump(key, None)) != encode(self._key.dump(equal, None))
+        if type(key) is type(equal) in (int, str):
+            return False
+        try:
+            return encode(self._key.dump(key, None)) != encode(self._key.dump(equal, None))
+        except Misfit as error:
+            raise error.within(subscript(key)) from None
+
+    def write(
+        self,
+        edits: Edits,
+        gone: dict[int, Any],
+        new: Iterable[tuple[Any, Any]],
+        count: int,
+        *,
+        is_sorted: bool,
+        front: int = 0,
+    ) -> None:
+        """Add the rows for some changed items, the keys that are gone by number, and new items.
+
+        Args:
+            count: the number of stored items.
+            is_sorted: order the new items by their encodings.
+            front: how many of the new items come before the stored ones.
+        """
+        items = [self._new_item(key, value) for key, value in new]
+        if is_sorted:
+            items.sort(key=operator.itemgetter(0))
+        added = dict(enumerate(items[:front], self._first_stored() - front)) if front else {}
+        added.update(enumerate(items[front:], self._next))
+        self._write_keyed(edits, gone, added, self._next + len(items) - front, lambda: count)
 
     def _write_keyed(
         self,
         edits: Edits,
         gone: dict[int, Any],
-        added: dict[int, Any],
+        added: dict[int, tuple[bytes, Any]],
         head: int,
-        size: int,
-        out: RowEdits,
+        count: Callable[[], int],
     ) -> None:
-        index = self._index
+        index, out = self._index, self._owner.edits
         out.update(dict.fromkeys(self._erased))
-        if not self._write(edits, head, out) or (index.is_stored and not gone and not added):
+        edits |= dict.fromkeys(gone) | {number: item[0] for number, item in added.items()}
+        if not self._write(edits, head) or (index.is_stored and not gone and not added):
             return
+        size = (index.size if index.is_stored else count()) - len(gone) + len(added)
         try:
             if not index.is_stored:
                 index.reset(size)
@@ -508,10 +444,9 @@ class KeyedTable(Table):
                     stored = self._keys_in(self._pages.data(id))
                     index.add(dict(zip(stored.values(), stored, strict=True)))
             if index.is_usable:
-                index.add({number: key for number, key in added.items() if number not in gone})
+                index.add({number: item[1] for number, item in added.items()})
                 for number, key in gone.items():
                     index.remove(key, number)
-                index.add({number: added[number] for number in gone if number in added})
         except NoStableHash:
             index.reset(None)
         index.write(size, out)
@@ -524,146 +459,145 @@ def checked_key(key: Any, loaded: Any) -> Any:
     return loaded
 
 
-class SequenceTable(Table):
+class SequenceTable(StoredTable):
     """The items of a list or a deque. Its head is the first number, the length, and `maxlen`."""
 
-    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
-        self._item = codec.parts[0]
-        #: The items that `ordinary` has handed out, if they are immutable, and what is inside them.
-        self._known: tuple[list[Any], list[Any]] | None = None
-        super().__init__(owner, name, codec)
-
-    def _open(self, rows: RowView) -> None:
-        super()._open(rows)
+    def _open(self, rows: RowView, pages: Pages) -> None:
+        super()._open(rows, pages)
         self._head = self._head or [0, 0, None]
-        self._first, self.size, self.maxlen = self._head
+        self._first, self._size, self.maxlen = self._head
 
-    def clear(self) -> None:
-        """Remove all items."""
-        self._first += self.size
-        self.size, self._values = 0, {}
-        self._version += 1
+    def __len__(self) -> int:
+        return self._size  # type: ignore[no-any-return]
 
-    def value(self, at: int) -> Any:
-        """Return the item at a position."""
-        if (number := self._first + at) in self._values:
-            return self._values[number]
-        value = self._loaded(self._item, self._plain(number))
-        if not self._item.is_sealed:
-            self._values[number] = value
-        return value
+    def _number_at(self, index: Any) -> int:
+        if not -self._size <= (at := operator.index(index)) < self._size:
+            raise IndexError("the queue has no item at this position")
+        return self._first + at % self._size  # type: ignore[no-any-return]
 
-    def put(self, at: int, value: Any) -> None:
-        """Replace the item at a position."""
-        self._values[self._first + at] = value
+    def __getitem__(self, index: Any) -> Any:
+        return self._value(self._number_at(index), is_pair=False)
 
-    def push(self, value: Any, *, at_front: bool) -> None:
-        """Add an item at one end."""
-        self._first -= at_front
-        self.size += 1
-        self._version += 1
-        self.put(0 if at_front else self.size - 1, value)
+    def __setitem__(self, index: Any, value: Any) -> None:
+        self._values[self._number_at(index)] = value
 
-    def pop(self, *, at_front: bool) -> Any:
-        """Remove and return the item at one end."""
-        if not self.size:
-            raise IndexError("pop from an empty deque")
-        value = self.value(at := 0 if at_front else self.size - 1)
-        self._values.pop(self._first + at, None)
-        self._first += at_front
-        self.size -= 1
-        self._version += 1
-        return value
+    def __iter__(self) -> Iterator[Any]:
+        return self._walk(self._version, range(self._size))
 
-    def walk(self, *, backwards: bool = False) -> Iterator[Any]:
-        """Return an iterator over the items."""
-        return self._walk(self._version, range(self.size)[:: -1 if backwards else 1])
+    def __reversed__(self) -> Iterator[Any]:
+        return self._walk(self._version, range(self._size)[::-1])
 
     def _walk(self, version: int, positions: range) -> Iterator[Any]:
         for at in positions:
             if version != self._version:
                 break
-            yield self.value(at)
+            yield self[at]
         if version != self._version:
-            raise RuntimeError("deque mutated during iteration")
+            raise RuntimeError("the queue has changed during an iteration")
 
-    def _items_in(self, page: bytes) -> list[Any]:
-        return self._all_loaded(self._item, self._owner.decode(page)[1])  # type: ignore[no-any-return]
+    def clear(self) -> None:
+        """Remove all items."""
+        self._first += self._size
+        self._size, self._values, self._version = 0, {}, self._version + 1
 
-    def ordinary(self) -> Any:
-        """Return an ordinary list or deque with the stored items."""
-        item, pages = self._item, self._pages.all_data()
-        if item.is_immutable and len(pages) > 1:
-            decoded = self._owner.decoded(self, "items")
-            self._known = decoded.items_in(pages, self._items_in, item.inside)
-            items = self._known[0].copy()
-        else:
-            items = [*chain.from_iterable(map(self._items_in, pages.values()))]
-            self._known = (items.copy(), []) if item.is_sealed else None
-        return items if self.codec.classes[0] is list else deque(items, self.maxlen)
+    def append(self, value: Any, end: int = -1) -> None:
+        """Add an item at the right end, or with an `end` of 0 at the left."""
+        self._first -= end == 0
+        self._size, self._version = self._size + 1, self._version + 1
+        self[end] = value
+        if self.maxlen is not None and self._size > self.maxlen:
+            self.pop(-1 - end)
 
-    def _dumped(self, at: int, value: Any) -> bytes:
+    def pop(self, end: int = -1) -> Any:
+        """Remove and return the item at the right end, or with an `end` of 0 at the left."""
+        value = self[end]
+        self._values.pop(self._number_at(end), None)
+        self._first += end == 0
+        self._size, self._version = self._size - 1, self._version + 1
+        return value
+
+    def appendleft(self, value: Any) -> None:
+        """Add an item at the left end."""
+        self.append(value, 0)
+
+    def popleft(self) -> Any:
+        """Remove and return the item at the left end."""
+        return self.pop(0)
+
+    def detached(self) -> Any:
+        """Return a container of the annotated type with all stored items."""
+        kind, item = self.codec.lazy or self.codec.classes[0], self.codec.parts[0]
+        items = [self._loaded(item, plain) for plain in self._plains()]
+        return items if kind is list else kind(items, self.maxlen)
+
+    def dumped(self, items: dict[int, Any]) -> dict[int, bytes]:
+        """Check and encode some items, by position."""
+        found = {}
         try:
-            return self._owner.dumped(self._item, value)
+            for at, value in items.items():
+                found[at] = self._owner.dumped(self.codec.parts[0], value)
         except Misfit as error:
             raise error.within(subscript(at)) from None
+        return found
 
-    def save(self, out: RowEdits) -> None:
-        """Add the rows that the use of a lazy deque may have changed."""
-        first, edits = self._first, Edits()
+    def save(self) -> None:
+        """Add the rows that the use of a lazy queue may have changed, or raise `Misfit`."""
+        first = self._first
         if first < self._head[0] and not self._owner.has_level_7:  # see docs/formats/objects.md
-            self.assign(deque(self.walk(), self.maxlen), out)
+            self.assign(deque(self, self.maxlen))
             return
-        for number in sorted(self._values):
-            data = self._dumped(number - first, self._values[number])
-            if data != bytes(self._pages.item(number) or b""):
-                edits[number] = data
-        self._write_sequence(edits, [first, self.size, self.maxlen], out)
+        used = self.dumped({number - first: it for number, it in sorted(self._values.items())})
+        stored = self._pages.item
+        changed = {at: data for at, data in used.items() if data != bytes(stored(first + at) or b"")}
+        self.write(first - self._head[0], changed, self._size, self.maxlen)
 
-    def assign(self, value: Any, out: RowEdits) -> None:
-        """Add the rows that may differ. Items that have only moved forward stay as they are."""
-        items = value if type(value) is list else list(value)
-        known, inside = self._known or (None, [])
-        if known is not None and (
-            self._item.inside is None or is_same(self._item.inside(known), inside)
-        ):
-            shift, positions = _align(items, known, is_not)
-            changed = [self._dumped(at, items[at]) for at in positions]
-        else:
-            now = [self._dumped(at, item) for at, item in enumerate(items)]
-            shift, positions = _align(now, [bytes(it) for _, it in self._pages.all_items()], ne)
-            changed = [now[at] for at in positions]
-        first = self._head[0] + shift
-        edits: Edits = dict(zip([first + at for at in positions], changed, strict=True))
-        self._write_sequence(edits, [first, len(items), getattr(value, "maxlen", None)], out)
+    def assign(self, value: Any) -> None:
+        """Add the rows that may differ if the table holds these items, or raise `Misfit`."""
+        same: dict[bytes, bytes] = {}  # equal encodings become one object
+        old = [same.setdefault(data := bytes(raw), data) for _, raw in self._pages.all_items()]
+        now = [same.get(data, data) for data in self.dumped(dict(enumerate(value))).values()]
+        shift, positions = align(now, old, may_precede=self._owner.has_level_7)
+        changed = {at: now[at] for at in positions}
+        self.write(shift, changed, len(now), getattr(value, "maxlen", None))
 
-    def _write_sequence(self, edits: Edits, head: list[Any], out: RowEdits) -> None:
-        for data in filter(None, edits.values()):
-            self._owner.check(self._item, data)
-        (start, size, _), (first, length, _) = self._head, head
+    def write(self, shift: int, changed: dict[int, bytes], length: int, maxlen: Any) -> None:
+        """Add the rows for a sequence that begins `shift` items later, and has these new items."""
+        start, size, _ = self._head
+        first, edits = start + shift, Edits()
+        for at, data in changed.items():
+            self._owner.check(self.codec.parts[0], data)
+            edits[first + at] = data
         edits.update(dict.fromkeys(range(start, min(first, start + size))))
         edits.update(dict.fromkeys(range(max(first + length, start), start + size)))
-        self._write(edits, head, out)
+        self._write(edits, [first, length, maxlen])
 
 
-def _align(
-    now: list[Any], known: list[Any], differ: Callable[[Any, Any], Any]
-) -> tuple[int, list[int]]:
-    """Return how many items a list has lost at its front, and the positions of all new items."""
+def align(now: list[Any], old: list[Any], *, may_precede: bool) -> tuple[int, list[int]]:
+    """Return how many items a list has lost at its front, and the positions of all new items.
 
-    def positions(shift: int) -> list[int]:
-        changed = compress(count(), map(differ, now, islice(known, shift, None)))
-        return [*changed, *range(len(known) - shift, len(now))]
+    Args:
+        may_precede: whether the first number may be negative, if the list has gained items there.
+    """
 
-    shift = 0
-    if now and known and differ(now[0], known[0]):
-        shift = next((at for at, item in enumerate(known) if not differ(now[0], item)), 0)
-    best = positions(shift)
-    if shift and shift + len(best) > 2 and len(unshifted := positions(0)) < shift + len(best):
-        return 0, unshifted
-    return shift, best
+    def position(item: Any, among: list[Any]) -> int:
+        return next(compress(count(), map(operator.is_, among, repeat(item))), 0)
+
+    def shifts() -> Iterator[int]:
+        yield from (len(old) - len(now), 1, -1)
+        yield position(now[0], old)
+        yield -position(old[0], now)
+
+    best, positions = 0, shadows.list_changes(now, old, 0)
+    for shift in shifts() if len(positions) > max(0, len(now) - len(old)) + 2 else ():
+        if shift > 0 or (shift and may_precede):
+            other = shadows.list_changes(now, old, shift)
+            if len(other) + max(shift, 0) < len(positions) + max(best, 0):
+                best, positions = shift, other
+                if len(positions) <= 2:
+                    break
+    return best, positions
 
 
-def table_of(owner: Owner, name: str, codec: Codec) -> Table:
+def table_of(owner: Owner, name: str, codec: Codec) -> KeyedTable | SequenceTable:
     """Return the table with this name, for a container of this type."""
     return (SequenceTable if codec.classes[0] in (list, deque) else KeyedTable)(owner, name, codec)

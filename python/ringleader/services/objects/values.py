@@ -19,13 +19,13 @@ import msgspec
 from msgspec import inspect as types
 
 from ringleader.errors import SchemaError
-from ringleader.services.objects.containers import LAZY_CLASSES
+from ringleader.services.objects.containers import LAZY, TableQueue, ordinary
 
 
 def _ordinary(value: Any) -> Any:
-    if type(value) not in LAZY_CLASSES:
+    if type(value) not in LAZY:
         raise TypeError(f"Encoding objects of type {type(value).__name__} is unsupported")
-    return value.copy()
+    return [*value] if type(value) is TableQueue else ordinary(value)
 
 
 encode: Final = msgspec.msgpack.Encoder(enc_hook=_ordinary).encode

@@ -9,6 +9,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from ringleader.errors import Unavailable, VersionError
@@ -396,10 +397,11 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
                 if replica.number in calls.machines
             ],
         )
+        found = [status.shard_warnings(it, calls.machines[it["id"]]) for it in objects["shards"]]
         return LocalNodeStatus(
             objects=objects,
             service_problems=status.problems(calls.machines),
-            service_warnings=self._warnings(),
+            service_warnings=[*self._warnings(), *dict.fromkeys(chain(*found))],
         )
 
     def _warnings(self) -> list[str]:
@@ -429,6 +431,9 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
             ("sessions", "Client sessions of the shard."),
             ("diverged", "The log index since which this replica differs from the others, or 0."),
             ("disputed", "The log index at which no checksum had a majority, or 0."),
+            ("alarms_waiting", "Alarms that have yet to run, including the overdue ones."),
+            ("alarms_overdue", "Alarms that are a minute late, or wait for another attempt."),
+            ("alarms_failed", "Alarms that get no further attempt, because they kept raising."),
         ):
             rows = [(it["id"], it[key] or 0) for it in shards]
             yield gauges(f"object_{key}", words, ["shard"], rows)

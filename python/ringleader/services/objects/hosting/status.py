@@ -5,21 +5,25 @@ from __future__ import annotations
 import errno
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import islice
 
+from ringleader.limits import OBJECT_ALARM_OVERDUE_MS
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.health import MethodStatus, ObjectShardStatus
 from ringleader.runtime.monitor.verdict import describe_groups
 from ringleader.services.objects.hosting.local import LocalDispatcher
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.models import Catalog
+from ringleader.services.objects.rows import Schedule, name_of
 
 _ERRNO = re.compile(r"\[Errno (\d+)\] ")
 _REFUSED = os.strerror(errno.ECONNREFUSED).lower()
 
 
 def shard_status(replica: Replica, machine: ObjectMachine) -> ObjectShardStatus:
-    """Return the version, the sizes and the checkpoint of one local replica."""
+    """Return the version, the sizes, the alarms and the checkpoint of one local replica."""
+    schedule = Schedule() if machine.rows is None else machine.rows.schedule
     return ObjectShardStatus(
         id=replica.number,
         version=_version_name(machine),
@@ -29,7 +33,34 @@ def shard_status(replica: Replica, machine: ObjectMachine) -> ObjectShardStatus:
         checkpoint=None if machine.checkpoint is None else machine.checkpoint.index,
         diverged=machine.diverged,
         disputed=machine.disputed,
+        alarms_waiting=len(schedule),
+        alarms_overdue=schedule.overdue(replica.time_ms() - OBJECT_ALARM_OVERDUE_MS),
+        alarms_failed=len(schedule.failed),
     )
+
+
+def shard_warnings(shard: ObjectShardStatus, machine: ObjectMachine) -> Iterator[str]:
+    """Yield a sentence on each trouble with a shard's alarms, and on each costly field."""
+    if machine.rows is None:
+        return
+    schedule, where = machine.rows.schedule, f"shard {shard['id']}"
+    for (owner, key), error in islice(schedule.failed.items(), 1):
+        yield (
+            f"{where} has failed alarms ({len(schedule.failed)}), such as {key!r} of the object "
+            f"{name_of(owner)!r} ({error}): have a command set them again, or cancel them"
+        )
+    if count := shard["alarms_overdue"]:
+        yield f"{where} has overdue alarms ({count}): the log of its leader says why"
+    for kind, model in machine.binding.models.items():
+        if problem := model.stranded(schedule.commands_of(kind)):
+            yield f"in {where}, {problem}"
+        for field, cost in sorted(model.cache.costs.copy().items()):
+            yield (
+                f"{model.name}.{field} of the object {cost.name!r} has {cost.item_count} items in "
+                f"{cost.size // 1024} KiB, and the last call that used it spent "
+                f"{cost.seconds * 1000:.1f} ms on it: keep that data in a Table, TableSet or "
+                "TableQueue, of which a call loads only the items that it uses"
+            )
 
 
 def _version_name(machine: ObjectMachine) -> str | None:

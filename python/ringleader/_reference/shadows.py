@@ -1,0 +1,152 @@
+"""Finds the changes of Python values by comparing pointers, whichever code has made them.
+
+The *shadow* of a value holds the *parts* of each mutable value within it. The *layout* of a class
+says what those are:
+
+- None says that its values never change.
+- A tuple has the descriptors of its attributes, where None stands for `__dict__`. The items of a
+  dict, list, tuple, set, frozenset or deque are further parts.
+- A function returns all parts.
+
+A part is unchanged if it is the same object, or an equal `int`, `str` or `bytes`. Each value within
+another must have only that one owner. With any further reference, even a weak one, it is *shared*.
+"""
+
+from __future__ import annotations
+
+import sys
+import weakref
+from collections import deque
+from collections.abc import Iterable, Mapping
+from itertools import chain
+from typing import Any, Literal, final
+
+
+def _parts(value: Any, layout: Any) -> list[Any]:
+    if type(layout) is not tuple:
+        return [*layout(value)]
+    parts = [vars(value) if it is None else it.__get__(value, type(value)) for it in layout]
+    if isinstance(value, dict):
+        parts += chain.from_iterable(dict.items(value))
+    elif isinstance(value, list | tuple | set | frozenset | deque):
+        parts += value
+    return parts
+
+
+def _is_part(now: Any, held: Any) -> bool:
+    return now is held or (type(now) is type(held) in (int, str, bytes) and now == held)
+
+
+def _references(holder: list[Any], at: int) -> int:
+    return sys.getrefcount(holder[at])
+
+
+#: What `_references` counts for a value that has no reference but that of its holder.
+_ONE_REFERENCE = _references([[]], 0)
+
+
+@final
+class Shadow:
+    """The pointers that were within one value when `take` saw it."""
+
+    def __init__(self) -> None:
+        #: For each value: the list that holds it, its position there, its class, layout and parts.
+        self._nodes: list[tuple[list[Any], int, type, Any, list[Any]]] = []
+
+    def _add(self, holder: list[Any], at: int, layouts: Mapping[type, Any]) -> None:
+        cls = type(value := holder[at])
+        if value is None or cls in (int, str, bytes, float) or (layout := layouts[cls]) is None:
+            return
+        self._nodes.append((holder, at, cls, layout, parts := _parts(value, layout)))
+        count = len(self._nodes)
+        for position in range(len(parts)):
+            self._add(parts, position, layouts)
+        if isinstance(value, tuple | frozenset) and not layout and len(self._nodes) == count:
+            self._nodes.pop()
+
+    def _is_intact(self, owners: int) -> bool:
+        expected = owners
+        for holder, at, cls, layout, held in self._nodes:
+            is_shared = _references(holder, at) - _ONE_REFERENCE != expected
+            if owners and (is_shared or weakref.getweakrefcount(holder[at])):
+                return False
+            if type(holder[at]) is not cls or not _has_parts(holder[at], layout, held):
+                return False
+            expected = 1
+        return True
+
+
+def _has_parts(value: Any, layout: Any, held: list[Any]) -> bool:
+    try:
+        parts = _parts(value, layout)
+    except (AttributeError, RuntimeError):
+        return False
+    return len(parts) == len(held) and all(map(_is_part, parts, held))
+
+
+def take(values: list[Any], layouts: Mapping[type, Any], /) -> list[Shadow | Literal[False] | None]:
+    """Return the shadow of each value, None if it cannot change, or False if it cannot be seen.
+
+    A value cannot be seen if its layout, or one within it, raises `AttributeError`.
+    """
+    found: list[Shadow | Literal[False] | None] = []
+    for value in values:
+        try:
+            (shadow := Shadow())._add([value], 0, layouts)
+            found.append(shadow if shadow._nodes else None)
+        except AttributeError:
+            found.append(False)
+    return found
+
+
+def changed(shadows: list[Any], owners: int, /) -> list[int]:
+    """Return the positions of the shadows whose values have changed, or are shared.
+
+    False in place of a shadow always counts, and None never does.
+
+    Args:
+        owners: the references that each value itself should have, or 0 to ignore all sharing.
+    """
+    return [
+        at
+        for at, shadow in enumerate(shadows)
+        if shadow is not None and not (type(shadow) is Shadow and shadow._is_intact(owners))
+    ]
+
+
+def list_changes(now: list[Any], old: list[Any], shift: int, /) -> list[int]:
+    """Return each position in `now` whose item is not the one at `position + shift` in `old`."""
+    return [
+        at for at, it in enumerate(now) if not 0 <= at + shift < len(old) or it is not old[at + shift]
+    ]
+
+
+def dict_changes(
+    mapping: Mapping[Any, Any], keys: list[Any], values: list[Any], skip: int, /
+) -> tuple[list[int], list[tuple[int, Any]], list[tuple[Any, Any]]]:
+    """Return the positions that are gone, the new values by position, and the new items.
+
+    The first `skip` items are new. The others keep their positions for as long as their keys are
+    among `keys`, in the same order. From the first that is not, all are new.
+    """
+    positions = {id(key): at for at, key in enumerate(keys)}
+    items = [*mapping.items()]
+    gone: list[int] = []
+    replaced, added, following = [], items[:skip], 0
+    for count, (key, value) in enumerate(items[skip:], skip):
+        if (at := positions.get(id(key), -1)) < following:
+            added += items[count:]
+            break
+        if value is not values[at]:
+            replaced.append((at, value))
+        gone += range(following, at)
+        following = at + 1
+    return [*gone, *range(following, len(keys))], replaced, added
+
+
+def set_changes(items: Iterable[Any], keys: list[Any], /) -> tuple[list[int], list[Any]]:
+    """Return the positions of the keys that are not among the items, and the other items."""
+    items = [*items]
+    now, old = {*map(id, items)}, {*map(id, keys)}
+    gone = [at for at, key in enumerate(keys) if id(key) not in now]
+    return gone, [item for item in items if id(item) not in old]

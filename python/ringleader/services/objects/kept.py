@@ -1,0 +1,319 @@
+"""The decoded values of plain types, which stay from one call to the next.
+
+Nothing notices a change while it is made. Instead each value has a *shadow* of the pointers within
+it (`_reference/shadows.py`), which shows afterwards whether it has changed, and whether anything
+else refers to it. These rules make a kept value as good as a newly decoded one:
+
+1. A kept value comes only from decoding, and its bytes are compared with the rows before each use.
+2. A command encodes each value that has changed or is shared. So one in two places is met twice.
+3. When any call ends, each value that has changed or is still shared is forgotten. So a query or
+   an undone command leaves no trace, and a reference that outlives its call reaches no later one.
+4. A value with a table inside is never kept, because it depends on other rows than its own.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable
+from enum import Enum
+from itertools import chain, compress, islice
+from operator import length_hint
+from types import MemberDescriptorType
+from typing import Any, Final
+
+from msgspec import Raw
+
+from ringleader.kernels import shadows
+from ringleader.limits import OBJECT_COPIED_ITEMS, OBJECT_PAGE_ITEMS, OBJECT_PIECE_ITEMS
+from ringleader.services.objects import records
+from ringleader.services.objects.cache import Entry
+from ringleader.services.objects.codec import REFERENCE_START, Codec, Misfit, load_all, subscript
+from ringleader.services.objects.containers import LAZY
+from ringleader.services.objects.pages import Edits, Pages, items_in
+from ringleader.services.objects.tables import (
+    KeyedTable,
+    Owner,
+    SequenceTable,
+    align,
+    split_pair,
+    with_value,
+)
+from ringleader.services.objects.values import encode
+
+
+class _Layouts(dict[type, Any]):
+    """Says where the values of each class that `codec.py` loads have their parts."""
+
+    def __missing__(self, cls: Any) -> Any:
+        layout: Any = None
+        if cls.__name__ == "ndarray" and cls.__module__ == "numpy":
+            layout = lambda it: (it.tobytes(), it.dtype.str, str(it.flags), *it.shape, *it.strides)  # noqa: E731
+        elif cls.__name__ == "HashRing" and cls.__module__.startswith("ringleader."):
+            layout = lambda it: (it.to_bytes(),)  # noqa: E731
+        elif issubclass(cls, tuple):
+            layout = ()
+        elif records.is_record(cls) and not issubclass(cls, Enum):
+            found = [it for base in cls.__mro__ for it in vars(base).values()]
+            layout = tuple(it for it in found if type(it) is MemberDescriptorType)
+            layout += (None,) * bool(cls.__dictoffset__)
+        self[cls] = layout
+        return layout
+
+
+LAYOUTS: Final = _Layouts(
+    {
+        **dict.fromkeys((dict, list, set, frozenset), ()),
+        **dict.fromkeys(LAZY, lambda _: (object(),)),
+        deque: (vars(deque)["maxlen"],),
+        Counter: (None,),
+        defaultdict: (vars(defaultdict)["default_factory"],),
+        OrderedDict: lambda it: (vars(it), *chain.from_iterable(OrderedDict.items(it))),
+        bytearray: lambda it: (bytes(it),),
+    }
+)
+
+
+def _shadows(codec: Codec | None, values: list[Any]) -> list[Any]:
+    is_sealed = codec is None or codec.is_sealed
+    return [None] * len(values) if is_sealed else shadows.take(values, LAYOUTS)
+
+
+class KeptValue(Entry):
+    """A value that is stored whole."""
+
+    value: Any = None
+    _data: bytes | None = None
+
+    def load(self, owner: Owner, codec: Codec, data: bytes) -> Any:
+        """Return the value for these bytes."""
+        if data != self._data:
+            self.is_whole, opened = False, owner.opened
+            self.value = codec.load(owner.decode(data))
+            self._shadows = _shadows(codec, [self.value]) if owner.opened == opened else [False]
+            self.size, self._is_immutable = len(data), codec.is_immutable
+            self.item_count = 0 if codec.is_sealed else length_hint(self.value, 1)
+            self.is_whole = True
+        self._data = data
+        return self.value
+
+    def is_unchanged(self) -> bool:
+        """Return whether the value needs no encoding, if one attribute of the object still has it."""
+        return not shadows.changed(self._shadows, 0 if self._is_immutable else 2)
+
+    def end_call(self) -> None:
+        """Forget the value if it has changed, or is shared."""
+        if shadows.changed(self._shadows, 1):
+            self._data, self.value, self._shadows = None, None, []
+
+
+class KeptItems(Entry):
+    """The items of a table. Each call gets a container of its own with them."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._reset()
+
+    def _reset(self) -> None:
+        self._data: dict[int, bytes] = {}
+        #: The columns with an element for each item, in order. A missing key or value is None.
+        self._columns: tuple[list[Any], ...] = [], [], [], [], []
+        self._numbers, self._keys, self._values, self._key_shadows, self._shadows = self._columns
+        #: The numbers of the items that must be decoded again.
+        self._stale: list[int] = []
+        #: A dict or a set of the items, which is quick to copy, or None if it must be built again.
+        self._original: Any = None
+        self.size = 0
+
+    # --- loading -------------------------------------------------------------------------------
+
+    def load(self, owner: Owner, codec: Codec, pages: Pages) -> Any:
+        """Return a container with the items in these pages."""
+        kind, data = codec.classes[0], pages.all_data()
+        self._codec, self._pages = codec, pages
+        if not self.is_whole:
+            self._key = None if kind in (list, deque) else codec.parts[0]
+            self._item = None if kind is set else codec.parts[-1]
+        if self._stale or data != self._data or not self.is_whole:
+            self.is_whole = False
+            self._follow(owner, data)
+            self.item_count, self.is_whole = len(self._numbers), True
+        self._data = data
+        if kind is list:
+            return self._values.copy()
+        if kind is deque:
+            return deque(self._values, pages.head()[2])
+        if self._original is None:
+            self._original = self._filled(set() if kind is set else {})
+        if kind is dict or kind is set:
+            return self._original.copy()
+        if kind is OrderedDict:
+            return self._filled(kind())
+        return kind(codec.factory, self._original) if kind is defaultdict else kind(self._original)
+
+    def _filled(self, container: Any) -> Any:
+        """Add all items to a set or a mapping, in steps between which other threads can run."""
+        items = iter(self._keys) if self._item is None else zip(self._keys, self._values)  # noqa: B905
+        for _ in range(0, len(self._keys), OBJECT_COPIED_ITEMS):
+            container.update(islice(items, OBJECT_COPIED_ITEMS))
+        return container
+
+    def _follow(self, owner: Owner, data: dict[int, bytes]) -> None:
+        """Decode the items that differ in these pages, and those that were forgotten."""
+        old, numbers = self._data, self._numbers
+        before: dict[int, Raw] = {}
+        for page in [page for id, page in old.items() if page != data.get(id)]:
+            before |= items_in(page)
+            self.size -= len(page)
+        new: dict[int, Raw] = {}
+        gone, inserted = [], 0
+        for page in [page for id, page in data.items() if page != old.get(id)]:
+            self.size += len(page)
+            if not old:
+                new |= items_in(page)
+                continue
+            for number, raw in items_in(page).items():
+                if (was := before.pop(number, None)) != raw:
+                    new[number] = raw
+                    if was is not None and self._has_same_key(was, raw):
+                        continue
+                    gone += [] if was is None else [number]
+                    inserted += numbers[0] < number < numbers[-1]
+        if inserted > OBJECT_PIECE_ITEMS:  # each would move all later items
+            self._reset()
+            return self._follow(owner, data)
+        if gone or before:
+            self._remove([bisect_left(numbers, number) for number in sorted([*gone, *before])])
+        for number in self._stale:
+            if number not in new and number not in before:
+                new[number] = self._pages.item(number)
+        self._stale, order = [], sorted(new)
+        for first in range(0, len(order), OBJECT_PIECE_ITEMS):
+            part = order[first : first + OBJECT_PIECE_ITEMS]
+            encoded = encode([*map(new.pop, part)])
+            if REFERENCE_START not in encoded:
+                self._put(owner, part, owner.decode(encoded))
+            else:
+                for number, plain in zip(part, owner.decode(encoded), strict=True):
+                    self._put(owner, [number], [plain])
+        return None
+
+    def _has_same_key(self, one: Raw, other: Raw) -> bool:
+        if self._key is None or self._item is None:
+            return self._key is None
+        return bool(split_pair(one)[0] == split_pair(other)[0])
+
+    def _remove(self, positions: list[int]) -> None:
+        if (original := self._original) is not None:
+            for at in positions:
+                (original.remove if self._item is None else original.pop)(self._keys[at])
+        if len(positions) <= OBJECT_PAGE_ITEMS:
+            for column in self._columns:
+                for at in reversed(positions):
+                    del column[at]
+        else:
+            stays = [True] * len(self._numbers)
+            for at in positions:
+                stays[at] = False
+            for column in self._columns:
+                column[:] = compress(column, stays)
+
+    def _put(self, owner: Owner, numbers: list[int], plains: list[Any]) -> None:
+        """Load some items, which are in order, and add them or replace those with their numbers."""
+        key, item, own, opened = self._key, self._item, self._numbers, owner.opened
+        keys = values = [None] * len(plains)
+        if key is not None:
+            keys = load_all(key, plains if item is None else [pair[0] for pair in plains])
+        if item is not None:
+            values = load_all(item, plains if key is None else [pair[1] for pair in plains])
+        seen = _shadows(item, values) if owner.opened == opened else [False] * len(values)
+        at = bisect_left(own, numbers[0])
+        if at == len(own) or own[at] > numbers[-1]:
+            self._insert(at, numbers, keys, values, _shadows(key, keys), seen)
+            return
+        for number, own_key, value, shadow in zip(numbers, keys, values, seen, strict=True):
+            if (at := bisect_left(own, number)) == len(own) or own[at] != number:
+                self._insert(at, [number], [own_key], [value], _shadows(key, [own_key]), [shadow])
+                continue
+            self._values[at], self._shadows[at] = value, shadow
+            if self._original is None:
+                self._keys[at], [self._key_shadows[at]] = own_key, _shadows(key, [own_key])
+            elif item is not None:
+                self._original[self._keys[at]] = value
+
+    def _insert(self, at: int, *columns: list[Any]) -> None:
+        if self._item is not None and at < len(self._numbers):
+            self._original = None
+        elif self._original is not None:
+            _, keys, values, _, _ = columns
+            self._original.update(keys if self._item is None else zip(keys, values, strict=True))
+        for own, column in zip(self._columns, columns, strict=True):
+            own[at:at] = column
+
+    def end_call(self) -> None:
+        """Forget the items that have changed, or are shared."""
+        del self._pages
+        owners, keys = 1 + (self._original is not None), []
+        if self._key is not None and (keys := shadows.changed(self._key_shadows, owners)):
+            self._original = None
+        for at in {*keys, *shadows.changed(self._shadows, 1 + (self._original is not None))}:
+            self._stale.append(self._numbers[at])
+            self._values[at] = self._shadows[at] = None
+            if self._original is not None:
+                self._original[self._keys[at]] = None
+
+    # --- saving --------------------------------------------------------------------------------
+
+    def save(self, owner: Owner, name: str, container: Any) -> bool:
+        """Add the rows that may differ if the table holds these items, or raise `Misfit`.
+
+        Return False instead if the container has too little in common with the kept items.
+        """
+        item, keys, numbers = self._item, self._keys, self._numbers
+        owners = 0 if item is None or item.is_immutable else 2 + (self._key is not None)
+        suspects = shadows.changed(self._shadows, owners)
+        if self._key is None:
+            self._save_sequence(owner, name, container, suspects)
+            return True
+        if not self._key.is_sealed and shadows.changed(self._key_shadows, 0):
+            return False
+        front, replaced = 0, list[tuple[int, Any]]()
+        added: Iterable[tuple[Any, Any]]
+        if item is None:
+            gone, members = shadows.set_changes(container, keys)
+            added = [(member, None) for member in members]
+        else:
+            gone, replaced, added = shadows.dict_changes(container, keys, self._values, 0)
+            if gone and len(added) > 1 and owner.has_level_7 and not gone[0]:  # a move to the front
+                skip = next((at for at, key in enumerate(container) if key is keys[0]), 0)
+                other = shadows.dict_changes(container, keys, self._values, skip)
+                if len(other[2]) < len(added):
+                    front, (gone, replaced, added) = skip, other
+        if len(gone) > OBJECT_PAGE_ITEMS < len(added):  # the keys may be equal copies
+            return False
+        changed = {at: self._values[at] for at in suspects}
+        changed.update(replaced)
+        edits: Edits = {}
+        for at in sorted(changed.keys() - gone):
+            try:
+                data = with_value(owner, item, self._pages.item(numbers[at]), changed[at])
+            except Misfit as error:
+                raise error.within(subscript(keys[at])) from None
+            if data is not None:
+                edits[numbers[at]] = data
+        if gone or added:
+            lost = {numbers[at]: keys[at] for at in gone}
+            table = KeyedTable(owner, name, self._codec, self._pages)
+            table.write(edits, lost, added, len(numbers), is_sorted=item is None, front=front)
+        elif edits:
+            self._pages.write(edits, owner.edits, may_list=False)
+        return True
+
+    def _save_sequence(self, owner: Owner, name: str, container: Any, suspects: list[int]) -> None:
+        items = container if type(container) is list else [*container]
+        shift, positions = align(items, self._values, may_precede=owner.has_level_7)
+        if suspects:
+            positions = sorted({*positions, *(at - shift for at in suspects)})
+        changed = {at: items[at] for at in positions if 0 <= at < len(items)}
+        table = SequenceTable(owner, name, self._codec, self._pages)
+        table.write(shift, table.dumped(changed), len(items), getattr(container, "maxlen", None))
