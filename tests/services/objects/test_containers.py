@@ -1,66 +1,288 @@
-"""The lazy dicts pass CPython's own tests of mappings. `test_live_copies.py` tests the rest."""
+"""`Table`, `TableSet` and `TableQueue` behave the same at every size, and in or out of an object."""
 
 from __future__ import annotations
 
+import copy
+import pickle
 import unittest
-from collections import OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict, deque
+from dataclasses import dataclass, field, make_dataclass
+from random import Random
 from typing import Any
 
 import pytest
+from services.objects.test_live_copies import (
+    STEPS,
+    CountedRows,
+    Job,
+    Point,
+    State,
+    Stored,
+    tiny,  # noqa: F401
+)
+from support.scale import seeds
 
-from ringleader.services.objects.cache import PageCache
+from ringleader.errors import SchemaError, StateError
+from ringleader.replicated import Table, TableQueue, TableSet, query
+from ringleader.services.objects.cache import Cache
 from ringleader.services.objects.codec import Misfit, codec_of
-from ringleader.services.objects.containers import LAZY
-from ringleader.services.objects.fields import Fields
+from ringleader.services.objects.copies import LiveCopy
+from ringleader.services.objects.fields import Fields, slot_of
+from ringleader.services.objects.models import Catalog, Model
 from ringleader.services.objects.rows import RowView
-from ringleader.services.objects.tables import table_of
-
-mapping_tests = pytest.importorskip("test.mapping_tests", reason="Python lacks its package `test`")
 
 
-class Tolerant(Fields):
-    """Answers questions about a container's type, after which a call would run again."""
+@dataclass
+class Room:
+    guests: TableSet[int] = field(default_factory=TableSet)
+    notes: list[int] = field(default_factory=list)
 
-    def need_ordinary(self, name: str | None = None) -> None:
-        pass
+
+@dataclass
+class Large:
+    jobs: Table[int, Job] = field(default_factory=Table)
+    places: Table[Point, tuple[int, int]] = field(default_factory=Table)
+    seen: TableSet[int] = field(default_factory=TableSet)
+    line: TableQueue[Job] = field(default_factory=TableQueue)
+    recent: TableQueue[int] = field(default_factory=lambda: TableQueue(maxlen=9))
+    rooms: dict[int, Room] = field(default_factory=dict)
+    groups: Table[int, dict[int, list[int]]] = field(default_factory=Table)
+    run, attempt, look = State.run, State.attempt, State.look
+
+    @query
+    def everything(self) -> tuple[Table[int, Job], set[int], deque[int]]:
+        return self.jobs, self.seen, self.recent  # type: ignore[return-value]
+
+    @query
+    def numbers(self) -> list[int]:
+        return self.recent  # type: ignore[return-value]
 
 
-def lazy_class(kind: type) -> type:
-    """Return a class whose instances store the items that they begin with, if those can be."""
-    codec = codec_of(kind, "x")._replace(factory=None)
+MODEL = Model(Large, "")
 
-    def table(rows: Any) -> Any:
-        owner = Tolerant(RowView(rows), PageCache(), "", ordinary_max=0, has_level_7=True)
-        return table_of(owner, "x", codec)
 
-    class Mapping(LAZY[kind]):  # type: ignore[misc,valid-type]
-        def __new__(cls, /, *args: Any, **kwargs: Any) -> Any:
-            items, rows = dict(*args, **kwargs), dict[Any, Any]()
+def room(large: Large, n: int) -> Room:
+    return large.rooms.setdefault(n % 3, Room())
+
+
+def swap(large: Large, n: int) -> None:
+    room(large, n).guests, large.seen = large.seen, room(large, n).guests
+
+
+CHANGES: list[Any] = [
+    lambda s, n: s.jobs.update((key, Job(key)) for key in range(n, n + 5)),
+    lambda s, n: s.jobs.pop(n, None),
+    lambda s, n: s.jobs.setdefault(n, Job(n)).notes.append("set"),
+    lambda s, n: s.jobs and s.jobs.popitem(last=n % 2),
+    lambda s, n: [s.jobs.move_to_end(key, n % 3) for key in (n, n + 1, n) if key in s.jobs],
+    lambda s, n: [job.notes.append("seen") for job in s.jobs.values() if job.rank % 9 == n],
+    lambda s, n: (len(s.jobs), [*reversed(s.jobs)], s.jobs.get(float(n)), s.jobs == dict(s.jobs)),
+    lambda s, n: n < 3 and s.jobs.clear(),
+    lambda s, n: n < 9 and setattr(s, "jobs", Table(sorted(s.jobs.items()))),
+    lambda s, n: s.places.setdefault(Point(n % 9), (n, n)) is s.places[Point(n % 9)],
+    lambda s, n: [key is other for key, other in zip(s.places, [*s.places], strict=True)],
+    lambda s, n: s.places.pop(Point(n % 9), None),
+    lambda s, n: s.seen.update(range(n + 5, n, -1)),
+    lambda s, n: (s.seen.discard(n), s.seen and s.seen.pop(), [*s.seen - {n + 1}], s.seen >= {n}),
+    lambda s, n: s.seen.__ixor__({n}),
+    lambda s, n: s.line.extend(map(Job, range(n % 7))),
+    lambda s, n: s.line.extendleft(map(Job, range(n % 4))),
+    lambda s, n: len(s.line) > 2 and (s.line.popleft(), s.line.pop()),
+    lambda s, n: s.line and s.line[-n % len(s.line)].notes.append("in line"),
+    lambda s, n: n < 2 and (s.line.clear(), s.line.appendleft(Job(n))),
+    lambda s, n: (s.recent.append(n), s.recent.appendleft(-n), s.recent.rotate(n)),
+    lambda s, n: room(s, n).guests.update(range(n + 3, n, -1)),
+    lambda s, n: (room(s, n).guests.discard(n + 1), room(s, n + 1).notes.append(n)),
+    lambda s, n: s.groups.setdefault(n % 4, {}).update({key: [n] for key in range(n, n + 3)}),
+    lambda s, n: [notes.append(n) for notes in s.groups.get(n % 4, {}).values() if len(notes) < 2],
+    lambda s, n: n < 9 and s.groups.update({n % 4: s.groups.pop(n % 3, {})}),
+    swap,
+]
+
+
+@pytest.mark.usefixtures("tiny")
+@pytest.mark.parametrize("seed", seeds(range(2), soak=40))
+def test_a_stored_container_behaves_like_one_of_an_ordinary_instance(seed: int) -> None:
+    random, plain, stored = Random(seed), Large(), Stored(MODEL)
+    for turn in range(200):
+        stored.has_level_7 = turn >= 120 * (seed % 2)
+        steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(7))]
+        outcomes: list[str] = []
+
+        def change(large: Large, steps: Any = steps, outcomes: Any = outcomes) -> None:
+            outcomes.append([repr(step(large, n)) for step, n in steps])
+
+        if random.random() < 0.1:
+            stored.do(change, "look")
+        else:
+            change(plain)
+            stored.do(change)
+            assert outcomes[0] == outcomes[1]
+        assert repr(stored.loaded()) == repr(plain)
+        assert stored.has_level_7 or min(id for _, id in stored.rows or [("", 0)]) >= -1
+    assert stored.call("everything") == (plain.jobs, {*plain.seen}, deque(plain.recent))
+    assert stored.call("numbers") == [*plain.recent]
+
+
+def test_a_queue_does_what_a_deque_does() -> None:
+    random, queue, plain = Random(1), TableQueue[int](maxlen=12), deque[int](maxlen=12)
+    for _ in range(2000):
+        n = random.randrange(-14, 14)
+        name = random.choice(("append", "appendleft", "remove", "rotate", "__delitem__", "count"))
+        outcomes = []
+        for each in (queue, plain):
             try:
-                table({}).assign(items, rows)
-                items = {}
+                outcomes.append(getattr(each, name)(n))
+            except (IndexError, ValueError) as error:
+                outcomes.append(type(error))
+        assert (outcomes[0], queue) == (outcomes[1], plain)
+
+
+def test_a_stored_table_passes_the_tests_of_cpython() -> None:
+    mapping_tests = pytest.importorskip("test.mapping_tests", reason="Python lacks its tests")
+    slot = slot_of("x", "x", codec_of(Table, "x"), None)
+
+    class Mapping(Table[Any, Any]):
+        def __new__(cls, /, *args: Any, **kwargs: Any) -> Any:
+            items, fields = dict(*args, **kwargs), Fields(RowView({}), Cache())
+            try:
+                fields.save(slot, items)
             except Misfit:
-                rows = {}
-            mapping = LAZY[kind](table(rows))
-            mapping.update(items)
-            return mapping
+                return Table(items)
+            return Fields(RowView(fields.changes()), Cache()).load(slot)  # type: ignore[arg-type]
 
-    return Mapping
-
-
-#: These subclass the type, or expect a copy of the same type. A method can do neither.
-NOT_APPLICABLE = ("test_fromkeys", "test_copy")
-
-
-@pytest.mark.parametrize("kind", [dict, defaultdict, OrderedDict])
-def test_a_lazy_dict_passes_the_tests_of_cpython(kind: type) -> None:
-    namespace: dict[str, Any] = dict.fromkeys(NOT_APPLICABLE) | {"type2test": lazy_class(kind)}
-    if kind is not dict:
-        namespace["test_repr"] = None  # it expects the text of a dict
-    if kind is OrderedDict:
-        namespace["test_popitem"] = None  # it expects that to take no argument
-    case = type("Case", (mapping_tests.TestHashMappingProtocol,), namespace)
+    namespace = {"type2test": Mapping, "test_popitem": None}  # it expects that to take no argument
+    case = type("Case", (mapping_tests.BasicTestMappingProtocol,), namespace)
     result = unittest.TestResult()
     unittest.defaultTestLoader.loadTestsFromTestCase(case).run(result)
     assert not "\n".join(text for _, text in result.errors + result.failures)
-    assert result.testsRun >= 17
+    assert result.testsRun >= 13
+
+
+def fill(large: Large, count: int) -> None:
+    large.jobs.update({key: Job(key) for key in range(count)})
+    large.places.update({Point(key): (key, key) for key in range(count)})
+    large.seen.update(range(count))
+    large.line.extend(map(Job, range(count)))
+    room(large, 1).guests.update(range(count))
+    large.groups.update({key: {0: [key]} for key in range(count)})
+
+
+@pytest.mark.parametrize("count", [1, 1000])
+def test_a_container_claims_no_plain_type_and_ends_with_its_call(count: int) -> None:
+    stored, kept = Stored(MODEL), []
+    stored.do(lambda it: fill(it, count))
+
+    def use(large: Large) -> None:
+        kept.extend((large.jobs, large.line, large.rooms[1].guests))
+        assert [*map(type, kept)] == [Table, TableQueue, TableSet]
+        assert not any(isinstance(it, dict | set | deque) for it in kept)
+        members = {0, -1}
+        with pytest.raises(TypeError, match="cannot be combined with a TableSet"):
+            members -= large.seen
+        with pytest.raises(RuntimeError, match="during an iteration"):
+            [large.seen.add(-1 - it) for it in large.seen]
+        kept.append(pickle.loads(pickle.dumps(copy.deepcopy(large.jobs.copy()))))
+
+    stored.do(use, "look")
+    assert len(kept.pop()) == count
+    for container in kept:
+        with pytest.raises(RuntimeError, match="after its call had ended"):
+            [*container]
+
+
+@pytest.mark.parametrize(
+    ("step", "message"),
+    [
+        (lambda s: s.jobs[0].notes.append(5), r"jobs\[0\]\.notes\[0\] is of the type int"),
+        (lambda s: s.seen.add("1"), r"seen\['1'\] is of the type str"),
+        (lambda s: s.line.append(s.jobs[0]), "is the same Job"),
+        (lambda s: setattr(s.rooms[1], "guests", s.seen), "is the same TableSet"),
+        (lambda s: setattr(s, "jobs", s.seen), "is of the type"),
+    ],
+)
+def test_a_mistake_changes_nothing(step: Any, message: str) -> None:
+    stored = Stored(MODEL)
+    stored.do(lambda it: fill(it, 3))
+    with pytest.raises(StateError, match=message):
+        stored.do(step)
+    assert stored.edits is None
+
+
+def test_mutable_keys_are_refused() -> None:
+    with pytest.raises(SchemaError, match="keys of a TableSet must be immutable"):
+        codec_of(TableSet[Job], "x")
+
+
+@pytest.fixture(scope="module")
+def large() -> Any:
+    stored = Stored(MODEL)
+    stored.do(lambda it: fill(it, 5000))
+    return stored.rows
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        lambda s: s.jobs[500].notes.append("x"),
+        lambda s: s.jobs.pop(next(iter(s.jobs))),
+        lambda s: s.jobs.move_to_end(700),
+        lambda s: s.jobs.move_to_end(700, last=False),
+        lambda s: s.jobs.popitem(),
+        lambda s: s.places.pop(Point(5)),
+        lambda s: s.seen.add(-len(s.seen)),
+        lambda s: s.line.appendleft(s.line.pop()),
+        lambda s: s.rooms[1].guests.discard(5),
+        lambda s: s.rooms.update({2: s.rooms.pop(1)}),
+        lambda s: s.groups[77][0].append(1),
+    ],
+)
+def test_one_item_reads_and_writes_little_also_on_a_new_leader(step: Any, large: Any) -> None:
+    model, counted, STEPS[:] = Model(Large, ""), CountedRows(large), [step]
+    method = model.methods["run"]
+    _, edits = LiveCopy(model, "", RowView(counted), True).call(method, method.pack((), {}))
+    assert 0 < sum(len(data or b"") for data in (edits or {}).values()) < 2500
+    assert counted.bytes_read < 12_000
+
+
+@pytest.mark.parametrize("count", [10, 1000])
+@pytest.mark.parametrize(
+    ("plain", "lazy", "factory", "add"),
+    [
+        (dict[int, int], Table[int, int], dict, lambda it, n: it.setdefault(n, 1)),
+        (Counter[int], Table[int, int], Counter, lambda it, n: it.setdefault(n, 1)),
+        (OrderedDict[int, Job], Table[int, Job], OrderedDict, lambda it, n: it.update({n: Job(n)})),
+        (defaultdict[int, int], Table[int, int], defaultdict, lambda it, n: it.setdefault(n, 1)),
+        (set[int], TableSet[int], set, lambda it, n: it.add(n)),
+        (deque[int], TableQueue[int], deque, lambda it, n: it.append(n)),
+    ],
+)
+def test_a_field_changes_to_a_lazy_type_and_back(
+    plain: Any, lazy: Any, factory: Any, add: Any, count: int
+) -> None:
+    def catalog(annotation: Any, factory: Any) -> Catalog:
+        inner = make_dataclass("Inner", [("items", annotation, field(default_factory=factory))])
+        fields = [("items", annotation, field(default_factory=factory))]
+        fields += [("inner", inner, field(default_factory=inner))]
+        return Catalog(make_dataclass("Shelf", fields, namespace={"run": State.run}))
+
+    make = (lambda: defaultdict(int)) if factory is defaultdict else factory
+    catalogs = [catalog(plain, make), catalog(lazy, lazy.__origin__)]
+    outlines = {"": catalogs[0].versions[""][0].stored}
+    for first in (0, 1):  # either class may create the object
+        stored = Stored()
+        for turn in range(4):
+            binding = catalogs[(first + turn) % 2].bind(outlines, may_lag=False)
+            assert not binding.problem
+            outlines |= binding.news
+            stored.model, numbers = binding.models[""], range(turn * count, (turn + 1) * count)
+
+            def step(shelf: Any, numbers: range = numbers, at: int = (first + turn) % 2) -> None:
+                for items in (shelf.items, shelf.inner.items):
+                    assert type(items) is (factory, lazy.__origin__)[at]
+                    assert sorted(items) == [*range(numbers[0])]
+                    assert numbers[0] - 1 in items or not items
+                    for number in numbers:
+                        add(items, number)
+
+            stored.do(step)

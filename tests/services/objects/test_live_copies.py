@@ -11,6 +11,8 @@ import dataclasses
 import heapq
 import json
 import pickle
+import threading
+import weakref
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -25,7 +27,7 @@ import pytest
 from support.scale import seeds
 
 from ringleader.errors import StateError
-from ringleader.services.objects import copies, fields, jobs, keys, pages, rows
+from ringleader.services.objects import cache, copies, fields, jobs, kept, keys, pages, rows
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
@@ -303,7 +305,7 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("seed", seeds(range(2), soak=60))
 def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> None:
-    """Each call begins with the rows alone, as after a restart. The level rises on the way."""
+    """Both the rows and the kept values are right. The level rises on the way."""
     random, plain, stored = Random(seed), State(), Stored(has_level_7=False)
     numbers = Counter[str]()
     for turn in range(200):
@@ -328,6 +330,7 @@ def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> Non
             stored.do(change)
             assert outcomes[0] == outcomes[-1]
         assert text(stored.loaded()) == text(plain)
+        assert turn % 3 or stored.do(text, "look") == str(text(plain))
         if not stored.has_level_7:  # released replicas follow these rows
             for name in ("counts", "seen", "line", "recent"):
                 head = pages.decode((stored.rows or {}).get((name, rows.HEAD), b"\0"))
@@ -411,10 +414,10 @@ def test_an_exception_undoes_nothing_but_alone_makes_no_object() -> None:
 
 def test_a_reference_that_outlives_its_command_changes_nothing() -> None:
     stored, job, numbers = Stored(), Job(1), [7]
-    kept: list[Job] = []
+    held: list[Job] = []
     stored.do(lambda it: (it.jobs.update({1: job}), setattr(it, "numbers", numbers)))
-    stored.do(lambda it: kept.append(it.jobs[1]))
-    stored.do(lambda it: (job.notes.append("a"), kept[0].notes.append("b"), numbers.append(8)))
+    stored.do(lambda it: held.append(it.jobs[1]))
+    stored.do(lambda it: (job.notes.append("a"), held[0].notes.append("b"), numbers.append(8)))
     assert (stored.loaded().jobs, stored.loaded().numbers) == ({1: Job(1)}, [7])
 
 
@@ -564,24 +567,12 @@ def caught(use: Callable[[], Any]) -> Any:
         lambda s: (s.__class__, type(s).__name__, type(type(s)()), dataclasses.replace(s) == s),
     ],
 )
-def test_a_lazy_container_passes_for_an_ordinary_one(use: Any) -> None:
+def test_a_container_is_an_ordinary_one(use: Any) -> None:
     stored, plain = Stored(), State()
     fill(plain, 70)
     stored.do(lambda it: fill(it, 70))
     assert stored.do(use, "look") == str(use(plain))
     assert stored.call("all_counts") == plain.counts
-
-
-@pytest.mark.parametrize("encode", [json.dumps, msgspec.json.encode])
-def test_the_real_type_of_a_small_container_loads_no_large_one(encode: Any) -> None:
-    stored, kinds = Stored(), []
-    stored.do(lambda it: it.counts.update(dict.fromkeys(range(5000), 1)))
-    stored.do(lambda it: it.groups.update({key: [] for key in range(70)}))
-    stored.do(lambda it: (kinds.append(type(it.counts)), encode(it.groups)))
-    assert len(kinds) == 2
-    assert dict not in kinds
-    stored.do(lambda it: (kinds.append(type(it.counts)), encode(it.groups), encode(it.counts)))
-    assert [it is dict for it in kinds[2:]] == [False, False, True]
 
 
 @pytest.mark.parametrize("has_level_7", [False, True])
@@ -603,41 +594,6 @@ def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(has_level_
     for _ in range(3):
         assert stored.do(scan, "look") == str(scan(plain))
         stored.do(scan)
-
-
-def is_exact_dict(value: Any) -> bool:
-    return type(value) is dict
-
-
-@dataclass
-class Exact:
-    seen: set[int] = field(default_factory=lambda: {*range(99)})
-    tally: Counter[int] = field(default_factory=Counter)
-    nested: dict[int, dict[int, int]] = field(default_factory=dict)
-
-    @command
-    def fill(self) -> None:
-        self.tally.update(range(99))
-        self.nested.update({key: dict.fromkeys(range(99), 0) for key in range(40)})
-
-    @property
-    def _has_set(self) -> bool:
-        return type(self.seen) in (set, frozenset)
-
-    @query
-    def exact(self) -> list[bool]:
-        return [self._has_set, is_exact_dict(self.nested[1]), is_exact_dict(self.nested)]
-
-    @query
-    def names(self) -> list[str]:
-        return [type(it).__name__ for it in set(self.nested[1])]
-
-
-def test_a_method_that_tests_an_exact_type_gets_what_release_0_4_gave() -> None:
-    stored = Stored(Model(Exact, ""))
-    stored.call("fill")
-    assert stored.call("exact") == [True, True, False]
-    assert stored.model.tested_types == {"fill": set(), "exact": {set, dict}, "names": set()}
 
 
 @pytest.mark.parametrize("has_level_7", [False, True])
@@ -688,27 +644,115 @@ def test_a_leader_may_be_lost_between_the_batches_of_an_index(
         assert found == str([*expected])
 
 
-def test_a_listing_follows_any_change_of_the_rows() -> None:
-    random, listing, view = Random(1), pages.Listing(), RowView({})
-    for _ in range(2000):
-        row = random.choice("ab"), random.randrange(-4, 12)
-        if (kind := random.random()) < 0.1:
-            view.edits = {row: random.choice((None, b"edited"))} if kind < 0.05 else {}
-        elif kind < 0.4:
-            view.base.pop(row, None)
-        elif kind < 0.9:
-            view.base[row] = random.randbytes(2)
-        if random.random() < 0.5:
-            expected = pages.Pages(view, "a").all_data()
-            assert [*listing.pages_in(view, "a").items()] == [*expected.items()]
+def forced(record: Any) -> None:
+    object.__setattr__(record, "y", -1)
 
 
-def test_a_container_ends_with_its_call() -> None:
-    stored, kept = Stored(), []
-    stored.do(lambda it: fill(it, 70))
-    stored.do(lambda it: kept.append(it.jobs))
-    with pytest.raises(RuntimeError, match="after its call had ended"):
-        kept[0][1]
+@pytest.mark.parametrize("count", [10, 1000])
+@pytest.mark.parametrize("name", ["run", "look"])
+@pytest.mark.parametrize(
+    ("hold", "change"),
+    [
+        (lambda s: s, lambda s: (s.jobs[1].notes.append("late"), s.counts.clear())),
+        (lambda s: s.jobs and s, lambda s: s.jobs[1].notes.append("late")),
+        (lambda s: vars(s), lambda it: (it["line"][1].notes.append("late"), it["seen"].clear())),
+        (lambda s: s.jobs, lambda it: it.pop(1).notes.append("late")),
+        (lambda s: iter(s.used.values()), lambda it: next(it).notes.append("late")),
+        (lambda s: s.jobs[1].notes.append, lambda append: append("late")),
+        (lambda s: weakref.ref(s.jobs[1]), lambda it: (it() or Job(0)).notes.append("late")),
+        (lambda s: s.tally, Counter.clear),
+        (lambda s: s.inner.seen, lambda it: it.add(1)),
+        (lambda s: s.nested[1][1].counts, dict.clear),
+        (lambda s: s.places[Point(1)], forced),
+        (lambda s: next(iter(s.places)), forced),
+    ],
+)
+def test_what_outlives_a_call_reaches_no_later_one(
+    hold: Any, change: Any, name: str, count: int
+) -> None:
+    stored, plain, held = Stored(), State(), []
+    fill(plain, count)
+    stored.do(lambda it: fill(it, count))
+    stored.do(lambda it: held.append(hold(it)), name)
+    stored.do(lambda it: (vars(it), change(held.pop())))
+    assert (stored.edits, stored.do(text, "look")) == ({}, str(text(plain)))
+
+
+@pytest.mark.parametrize("count", [10, 1000])
+@pytest.mark.parametrize(
+    "step",
+    [
+        lambda s: s.heap.append(s.jobs[1]),
+        lambda s: s.jobs.update({-1: s.jobs[1]}),
+        lambda s: s.line.append(s.line[3]),
+        lambda s: setattr(s.jobs[2], "notes", s.used[1].notes),
+        lambda s: s.nested[1].update({2: s.inner}),
+        lambda s: setattr(s.inner, "counts", s.nested[1][1].counts),
+        lambda s: setattr(s, "seen", s.inner.seen),
+    ],
+)
+def test_an_unchanged_value_cannot_get_a_second_place(step: Any, count: int) -> None:
+    stored = Stored()
+    stored.do(lambda it: fill(it, count))
+    with pytest.raises(StateError, match="as another part of the object"):
+        stored.do(step)
+
+
+def test_a_key_that_is_changed_by_force_is_saved_as_that() -> None:
+    stored = Stored()
+    stored.do(lambda it: fill(it, 3))
+    stored.do(lambda it: forced(next(iter(it.places))))
+    assert stored.do(lambda it: [key.y for key in it.places], "look") == "[-1, 0, 0]"
+
+
+def test_a_call_decodes_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    stored, built = Stored(), []
+    stored.do(lambda it: fill(it, 1000))
+    stored.do(vars, "look")
+    take = kept.shadows.take
+    monkeypatch.setattr(kept.shadows, "take", lambda it, layouts: built.append(repr(it)) or take(it, layouts))
+    stored.do(lambda it: (it.jobs[5].notes.append("x"), it.line.popleft(), it.places[Point(7)]))
+    stored.do(lambda it: (it.jobs[6].notes.append("y"), len(it.line), len(it.places)), "look")
+    stored.do(lambda it: len(it.jobs), "look")
+    assert built == [repr([Job(5, ["x"])]), repr([Job(6)])]
+
+
+@pytest.mark.usefixtures("tiny")
+@pytest.mark.parametrize("seed", seeds(range(2), soak=30))
+def test_kept_values_follow_the_rows_in_any_order(seed: int) -> None:
+    """Queries read older rows than commands, batches are lost, and objects begin again."""
+    random, stored, states = Random(seed), Stored(), [{}]
+    for _ in range(100):
+        stored.rows = dict(random.choice(states[-8:] + states[:1] * (random.random() < 0.2))) or None
+        assert stored.do(text, "look") == str(text(stored.loaded()))
+        steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(30)]
+        stored.do(lambda state, steps=steps: [step(state, n) for step, n in steps] and None)
+        states.append(stored.rows or {})
+
+
+def test_calls_share_a_large_value_but_none_waits_for_ever() -> None:
+    lending, found = cache.Cache(), []
+    entry = lending.take(("",), cache.Entry, 2**30)
+    entry.is_whole = True
+    waiter = threading.Thread(target=lambda: found.append(lending.take(("",), cache.Entry, 2**30)))
+    waiter.start()
+    lending.give_back([(("",), entry)])
+    waiter.join()
+    assert found == [entry]
+    assert lending.take(("",), cache.Entry, 2**17) is not entry
+
+
+def test_the_cache_drops_what_was_used_least_recently(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cache, "OBJECT_CACHE_BYTES_MAX", 2 * cache.OBJECT_CACHE_ENTRY_BYTES)
+    lending = cache.Cache()
+
+    def use(name: str) -> bool:
+        entry = lending.take((name,), cache.Entry, 0)
+        was_kept, entry.is_whole = entry.is_whole, True
+        lending.give_back([((name,), entry)])
+        return was_kept
+
+    assert [*map(use, "abacab")] == [False, False, True, False, True, False]
 
 
 class CountedRows(dict[Any, Any]):
@@ -734,7 +778,6 @@ def large() -> ObjectRows:
 @pytest.mark.parametrize(
     "step",
     [
-        lambda s: setattr(s, "name", "other"),
         lambda s: s.jobs[500].notes.append("x"),
         lambda s: s.counts.pop(500),
         lambda s: s.counts.pop(next(iter(s.counts))),
@@ -747,30 +790,27 @@ def large() -> ObjectRows:
         lambda s: s.nested[1][1].counts.update({5: 5}),
         lambda s: s.nested.update({2: s.nested.pop(1)}),
         lambda s: s.places.pop(Point(5)),
-    ],
-)
-def test_one_item_of_a_large_object_reads_and_writes_little(step: Any, large: ObjectRows) -> None:
-    method, counted, STEPS[:] = MODEL.methods["run"], CountedRows(large), [step]
-    _, edits = LiveCopy(MODEL, "", RowView(counted), True).call(method, method.pack((), {}))
-    assert 0 < sum(len(data or b"") for data in (edits or {}).values()) < 2500
-    assert counted.bytes_read < 12_000
-
-
-@pytest.mark.parametrize(
-    "step",
-    [
         lambda s: setattr(s, "counts", {**s.counts, -1: 0}),
+        lambda s: setattr(s, "counts", dict.fromkeys(range(5001), 0)),
         lambda s: s.numbers.append(s.numbers.pop(0)),
-        lambda s: json.dumps(s.tally) and s.tally.update([7]),
+        lambda s: s.numbers.insert(0, -1),
+        lambda s: setattr(s, "numbers", [1, 2, *range(5000)][9:]),
     ],
 )
-def test_a_small_change_of_an_ordinary_container_writes_little(step: Any, large: Any) -> None:
+def test_a_small_change_of_a_large_object_writes_little(step: Any, large: Any) -> None:
     stored = Stored()
     stored.rows = dict(large)
     stored.do(step)
-    assert 0 < stored.written_bytes() < 1500
+    assert 0 < stored.written_bytes() < 2500
     stored.do(lambda it: [job.rank for job in it.jobs.values()])
     assert stored.edits == {}
+
+
+def test_a_field_that_a_call_does_not_use_is_not_read(large: ObjectRows) -> None:
+    method, counted = MODEL.methods["run"], CountedRows(large)
+    STEPS[:] = [lambda it: setattr(it, "name", "other")]
+    assert LiveCopy(MODEL, "", RowView(counted), True).call(method, method.pack((), {}))[1]
+    assert counted.bytes_read < 10
 
 
 class Name(str):
