@@ -14,8 +14,10 @@ cdef extern from *:
     /* Up to Python 3.11, each change of a dict gives it a version that no dict has had. */
     #if PY_VERSION_HEX < 0x030C0000
     #define rl_dict_version(dict) (((PyDictObject *)(dict))->ma_version_tag)
+    #define rl_has_dict(value, dict) (*_PyObject_GetDictPtr(value) == (dict))
     #else
     #define rl_dict_version(dict) 0
+    #define rl_has_dict(value, dict) 0
     #endif
 
     static inline int rl_has_weak_references(PyObject *value) {
@@ -36,6 +38,7 @@ cdef extern from *:
     }
     """
     uint64_t rl_dict_version(PyObject *dict) noexcept
+    bint rl_has_dict(PyObject *value, PyObject *dict) noexcept
     bint rl_has_weak_references(PyObject *value) noexcept
     bint rl_is_scalar(PyObject *value) noexcept
     object rl_attribute(PyObject *descriptor, PyObject *value)
@@ -47,14 +50,14 @@ cdef extern from *:
 
 #: Where a value has its parts, after the attributes that its layout names.
 cdef enum Kind:
-    _RECORD, _DICT, _LIST, _ITERABLE, _IMMUTABLE, _CALLED
+    _ONLY_DICT, _RECORD, _DICT, _LIST, _ITERABLE, _IMMUTABLE, _CALLED
 
 #: A value that has parts. The `count` pointers to those follow it in memory, and own them.
 cdef struct Node:
     PyObject *value
     void *type
     PyObject *layout
-    uint64_t version
+    uint64_t version  # that of a dict when it last had these parts, or else 0
     Py_ssize_t count
     Kind kind
 
@@ -122,6 +125,8 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
             kind = _IMMUTABLE if isinstance(value, (tuple, frozenset)) else _ITERABLE
             kind = _LIST if type(value) is list else kind
             parts.extend(value)
+        elif layout == (None,):
+            kind = _ONLY_DICT
     cdef size_t start = buffer.size
     cdef size_t end = start + sizeof(Node) + len(parts) * sizeof(PyObject *)
     cdef char *data
@@ -132,7 +137,7 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
         buffer.data, buffer.capacity = data, 2 * end
     cdef Node *node = <Node *>(buffer.data + start)
     node.value, node.type, node.layout = <PyObject *>value, _type(<PyObject *>value), <PyObject *>layout
-    node.version = rl_dict_version(<PyObject *>value) if kind == _DICT else 0
+    node.version = rl_dict_version(<PyObject *>value) if type(value) is dict else 0
     node.count, node.kind = len(parts), kind
     for at in range(len(parts)):
         _parts(node)[at] = PyList_GET_ITEM(parts, at)
@@ -196,7 +201,7 @@ cdef int _has_parts(iterable, PyObject **held, Py_ssize_t count) except -1:
     return at == count
 
 
-cdef inline int _is_unchanged(Node *node) except -1:
+cdef int _is_unchanged(Node *node) except -1:
     cdef PyObject **held = _parts(node)
     cdef PyObject *value = node.value
     cdef PyObject *key
@@ -211,15 +216,13 @@ cdef inline int _is_unchanged(Node *node) except -1:
         held += 1
         count -= 1
     if node.kind == _DICT:
-        if node.version != 0 and node.version == rl_dict_version(value):
-            return True
         if 2 * _dict_size(value) != count:
             return False
         while PyDict_Next(<object>value, &position, &key, &item):
             if not (_is_part(key, held[0]) and _is_part(item, held[1])):
                 return False
             held += 2
-        node.version = rl_dict_version(value)
+        node.version = node.version and rl_dict_version(value)
     elif node.kind == _LIST:
         if _size(value) != count:
             return False
@@ -230,14 +233,26 @@ cdef inline int _is_unchanged(Node *node) except -1:
     return True
 
 
-cdef inline int _is_intact(Shadow shadow, Py_ssize_t owners) except -1:
-    cdef Node *node = <Node *>shadow.data
-    cdef char *end = shadow.data + shadow.size
+cdef int _is_readable_and_unchanged(Node *node) except -1:
+    try:
+        return _is_unchanged(node)
+    except (AttributeError, RuntimeError):
+        return False
+
+
+cdef inline int _is_intact(char *data, size_t size, Py_ssize_t owners) except -1:
+    cdef Node *node = <Node *>data
     cdef Py_ssize_t expected = owners + 1
-    while <char *>node < end:
+    while <char *>node < data + size:
         if owners and (_references(node.value) != expected or rl_has_weak_references(node.value)):
             return False
-        if _type(node.value) != node.type or not _is_unchanged(node):
+        if _type(node.value) != node.type:
+            return False
+        if not (
+            node.kind == _ONLY_DICT and rl_has_dict(node.value, _parts(node)[0])
+            or node.version != 0 and node.version == rl_dict_version(node.value)
+            or _is_readable_and_unchanged(node)
+        ):
             return False
         node, expected = _next(node), 2
     return True
@@ -249,11 +264,10 @@ def changed(list shadows not None, Py_ssize_t owners, /):
     cdef Py_ssize_t at = 0
     while at < PyList_GET_SIZE(shadows):
         if PyList_GET_ITEM(shadows, at) != <PyObject *>None:
-            shadow = shadows[at]
-            try:
-                if type(shadow) is not Shadow or not _is_intact(<Shadow>shadow, owners):
-                    found.append(at)
-            except (AttributeError, RuntimeError):
+            shadow = <object>PyList_GET_ITEM(shadows, at)
+            if type(shadow) is not Shadow or not _is_intact(
+                (<Shadow>shadow).data, (<Shadow>shadow).size, owners
+            ):
                 found.append(at)
         at += 1
     return found

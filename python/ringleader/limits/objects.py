@@ -81,9 +81,7 @@ OBJECT_QUERY_THREADS_MAX: Final = 32
 #: The stored size of the values that a class keeps decoded, and what each counts for in addition.
 OBJECT_CACHE_BYTES_MAX: Final = 2**28
 OBJECT_CACHE_ENTRY_BYTES: Final = 2**13
-#: A call waits for a decoded value of this size that another call uses, as long as decoding it
-#: would take at this speed. That size is above any object whose methods run on the event loop.
-OBJECT_CACHE_WAIT_BYTES: Final = 2**17
+#: A call waits for a decoded value that another call uses, as long as decoding takes at this speed.
 OBJECT_DECODED_BYTES_PER_S: Final = 2**24
 #: With more rows than this, an object is large: each of its tables gets a directory.
 OBJECT_SMALL_ROWS_MAX: Final = 64

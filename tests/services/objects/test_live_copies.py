@@ -732,14 +732,15 @@ def test_kept_values_follow_the_rows_in_any_order(seed: int) -> None:
 
 def test_calls_share_a_large_value_but_none_waits_for_ever() -> None:
     lending, found = cache.Cache(), []
-    entry = lending.take(("",), cache.Entry, 2**30)
-    entry.is_whole = True
-    waiter = threading.Thread(target=lambda: found.append(lending.take(("",), cache.Entry, 2**30)))
+    entry = lending.take(("",), cache.Entry, True)
+    entry.is_whole, entry.size = True, 2**30
+    waiter = threading.Thread(target=lambda: found.append(lending.take(("",), cache.Entry, True)))
     waiter.start()
-    lending.give_back([(("",), entry)])
+    lending.give_back({("",): entry})
     waiter.join()
     assert found == [entry]
-    assert lending.take(("",), cache.Entry, 2**17) is not entry
+    entry.size = 1000
+    assert lending.take(("",), cache.Entry, True) is not entry
 
 
 def test_the_cache_drops_what_was_used_least_recently(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -747,9 +748,9 @@ def test_the_cache_drops_what_was_used_least_recently(monkeypatch: pytest.Monkey
     lending = cache.Cache()
 
     def use(name: str) -> bool:
-        entry = lending.take((name,), cache.Entry, 0)
+        entry = lending.take((name,), cache.Entry, False)
         was_kept, entry.is_whole = entry.is_whole, True
-        lending.give_back([((name,), entry)])
+        lending.give_back({(name,): entry})
         return was_kept
 
     assert [*map(use, "abacab")] == [False, False, True, False, True, False]

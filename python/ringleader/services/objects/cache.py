@@ -7,20 +7,19 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from ringleader.limits import (
     OBJECT_CACHE_BYTES_MAX,
     OBJECT_CACHE_ENTRY_BYTES,
-    OBJECT_CACHE_WAIT_BYTES,
     OBJECT_DECODED_BYTES_PER_S,
 )
 
 #: The name of an object, and what tells its entries apart.
 Key: TypeAlias = tuple[Any, ...]
 
-#: How many times the expected duration a call waits for another that is decoding a value.
-_DECODING_WAITS_MAX: Final = 20
+#: A call waits in steps of this length for another that is decoding a value, but not for ever.
+_STEP_S, _STEPS_MAX = 0.05, 1200
 
 
 class Entry:
@@ -59,61 +58,61 @@ class Cache:
     """The entries of one class. Those that were used least recently are dropped.
 
     Attributes:
+        entries: all entries, of which only `KeptValue.sealed` may be read without taking one.
         costs: the cost of each field that is large in some object, by the field's name.
     """
 
     def __init__(self) -> None:
         self.costs: dict[str, Cost] = {}
         self._lock = threading.Lock()
-        self._entries: OrderedDict[Key, Entry] = OrderedDict()
+        self.entries: OrderedDict[Key, Entry] = OrderedDict()
         self._size = 0
 
-    def take(self, key: Key, kind: type[_Entry], size: int) -> _Entry:
-        """Lend an entry for a value of about this size, until it is given back.
+    def take(self, key: Key, kind: type[_Entry], may_wait: bool) -> _Entry:
+        """Lend an entry until it is given back.
 
-        If another call has it, this waits for as long as decoding a large value would take, and
-        then makes a new entry. So a slow query stops no command, and many calls share one entry.
+        If another call has it, this waits for as long as decoding it would take, and then makes a
+        new entry. So a slow query stops no command, and many calls share one large value.
         """
-        waits = 0
+        steps = 0
         while True:
-            if (found := self._entries.get(key)) is not None:
-                uses, is_large = found.uses, size >= OBJECT_CACHE_WAIT_BYTES
-                if found.lock.acquire(True, is_large * size / OBJECT_DECODED_BYTES_PER_S):
-                    found.uses += 1
+            if (found := self.entries.get(key)) is not None:
+                uses, is_decoding = found.uses, not found.is_whole
+                wait_s = _STEP_S if is_decoding else found.size / OBJECT_DECODED_BYTES_PER_S
+                if found.lock.acquire(True, wait_s if may_wait else 0):
                     if found.is_whole:
                         return found  # type: ignore[return-value]
                     found.lock.release()
-                elif is_large:
-                    waits += not found.is_whole
-                    if found.uses != uses or (not found.is_whole and waits < _DECODING_WAITS_MAX):
+                elif may_wait and (found.uses != uses or is_decoding):
+                    if (steps := steps + is_decoding) < _STEPS_MAX:
                         continue
             (new := kind()).lock.acquire()
             with self._lock:
-                if self._entries.get(key) is found:
-                    self._entries[key] = new
+                if self.entries.get(key) is found:
+                    self.entries[key] = new
                     self._size -= 0 if found is None else found.counted
                     return new
 
-    def give_back(self, taken: list[tuple[Key, Entry]]) -> None:
+    def give_back(self, taken: dict[Key, Entry]) -> None:
         """End the use of a call's entries. Each must come before those of the tables within it."""
-        entries = self._entries
+        entries = self.entries
         try:
-            for key, entry in taken:
+            for key, entry in taken.items():
                 if entry.is_whole:
                     entry.is_whole = False
                     entry.end_call()
                     entry.is_whole = True
+                size = entry.size + OBJECT_CACHE_ENTRY_BYTES
                 with self._lock:
                     if entries.get(key) is entry:
                         entries.move_to_end(key)
-                        size = entry.size + OBJECT_CACHE_ENTRY_BYTES
                         self._size, entry.counted = self._size + size - entry.counted, size
             while self._size > OBJECT_CACHE_BYTES_MAX and len(entries) > len(taken):
                 with self._lock:
                     oldest = next(iter(entries), None)
                 self._drop(oldest)
         finally:
-            for _, entry in taken:
+            for entry in taken.values():
                 entry.uses += 1
                 entry.lock.release()
 
@@ -123,11 +122,11 @@ class Cache:
             for field in fields:
                 self.costs.pop(field, None)
             with self._lock:
-                keys = [key for key in self._entries if key[0] == name]
+                keys = [key for key in self.entries if key[0] == name]
             for key in keys:
                 self._drop(key)
 
     def _drop(self, key: Any) -> None:
         with self._lock:
-            if (entry := self._entries.pop(key, None)) is not None:
+            if (entry := self.entries.pop(key, None)) is not None:
                 self._size -= entry.counted

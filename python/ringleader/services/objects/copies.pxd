@@ -24,6 +24,7 @@ cdef class LiveCopy:
     cdef readonly bint is_command
     cdef list _is_loaded
     cdef object _rows
+    cdef dict _sealed
     cdef list _slots
 
     cdef _begin(self, dict attributes)

@@ -17,6 +17,7 @@ from ringleader.services.objects import results
 from ringleader.services.objects.codec import LEVEL_7_ADVICE, Misfit
 from ringleader.services.objects.context import current
 from ringleader.services.objects.fields import Fields, Interrupted, is_derived
+from ringleader.services.objects.kept import KeptValue
 from ringleader.services.objects.models import Model
 from ringleader.services.objects.pages import decode
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
@@ -134,6 +135,7 @@ class LiveCopy:
         "_is_loaded",
         "_is_running",
         "_rows",
+        "_sealed",
         "_slots",
         "alarm_rows",
         "alarms",
@@ -170,6 +172,8 @@ class LiveCopy:
         self._base: Any = self._rows.base
         self._edits: Any = self._rows.edits
         self._is_loaded = [False] * len(self._slots)
+        #: The values that nothing can change, by the position of their field.
+        self._sealed: dict[int, Any] = {}
         if model.is_custom:
             return model.build([self.load(0, {})])
         if (live_class := model.live_class) is None:
@@ -200,8 +204,14 @@ class LiveCopy:
         name, row, scalar, slot = self._slots[at]
         if self._is_loaded[at]:
             raise AttributeError(f"{self.model.name!r} object has no attribute {name!r}")
-        data = None if scalar is None else self._row(row)
-        if data is None or type(value := decode(data)) is not scalar:
+        data, value = None if slot.is_paged else self._row(row), _ABSENT
+        if data is not None and scalar is not None:
+            value = value if type(plain := decode(data)) is not scalar else plain
+        elif data is not None:
+            kept = self.model.cache.entries.get((self.name, slot.key, slot.codec.load, KeptValue))
+            if kept is not None and (sealed := kept.sealed)[0] is data:
+                value = self._sealed[at] = sealed[1]
+        if value is _ABSENT:
             value = self._stored().load(slot)
         self._is_loaded[at], attributes[name] = True, value
         return value
@@ -350,7 +360,7 @@ class LiveCopy:
                 if is_scalar and (scalar is not int or _INT_MIN <= value <= _INT_MAX):
                     if (data := encode(value)) != self._row(row):
                         edits[row] = data
-                else:
+                elif self._sealed.get(at, _ABSENT) is not value:
                     fields = self._stored()
                     fields.edits = edits
                     fields.save(slot, value)

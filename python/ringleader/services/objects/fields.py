@@ -14,12 +14,19 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import count, islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
-from ringleader.limits import OBJECT_COSTLY_BYTES, OBJECT_INLINE_ITEMS, OBJECT_PIECE_ITEMS
+from ringleader.limits import (
+    OBJECT_COSTLY_BYTES,
+    OBJECT_INLINE_ITEMS,
+    OBJECT_PIECE_ITEMS,
+    OBJECT_QUICK_BYTES,
+    OBJECT_SMALL_ROWS_MAX,
+)
 from ringleader.services.objects.cache import Cache, Cost, Entry, Key
 from ringleader.services.objects.codec import (
     REFERENCE,
@@ -48,6 +55,7 @@ _TABLE_COUNT: Final = ("@", HEAD)
 
 #: Making a `Decoder` for each call would cost more than decoding a few rows.
 _decode: Final = msgspec.msgpack.decode
+_size: Final = attrgetter("size")
 
 _Entry = TypeVar("_Entry", bound=Entry)
 
@@ -96,6 +104,11 @@ class Fields(Saving):
         problem: the field or table with a value that the class cannot load, and the error.
     """
 
+    problem: tuple[str, Exception] | None = None
+    opened, field, _seconds = 0, "", 0.0
+    #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
+    _unchanged: tuple[str, ...] = ()
+
     def __init__(
         self,
         rows: RowView,
@@ -107,18 +120,15 @@ class Fields(Saving):
         self.rows, self.has_level_7 = rows, has_level_7
         self.spill = self._spill if has_level_7 else None
         self.decode: Callable[[bytes], Any] = partial(_decode, ext_hook=self._reference)
-        self.problem: tuple[str, Exception] | None = None
         self.edits: RowEdits = {}
-        self.opened, self.field = 0, ""
         self._cache, self._name, self._guard = cache, name, guard
         self._taken: dict[Key, Entry] = {}
-        self._seconds = 0.0
+        #: Only the methods of a small object run on the event loop, which must not wait.
+        self._may_wait = len(rows.base) + len(rows.edits) > OBJECT_SMALL_ROWS_MAX
         #: What each field was loaded from, by stored name: a `KeptValue`, `KeptItems` or a table.
         self._sources: dict[str, Any] = {}
         #: The containers within values that have tables, by `id`, with name, codec and source.
         self._nested: dict[int, tuple[Any, str, Codec, Any]] = {}
-        #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
-        self._unchanged: list[str] = []
 
     def close(self) -> None:
         """End the call, and leave no cycle to the garbage collector. Nothing can be loaded now.
@@ -126,19 +136,19 @@ class Fields(Saving):
         The caller must have dropped its own references to the values, or else they are forgotten.
         """
         self.clear()
-        taken, self._taken = [*self._taken.items()], {}
+        taken, self._taken = self._taken, {}
         self._sources, self._nested, self.spill, self.decode = {}, {}, None, _ended
         if taken and (cache := self._cache) is not None:
             self._paused(cache.give_back, taken)
-            if cache.costs or sum([entry.size for _, entry in taken]) >= OBJECT_COSTLY_BYTES:
-                self._note_costs(cache.costs, [entry for _, entry in taken if entry.item_count])
+            if cache.costs or sum(map(_size, taken.values())) >= OBJECT_COSTLY_BYTES:
+                self._note_costs(cache.costs, [it for it in taken.values() if it.item_count])
 
     def _note_costs(self, costs: dict[str, Cost], entries: list[Entry]) -> None:
         """Share the call's time among its plain fields by their sizes, and note the large ones."""
-        total = sum(entry.size for entry in entries)
+        total = sum(map(_size, entries))
         for field in {entry.field for entry in entries}:
             own = [entry for entry in entries if entry.field == field]
-            if (size := sum(entry.size for entry in own)) >= OBJECT_COSTLY_BYTES:
+            if (size := sum(map(_size, own))) >= OBJECT_COSTLY_BYTES:
                 items = sum(entry.item_count for entry in own)
                 costs[field] = Cost(self._name, items, size, self._seconds * size / total)
             elif (cost := costs.get(field)) is not None and cost.name == self._name:
@@ -162,12 +172,12 @@ class Fields(Saving):
         self.problem = self.problem or (name, error)
         return Interrupted()
 
-    def kept(self, kind: type[_Entry], name: str, codec: Codec, size: int) -> _Entry:
+    def kept(self, kind: type[_Entry], name: str, codec: Codec) -> _Entry:
         """Return what earlier calls have decoded of a table. No other call uses that meanwhile."""
         if self._cache is None or self.decode is _ended:
             return kind()
         if (entry := self._taken.get(key := (self._name, name, codec.load, kind))) is None:
-            entry = self._taken[key] = self._cache.take(key, kind, size)
+            entry = self._taken[key] = self._cache.take(key, kind, self._may_wait)
             entry.field = self.field
         return entry  # type: ignore[return-value]
 
@@ -201,7 +211,8 @@ class Fields(Saving):
         return value
 
     def _load_value(self, name: str, codec: Codec, data: bytes) -> Any:
-        kept = self._sources[name] = self.kept(KeptValue, name, codec, len(data))
+        self._may_wait = self._may_wait or len(data) > OBJECT_QUICK_BYTES
+        kept = self._sources[name] = self.kept(KeptValue, name, codec)
         return kept.load(self, codec, data)
 
     def _open(self, name: str, codec: Codec) -> tuple[Any, Any]:
@@ -215,8 +226,8 @@ class Fields(Saving):
         return value, value._items
 
     def _load_items(self, name: str, codec: Codec) -> tuple[Any, KeptItems]:
-        kept = self.kept(KeptItems, name, codec, (pages := Pages(self.rows, name)).size())
-        return kept.load(self, codec, pages), kept
+        kept = self.kept(KeptItems, name, codec)
+        return kept.load(self, name, codec), kept
 
     def _reference(self, code: int, data: memoryview) -> Any:
         if code != REFERENCE:
@@ -249,7 +260,7 @@ class Fields(Saving):
         self.edits = edits
         for name, source in self._sources.items():
             if type(source) is KeptValue and self._paused(source.is_unchanged):
-                self._unchanged.append(name)
+                self._unchanged += (name,)
 
     def save(self, slot: Slot, value: Any) -> None:
         """Add the rows of a field that may differ to `edits`, or raise `Misfit`."""

@@ -13,7 +13,7 @@ else refers to it. These rules make a kept value as good as a newly decoded one:
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterable
 from enum import Enum
@@ -25,19 +25,26 @@ from typing import Any, Final
 from msgspec import Raw
 
 from ringleader.kernels import shadows
-from ringleader.limits import OBJECT_COPIED_ITEMS, OBJECT_PAGE_ITEMS, OBJECT_PIECE_ITEMS
+from ringleader.limits import (
+    OBJECT_COPIED_ITEMS,
+    OBJECT_PAGE_BYTES,
+    OBJECT_PAGE_ITEMS,
+    OBJECT_PIECE_ITEMS,
+)
 from ringleader.services.objects import records
 from ringleader.services.objects.cache import Entry
-from ringleader.services.objects.codec import REFERENCE_START, Codec, Misfit, load_all, subscript
+from ringleader.services.objects.codec import REFERENCE_START, Codec, load_all
 from ringleader.services.objects.containers import LAZY
-from ringleader.services.objects.pages import Edits, Pages, items_in
+from ringleader.services.objects.pages import Pages, decode, items_in, row_of, split
+from ringleader.services.objects.rows import HEAD
 from ringleader.services.objects.tables import (
+    PAIR,
     KeyedTable,
     Owner,
     SequenceTable,
     align,
+    dumped_items,
     split_pair,
-    with_value,
 )
 from ringleader.services.objects.values import encode
 
@@ -80,9 +87,14 @@ def _shadows(codec: Codec | None, values: list[Any]) -> list[Any]:
 
 
 class KeptValue(Entry):
-    """A value that is stored whole."""
+    """A value that is stored whole.
+
+    Attributes:
+        sealed: the bytes and the value if nothing can change that, so that any call may use it.
+    """
 
     value: Any = None
+    sealed: tuple[bytes | None, Any] = None, None
     _data: bytes | None = None
 
     def load(self, owner: Owner, codec: Codec, data: bytes) -> Any:
@@ -95,6 +107,8 @@ class KeptValue(Entry):
             self.item_count = 0 if codec.is_sealed else length_hint(self.value, 1)
             self.is_whole = True
         self._data = data
+        if codec.is_sealed:
+            self.sealed = data, self.value
         return self.value
 
     def is_unchanged(self) -> bool:
@@ -112,6 +126,10 @@ class KeptItems(Entry):
 
     def __init__(self) -> None:
         super().__init__()
+        #: The rows of the pages, the directory and the head, and their bytes. Without a directory,
+        #: a further page could appear unnoticed, so both are empty then.
+        self._rows: list[tuple[str, int]] = []
+        self._contents: list[Any] = []
         self._reset()
 
     def _reset(self) -> None:
@@ -127,22 +145,26 @@ class KeptItems(Entry):
 
     # --- loading -------------------------------------------------------------------------------
 
-    def load(self, owner: Owner, codec: Codec, pages: Pages) -> Any:
-        """Return a container with the items in these pages."""
-        kind, data = codec.classes[0], pages.all_data()
-        self._codec, self._pages = codec, pages
-        if not self.is_whole:
+    def load(self, owner: Owner, name: str, codec: Codec) -> Any:
+        """Return a container with the items of a table."""
+        kind, rows = codec.classes[0], owner.rows
+        contents = rows.get_all(self._rows)
+        if not contents or contents != self._contents or self._stale:
+            self.is_whole, self._codec, pages = False, codec, Pages(rows, name)
             self._key = None if kind in (list, deque) else codec.parts[0]
+            self._has_key_shadows = self._key is not None and not self._key.is_sealed
             self._item = None if kind is set else codec.parts[-1]
-        if self._stale or data != self._data or not self.is_whole:
-            self.is_whole = False
-            self._follow(owner, data)
+            self._follow(owner, pages)
+            self._data, self._head = pages.all_data(), decode(rows.get((name, HEAD)))
+            self._ids = [*self._data]
+            self._rows = [*pages.all_rows(), (name, HEAD)] if pages.has_directory else []
+            contents = rows.get_all(self._rows)
             self.item_count, self.is_whole = len(self._numbers), True
-        self._data = data
+        self._contents = contents
         if kind is list:
             return self._values.copy()
         if kind is deque:
-            return deque(self._values, pages.head()[2])
+            return deque(self._values, self._head[2])
         if self._original is None:
             self._original = self._filled(set() if kind is set else {})
         if kind is dict or kind is set:
@@ -158,9 +180,11 @@ class KeptItems(Entry):
             container.update(islice(items, OBJECT_COPIED_ITEMS))
         return container
 
-    def _follow(self, owner: Owner, data: dict[int, bytes]) -> None:
+    def _follow(self, owner: Owner, pages: Pages) -> None:
         """Decode the items that differ in these pages, and those that were forgotten."""
-        old, numbers = self._data, self._numbers
+        old, data, numbers = self._data, pages.all_data(), self._numbers
+        if not self._stale and data == old:
+            return None
         before: dict[int, Raw] = {}
         for page in [page for id, page in old.items() if page != data.get(id)]:
             before |= items_in(page)
@@ -181,12 +205,12 @@ class KeptItems(Entry):
                     inserted += numbers[0] < number < numbers[-1]
         if inserted > OBJECT_PIECE_ITEMS:  # each would move all later items
             self._reset()
-            return self._follow(owner, data)
+            return self._follow(owner, pages)
         if gone or before:
             self._remove([bisect_left(numbers, number) for number in sorted([*gone, *before])])
         for number in self._stale:
             if number not in new and number not in before:
-                new[number] = self._pages.item(number)
+                new[number] = pages.item(number)
         self._stale, order = [], sorted(new)
         for first in range(0, len(order), OBJECT_PIECE_ITEMS):
             part = order[first : first + OBJECT_PIECE_ITEMS]
@@ -252,11 +276,11 @@ class KeptItems(Entry):
 
     def end_call(self) -> None:
         """Forget the items that have changed, or are shared."""
-        del self._pages
         owners, keys = 1 + (self._original is not None), []
-        if self._key is not None and (keys := shadows.changed(self._key_shadows, owners)):
+        if self._has_key_shadows and (keys := shadows.changed(self._key_shadows, owners)):
             self._original = None
-        for at in {*keys, *shadows.changed(self._shadows, 1 + (self._original is not None))}:
+        values = shadows.changed(self._shadows, 1 + (self._original is not None))
+        for at in {*keys, *values} if keys else values:
             self._stale.append(self._numbers[at])
             self._values[at] = self._shadows[at] = None
             if self._original is not None:
@@ -275,7 +299,7 @@ class KeptItems(Entry):
         if self._key is None:
             self._save_sequence(owner, name, container, suspects)
             return True
-        if not self._key.is_sealed and shadows.changed(self._key_shadows, 0):
+        if self._has_key_shadows and shadows.changed(self._key_shadows, 0):
             return False
         front, replaced = 0, list[tuple[int, Any]]()
         added: Iterable[tuple[Any, Any]]
@@ -291,22 +315,20 @@ class KeptItems(Entry):
                     front, (gone, replaced, added) = skip, other
         if len(gone) > OBJECT_PAGE_ITEMS < len(added):  # the keys may be equal copies
             return False
-        changed = {at: self._values[at] for at in suspects}
-        changed.update(replaced)
-        edits: Edits = {}
-        for at in sorted(changed.keys() - gone):
-            try:
-                data = with_value(owner, item, self._pages.item(numbers[at]), changed[at])
-            except Misfit as error:
-                raise error.within(subscript(keys[at])) from None
-            if data is not None:
-                edits[numbers[at]] = data
-        if gone or added:
-            lost = {numbers[at]: keys[at] for at in gone}
-            table = KeyedTable(owner, name, self._codec, self._pages)
-            table.write(edits, lost, added, len(numbers), is_sorted=item is None, front=front)
-        elif edits:
-            self._pages.write(edits, owner.edits, may_list=False)
+        used = {at: self._values[at] for at in suspects}
+        used.update(replaced)
+        for at in gone if used else ():
+            used.pop(at, None)
+        changed = {} if item is None else dumped_items(owner, item, used, keys)
+        if gone or added or not self._rewrite(owner, name, changed):
+            KeyedTable(owner, name, self._codec).write(
+                {numbers[at]: data for at, data in changed.items()},
+                {numbers[at]: keys[at] for at in gone},
+                added,
+                len(numbers),
+                is_sorted=item is None,
+                front=front,
+            )
         return True
 
     def _save_sequence(self, owner: Owner, name: str, container: Any, suspects: list[int]) -> None:
@@ -314,6 +336,36 @@ class KeptItems(Entry):
         shift, positions = align(items, self._values, may_precede=owner.has_level_7)
         if suspects:
             positions = sorted({*positions, *(at - shift for at in suspects)})
-        changed = {at: items[at] for at in positions if 0 <= at < len(items)}
-        table = SequenceTable(owner, name, self._codec, self._pages)
-        table.write(shift, table.dumped(changed), len(items), getattr(container, "maxlen", None))
+        used = {at: items[at] for at in positions if 0 <= at < len(items)}
+        changed = dumped_items(owner, self._codec.parts[0], used, None)
+        length, maxlen = len(items), getattr(container, "maxlen", None)
+        if shift or [length, maxlen] != self._head[1:] or not self._rewrite(owner, name, changed):
+            SequenceTable(owner, name, self._codec).write(shift, changed, length, maxlen)
+
+    def _rewrite(self, owner: Owner, name: str, changed: dict[int, bytes]) -> bool:
+        """Write a few encoded values into their pages, and keep both. Return whether that did it.
+
+        It is the short way for the usual command, after which the next call has nothing to decode.
+        """
+        if len(changed) > 4:
+            return False
+        for at, data in changed.items():
+            id = self._ids[position := bisect_right(self._ids, self._numbers[at]) - 1]
+            numbers, raws = split(old := self._data[id])
+            place = bisect_left(numbers, self._numbers[at])
+            key = b"" if self._key is None else PAIR + bytes(split_pair(raws[place])[0])
+            raws[place] = Raw(key + data)
+            page = encode((numbers, raws))
+            is_full = len(page) > max(len(old), OBJECT_PAGE_BYTES) and len(raws) > 1
+            if REFERENCE_START in data or (is_full and sum(map(len, raws)) > OBJECT_PAGE_BYTES):
+                return False
+            value = self._codec.parts[-1].load(decode(data))
+            self.is_whole, self.size = False, self.size + len(page) - len(old)
+            self._values[at], [self._shadows[at]] = value, _shadows(self._item, [value])
+            if self._original is not None:
+                self._original[self._keys[at]] = value
+            self._data[id] = owner.edits[name, row_of(id)] = page
+            if self._contents:
+                self._contents[position] = page
+            self.is_whole = True
+        return True

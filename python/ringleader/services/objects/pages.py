@@ -10,7 +10,7 @@ Without one, as below feature level 7, the ids are collected from all rows of th
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from itertools import chain, repeat
 from typing import Any, Final, TypeAlias
 
@@ -30,17 +30,17 @@ DIRECTORY: Final = "/"
 _ONLY_BLOCK: Final = -(2**63)
 
 decode: Final = msgspec.msgpack.Decoder().decode
-_split: Final = msgspec.msgpack.Decoder(tuple[list[int], list[Raw]]).decode
+split: Final = msgspec.msgpack.Decoder(tuple[list[int], list[Raw]]).decode
 
 
-def _row(id: int) -> int:
+def row_of(id: int) -> int:
     """Return the row of a page or a block. The negative ones leave room for the head."""
     return id if id >= 0 else id - 1
 
 
 def items_in(page: bytes) -> dict[int, Raw]:
     """Return the encodings of a page's items, by number."""
-    numbers, raws = _split(page)
+    numbers, raws = split(page)
     return dict(zip(numbers, raws, strict=True))
 
 
@@ -64,15 +64,10 @@ class Pages:
         self._opened: dict[int, dict[int, Raw]] = {}
         self._last: dict[int, Raw] = {}
 
-    def head(self) -> Any:
-        """Return the content of the table's head, or None if there is no such table."""
-        data = self._rows.get((self._name, HEAD))
-        return None if data is None else decode(data)
-
     def _block(self, number: int) -> list[int]:
         if (ids := self._blocks.get(number)) is None:
             if self.has_directory:
-                data = self._rows.get((self._name + DIRECTORY, _row(number)))
+                data = self._rows.get((self._name + DIRECTORY, row_of(number)))
                 ids = [] if data is None else decode(data)
             else:
                 ids = [*self.all_data()]
@@ -103,7 +98,7 @@ class Pages:
 
     def data(self, id: int) -> bytes:
         """Return the bytes of a page."""
-        data = self._rows.get((self._name, _row(id)))
+        data = self._rows.get((self._name, row_of(id)))
         if data is None:
             raise LookupError(f"the page {id} of {self._name} is missing")
         return data
@@ -114,7 +109,7 @@ class Pages:
             return self._all
         if self.has_directory:
             ids = [*chain.from_iterable(map(self._block, self._root))]
-            rows = ids if not ids or ids[0] >= 0 else map(_row, ids)
+            rows = ids if not ids or ids[0] >= 0 else map(row_of, ids)
             found = self._rows.get_all([*zip(repeat(self._name), rows)])
             self._all = dict(zip(ids, found if all(found) else map(self.data, ids), strict=True))
         else:
@@ -123,9 +118,11 @@ class Pages:
             self._all = dict(sorted(page for page in pages if page[1] is not None))  # type: ignore[misc]
         return self._all
 
-    def size(self) -> int:
-        """Return about the bytes of all pages, without looking at them."""
-        return len(self.all_data()) * OBJECT_PAGE_BYTES
+    def all_rows(self) -> list[tuple[str, int]]:
+        """Return the rows of all pages in order, and then those of the directory."""
+        blocks = [HEAD, *map(row_of, self._root)] if self.has_directory else []
+        rows = [(self._name, row_of(id)) for id in self.ids()]
+        return rows + [(self._name + DIRECTORY, id) for id in blocks]
 
     def items(self, id: int) -> dict[int, Raw]:
         """Return the encodings of a page's items, by number."""
@@ -143,7 +140,7 @@ class Pages:
     def all_items(self) -> Iterator[tuple[int, Raw]]:
         """Yield the number and the encoding of each item."""
         for id in self.ids():
-            yield from zip(*_split(self.data(id)), strict=True)
+            yield from zip(*split(self.data(id)), strict=True)
 
     def write(self, edits: Mapping[int, bytes | None], out: RowEdits, *, may_list: bool) -> bool:
         """Add the rows that differ after these edits of items, and return whether a directory is.
@@ -177,7 +174,7 @@ class Pages:
             if items:
                 pages.update(paginate(id, items))
         for id, data in pages.items():
-            out[self._name, _row(id)] = data
+            out[self._name, row_of(id)] = data
         if self.has_directory:
             self._list(pages, self._root, out)
         elif may_list:
@@ -192,24 +189,16 @@ class Pages:
         name = self._name + DIRECTORY
         blocks: dict[int, set[int]] = {}
         for id, data in pages.items():
-            if root and (data is None) == (self._rows.get((self._name, _row(id))) is None):
+            if root and (data is None) == (self._rows.get((self._name, row_of(id))) is None):
                 continue
             if (number := id >> OBJECT_BLOCK_BITS) not in blocks:
                 blocks[number] = {*self._block(number)} if root else set()
             (blocks[number].discard if data is None else blocks[number].add)(id)
         for number, ids in blocks.items():
-            out[name, _row(number)] = encode(sorted(ids)) if ids else None
+            out[name, row_of(number)] = encode(sorted(ids)) if ids else None
         if not root or any(bool(ids) != bool(self._block(it)) for it, ids in blocks.items()):
             kept = {*root, *blocks}.difference(it for it, ids in blocks.items() if not ids)
             out[name, HEAD] = encode(sorted(kept))
-
-    def all_rows(self) -> Iterable[tuple[str, int]]:
-        """Return the rows of all pages and of the directory."""
-        blocks = [HEAD, *map(_row, self._root)] if self.has_directory else []
-        return [
-            *((self._name, _row(id)) for id in self.ids()),
-            *((self._name + DIRECTORY, id) for id in blocks),
-        ]
 
 
 def paginate(id: int, items: dict[int, Any]) -> dict[int, bytes]:

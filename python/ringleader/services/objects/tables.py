@@ -56,7 +56,7 @@ class Owner(Protocol):
     def unreadable(self, name: str, error: Exception) -> BaseException:
         """Return what ends the call, because the class cannot load a stored value."""
 
-    def kept(self, kind: type[_Entry], name: str, codec: Codec, size: int) -> _Entry:
+    def kept(self, kind: type[_Entry], name: str, codec: Codec) -> _Entry:
         """Return what earlier calls have decoded of a table. No other call uses that meanwhile."""
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
@@ -66,13 +66,15 @@ class Owner(Protocol):
         """Raise unless an encoding can be loaded."""
 
 
-def with_value(owner: Owner, codec: Any, stored: Any, value: Any) -> bytes | None:
-    """Return the encoding of a dict's stored item with this value, or None if it is the same."""
-    key_data, old = split_pair(stored)
-    if (data := owner.dumped(codec, value)) == bytes(old):
-        return None
-    owner.check(codec, data)
-    return b"".join((PAIR, key_data, data))
+def dumped_items(owner: Owner, codec: Codec, items: dict[int, Any], keys: Any) -> dict[int, bytes]:
+    """Check and encode some values. An error names `keys[number]`, or else the number."""
+    found = {}
+    try:
+        for at, value in items.items():
+            found[at] = owner.dumped(codec, value)
+    except Misfit as error:
+        raise error.within(subscript(at if keys is None else keys[at])) from None
+    return found
 
 
 class _KeptKeys(Entry):
@@ -104,14 +106,15 @@ class StoredTable:
         name: the name of its rows, which is that of a field, or else begins with `@`.
     """
 
-    def __init__(self, owner: Owner, name: str, codec: Codec, pages: Pages | None = None) -> None:
+    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
         self.name, self.codec, self._owner, self._field = name, codec, owner, owner.field
         #: Counts the changes that end an iteration.
         self._version = 0
-        self._open(owner.rows, pages or Pages(owner.rows, name))
+        self._open(owner.rows)
 
-    def _open(self, rows: RowView, pages: Pages) -> None:
-        self._pages, self._head = pages, pages.head()
+    def _open(self, rows: RowView) -> None:
+        self._pages, head = Pages(rows, self.name), rows.get((self.name, HEAD))
+        self._head: Any = None if head is None else decode(head)
         #: The number and the plain form of the item that was used last.
         self._last: tuple[int | None, Any] = None, None
         #: The items that were set or can change, and the others that were read, by number.
@@ -157,15 +160,15 @@ class StoredTable:
 class KeyedTable(StoredTable):
     """The items of a dict or a set. Its head is the next number."""
 
-    def __init__(self, owner: Owner, name: str, codec: Codec, pages: Pages | None = None) -> None:
+    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
         self._key = codec.parts[0]
         self._item = codec.parts[1] if len(codec.parts) > 1 else None
         #: The stored rows that `clear` has made void.
         self._erased: list[tuple[str, int]] = []
-        super().__init__(owner, name, codec, pages)
+        super().__init__(owner, name, codec)
 
-    def _open(self, rows: RowView, pages: Pages) -> None:
-        super()._open(rows, pages)
+    def _open(self, rows: RowView) -> None:
+        super()._open(rows)
         self._next: int = self._head or 0
         shape = "" if len(self._key.shape) == 1 else repr(self._key.shape)
         self._index = KeyIndex(rows, self.name, stable_hash(shape) if "record" in shape else 0)
@@ -190,9 +193,8 @@ class KeyedTable(StoredTable):
 
     def _stored_numbers(self) -> dict[Any, int]:
         if self._all_numbers is None:
-            pages = self._pages.all_data()
-            kept = self._owner.kept(_KeptKeys, self.name, self.codec, self._pages.size())
-            self._all_numbers = kept.load(pages, self._keys_in)
+            kept = self._owner.kept(_KeptKeys, self.name, self.codec)
+            self._all_numbers = kept.load(self._pages.all_data(), self._keys_in)
         return self._all_numbers
 
     def _stored_count(self) -> int:
@@ -237,7 +239,7 @@ class KeyedTable(StoredTable):
         """Remove all items. No number is used again, on which replicas of release 0.4.0 rely."""
         number = self._next
         self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
-        self._open(NO_ROWS, Pages(NO_ROWS, self.name))
+        self._open(NO_ROWS)
         self._next, self._version = number, self._version + 1
 
     def move_to_end(self, key: Any, last: bool) -> None:
@@ -345,26 +347,19 @@ class KeyedTable(StoredTable):
             raise error.within(subscript(key)) from None
         return data, loaded
 
-    def _changed(self, number: int, key: Any, value: Any) -> Edits:
-        try:
-            data = with_value(self._owner, self._item, self._pages.item(number), value)
-        except Misfit as error:
-            raise error.within(subscript(key)) from None
-        return {} if data is None else {number: data}
-
     def save(self) -> None:
         """Add the rows that the use of a lazy container may have changed, or raise `Misfit`."""
         if self._front and not self._owner.has_level_7:  # see docs/formats/objects.md
             KeyedTable(self._owner, self.name, self.codec).assign({key: self[key] for key in self})
             return
-        edits: Edits = {}
-        added = {}
+        used, added = {}, {}
         for number, value in sorted(self._values.items()):
             if number in self._back or number in self._front:
                 added[number] = self._new_item(self._keys[number], value)
             else:
-                edits |= self._changed(number, self._keys[number], value)
-        self._write_keyed(edits, self._gone, added, self._next, self._stored_count)
+                used[number] = value
+        changed = dumped_items(self._owner, self.codec.parts[-1], used, self._keys)
+        self._write_keyed(changed, self._gone, added, self._next, self._stored_count)
 
     def assign(self, value: Any) -> None:
         """Add the rows that may differ if the table holds these items, or raise `Misfit`.
@@ -374,7 +369,7 @@ class KeyedTable(StoredTable):
         is_ordered, item = not isinstance(value, set | frozenset), self._item
         pages = (self._keys_in(page).items() for page in self._pages.all_data().values())
         stored = {key: (number, key) for key, number in chain.from_iterable(pages)}
-        edits: Edits = {}
+        used, keys = {}, {}
         new: list[tuple[Any, Any]] = []
         size, last = len(stored), None
         for key, own in zip(value, repeat(None)) if item is None else value.items():
@@ -387,8 +382,9 @@ class KeyedTable(StoredTable):
                 new.append((key, own))
             else:
                 last = stored.pop(key)[0]
-                edits |= {} if item is None else self._changed(number, key, own)
-        self.write(edits, dict(stored.values()), new, size, is_sorted=not is_ordered)
+                used[number], keys[number] = own, key
+        changed = {} if item is None else dumped_items(self._owner, item, used, keys)
+        self.write(changed, dict(stored.values()), new, size, is_sorted=not is_ordered)
 
     def _differs(self, key: Any, equal: Any) -> bool:
         """Return whether two equal keys are stored differently, as `1.0` and `1.00` are."""
@@ -401,7 +397,7 @@ class KeyedTable(StoredTable):
 
     def write(
         self,
-        edits: Edits,
+        changed: dict[int, bytes],
         gone: dict[int, Any],
         new: Iterable[tuple[Any, Any]],
         count: int,
@@ -409,7 +405,7 @@ class KeyedTable(StoredTable):
         is_sorted: bool,
         front: int = 0,
     ) -> None:
-        """Add the rows for some changed items, the keys that are gone by number, and new items.
+        """Add the rows for some encoded values and the keys that are gone, by number, and new items.
 
         Args:
             count: the number of stored items.
@@ -421,11 +417,11 @@ class KeyedTable(StoredTable):
             items.sort(key=operator.itemgetter(0))
         added = dict(enumerate(items[:front], self._first_stored() - front)) if front else {}
         added.update(enumerate(items[front:], self._next))
-        self._write_keyed(edits, gone, added, self._next + len(items) - front, lambda: count)
+        self._write_keyed(changed, gone, added, self._next + len(items) - front, lambda: count)
 
     def _write_keyed(
         self,
-        edits: Edits,
+        changed: dict[int, bytes],
         gone: dict[int, Any],
         added: dict[int, tuple[bytes, Any]],
         head: int,
@@ -433,7 +429,12 @@ class KeyedTable(StoredTable):
     ) -> None:
         index, out = self._index, self._owner.edits
         out.update(dict.fromkeys(self._erased))
-        edits |= dict.fromkeys(gone) | {number: item[0] for number, item in added.items()}
+        edits: Edits = dict.fromkeys(gone) | {number: item[0] for number, item in added.items()}
+        for number, data in changed.items():
+            key_data, old = split_pair(self._pages.item(number))
+            if data != bytes(old):
+                self._owner.check(self.codec.parts[-1], data)
+                edits[number] = b"".join((PAIR, key_data, data))
         if not self._write(edits, head) or (index.is_stored and not gone and not added):
             return
         size = (index.size if index.is_stored else count()) - len(gone) + len(added)
@@ -462,8 +463,8 @@ def checked_key(key: Any, loaded: Any) -> Any:
 class SequenceTable(StoredTable):
     """The items of a list or a deque. Its head is the first number, the length, and `maxlen`."""
 
-    def _open(self, rows: RowView, pages: Pages) -> None:
-        super()._open(rows, pages)
+    def _open(self, rows: RowView) -> None:
+        super()._open(rows)
         self._head = self._head or [0, 0, None]
         self._first, self._size, self.maxlen = self._head
 
@@ -530,23 +531,14 @@ class SequenceTable(StoredTable):
         items = [self._loaded(item, plain) for plain in self._plains()]
         return items if kind is list else kind(items, self.maxlen)
 
-    def dumped(self, items: dict[int, Any]) -> dict[int, bytes]:
-        """Check and encode some items, by position."""
-        found = {}
-        try:
-            for at, value in items.items():
-                found[at] = self._owner.dumped(self.codec.parts[0], value)
-        except Misfit as error:
-            raise error.within(subscript(at)) from None
-        return found
-
     def save(self) -> None:
         """Add the rows that the use of a lazy queue may have changed, or raise `Misfit`."""
         first = self._first
         if first < self._head[0] and not self._owner.has_level_7:  # see docs/formats/objects.md
             self.assign(deque(self, self.maxlen))
             return
-        used = self.dumped({number - first: it for number, it in sorted(self._values.items())})
+        items = {number - first: it for number, it in sorted(self._values.items())}
+        used = dumped_items(self._owner, self.codec.parts[0], items, None)
         stored = self._pages.item
         changed = {at: data for at, data in used.items() if data != bytes(stored(first + at) or b"")}
         self.write(first - self._head[0], changed, self._size, self.maxlen)
@@ -555,7 +547,8 @@ class SequenceTable(StoredTable):
         """Add the rows that may differ if the table holds these items, or raise `Misfit`."""
         same: dict[bytes, bytes] = {}  # equal encodings become one object
         old = [same.setdefault(data := bytes(raw), data) for _, raw in self._pages.all_items()]
-        now = [same.get(data, data) for data in self.dumped(dict(enumerate(value))).values()]
+        encoded = dumped_items(self._owner, self.codec.parts[0], dict(enumerate(value)), None)
+        now = [same.get(data, data) for data in encoded.values()]
         shift, positions = align(now, old, may_precede=self._owner.has_level_7)
         changed = {at: now[at] for at in positions}
         self.write(shift, changed, len(now), getattr(value, "maxlen", None))
