@@ -747,7 +747,14 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
             plain[""] = [field.key for field in record.fields if field.name in unset]
         return plain
 
+    # The plain form of a simple dataclass has its attributes as they are.
+    simple = [*loads, *(codec.classes[0] for codec in codecs if is_native(codec))]
+    is_simple = all(map(is_native, codecs)) and records.is_simple(record)
+
     def load(plain: Any) -> Any:
+        if type(plain) is dict and is_simple and [*plain, *map(type, plain.values())] == simple:
+            (value := object.__new__(cls)).__dict__.update(zip(loads, plain.values()))  # noqa: B905
+            return value
         values, unset = {}, set()
         for key, item in _expect(dict, plain).items():
             if (found := loads.get(key)) is not None:

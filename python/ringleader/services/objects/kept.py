@@ -15,8 +15,9 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import Enum
+from functools import partial
 from itertools import chain, compress, islice
 from operator import length_hint
 from types import MemberDescriptorType
@@ -27,7 +28,6 @@ from msgspec import Raw
 from ringleader.kernels import shadows
 from ringleader.limits import (
     OBJECT_COPIED_ITEMS,
-    OBJECT_PAGE_BYTES,
     OBJECT_PAGE_ITEMS,
     OBJECT_PIECE_ITEMS,
 )
@@ -35,7 +35,7 @@ from ringleader.services.objects import records
 from ringleader.services.objects.cache import Entry
 from ringleader.services.objects.codec import REFERENCE_START, Codec, load_all
 from ringleader.services.objects.containers import LAZY
-from ringleader.services.objects.pages import Pages, decode, items_in, row_of, split
+from ringleader.services.objects.pages import Pages, decode, items_in, page_of, row_of, split
 from ringleader.services.objects.rows import HEAD
 from ringleader.services.objects.tables import (
     PAIR,
@@ -47,6 +47,9 @@ from ringleader.services.objects.tables import (
     split_pair,
 )
 from ringleader.services.objects.values import encode
+
+#: Up to this many items are moved or loaded one by one.
+_FEW: Final = 8
 
 
 class _Layouts(dict[type, Any]):
@@ -130,6 +133,7 @@ class KeptItems(Entry):
         #: a further page could appear unnoticed, so both are empty then.
         self._rows: list[tuple[str, int]] = []
         self._contents: list[Any] = []
+        self._ids: list[int] = []
         self._reset()
 
     def _reset(self) -> None:
@@ -156,9 +160,10 @@ class KeptItems(Entry):
             self._item = None if kind is set else codec.parts[-1]
             self._follow(owner, pages)
             self._data, self._head = pages.all_data(), decode(rows.get((name, HEAD)))
-            self._ids = [*self._data]
-            self._rows = [*pages.all_rows(), (name, HEAD)] if pages.has_directory else []
-            contents = rows.get_all(self._rows)
+            if [*self._data] != self._ids or pages.has_directory != bool(self._rows):
+                self._ids = [*self._data]
+                self._rows = [*pages.all_rows(), (name, HEAD)] if pages.has_directory else []
+                contents = rows.get_all(self._rows)
             self.item_count, self.is_whole = len(self._numbers), True
         self._contents = contents
         if kind is list:
@@ -231,7 +236,7 @@ class KeptItems(Entry):
         if (original := self._original) is not None:
             for at in positions:
                 (original.remove if self._item is None else original.pop)(self._keys[at])
-        if len(positions) <= OBJECT_PAGE_ITEMS:
+        if len(positions) <= _FEW:
             for column in self._columns:
                 for at in reversed(positions):
                     del column[at]
@@ -319,16 +324,12 @@ class KeptItems(Entry):
         used.update(replaced)
         for at in gone if used else ():
             used.pop(at, None)
-        changed = {} if item is None else dumped_items(owner, item, used, keys)
-        if gone or added or not self._rewrite(owner, name, changed):
-            KeyedTable(owner, name, self._codec).write(
-                {numbers[at]: data for at, data in changed.items()},
-                {numbers[at]: keys[at] for at in gone},
-                added,
-                len(numbers),
-                is_sorted=item is None,
-                front=front,
-            )
+        encoded = {} if item is None else dumped_items(owner, item, used, keys)
+        changed = {numbers[at]: data for at, data in encoded.items()}
+        if gone or added or not self._rewrite(owner, name, changed, None):
+            table = KeyedTable(owner, name, self._codec, partial(self._rewrite, owner, name))
+            lost = {numbers[at]: keys[at] for at in gone}
+            table.write(changed, lost, added, len(numbers), is_sorted=item is None, front=front)
         return True
 
     def _save_sequence(self, owner: Owner, name: str, container: Any, suspects: list[int]) -> None:
@@ -338,34 +339,43 @@ class KeptItems(Entry):
             positions = sorted({*positions, *(at - shift for at in suspects)})
         used = {at: items[at] for at in positions if 0 <= at < len(items)}
         changed = dumped_items(owner, self._codec.parts[0], used, None)
-        length, maxlen = len(items), getattr(container, "maxlen", None)
-        if shift or [length, maxlen] != self._head[1:] or not self._rewrite(owner, name, changed):
-            SequenceTable(owner, name, self._codec).write(shift, changed, length, maxlen)
+        table = SequenceTable(owner, name, self._codec, partial(self._rewrite, owner, name))
+        table.write(shift, changed, len(items), getattr(container, "maxlen", None))
 
-    def _rewrite(self, owner: Owner, name: str, changed: dict[int, bytes]) -> bool:
-        """Write a few encoded values into their pages, and keep both. Return whether that did it.
+    def _rewrite(self, owner: Owner, name: str, edits: Mapping[int, Any], head: Any) -> bool:
+        """Write a few edits of items and keep the outcome, or return False if pages come or go.
 
         It is the short way for the usual command, after which the next call has nothing to decode.
+        Without a head, the edits are the values of stored keys.
         """
-        if len(changed) > 4:
-            return False
-        for at, data in changed.items():
-            id = self._ids[position := bisect_right(self._ids, self._numbers[at]) - 1]
-            numbers, raws = split(old := self._data[id])
-            place = bisect_left(numbers, self._numbers[at])
-            key = b"" if self._key is None else PAIR + bytes(split_pair(raws[place])[0])
-            raws[place] = Raw(key + data)
-            page = encode((numbers, raws))
-            is_full = len(page) > max(len(old), OBJECT_PAGE_BYTES) and len(raws) > 1
-            if REFERENCE_START in data or (is_full and sum(map(len, raws)) > OBJECT_PAGE_BYTES):
+        ids, pages, new = self._ids, {}, {}
+        for number, data in edits.items():
+            position = bisect_right(ids, number) - 1
+            if position < 0 or len(edits) > _FEW or (data and REFERENCE_START in data):
                 return False
-            value = self._codec.parts[-1].load(decode(data))
-            self.is_whole, self.size = False, self.size + len(page) - len(old)
-            self._values[at], [self._shadows[at]] = value, _shadows(self._item, [value])
-            if self._original is not None:
-                self._original[self._keys[at]] = value
+            if position not in pages:
+                pages[position] = split(self._data[ids[position]])
+            numbers, raws = pages[position]
+            at, end = bisect_left(numbers, number), bisect_right(numbers, number)
+            if data is None:
+                del numbers[at:end], raws[at:end]
+            else:
+                new[number] = data if head is not None else b"".join((PAIR, split_pair(raws[at])[0], data))
+                numbers[at:end], raws[at:end] = [number], [Raw(new[number])]
+        for position, (numbers, raws) in pages.items():
+            if (page := page_of(numbers, raws)) is None:
+                return False
+            pages[position] = page
+        self.is_whole = False
+        for position, page in pages.items():
+            self.size += len(page) - len(self._data[id := ids[position]])
             self._data[id] = owner.edits[name, row_of(id)] = page
-            if self._contents:
-                self._contents[position] = page
-            self.is_whole = True
+            self._contents[position : position + 1] = [page] if self._contents else []
+        if head is not None:
+            self._head, self._contents[-1:] = head, [encode(head)] if self._contents else []
+        if len(new) < len(edits):
+            self._remove(sorted(bisect_left(self._numbers, it) for it in edits.keys() - new))
+        for number in sorted(new):
+            self._put(owner, [number], [decode(new[number])])
+        self.item_count, self.is_whole = len(self._numbers), True
         return True

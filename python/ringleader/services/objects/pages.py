@@ -201,13 +201,20 @@ class Pages:
             out[name, HEAD] = encode(sorted(kept))
 
 
+def page_of(numbers: list[int], raws: list[Any]) -> bytes | None:
+    """Return the page with some encoded items, or None if they need none or several."""
+    if not 0 < len(raws) <= OBJECT_PAGE_ITEMS:
+        return None
+    data = encode((numbers, raws))
+    fits = len(data) <= OBJECT_PAGE_BYTES or sum(map(len, raws)) <= OBJECT_PAGE_BYTES
+    return data if fits or len(raws) == 1 else None
+
+
 def paginate(id: int, items: dict[int, Any]) -> dict[int, bytes]:
     """Fill pages with encoded items in their order. The first page has this id."""
     numbers, raws = [*items], [*items.values()]
-    if len(raws) <= OBJECT_PAGE_ITEMS:
-        data = encode((numbers, raws))
-        if len(data) <= OBJECT_PAGE_BYTES or sum(map(len, raws)) <= OBJECT_PAGE_BYTES:
-            return {id: data}
+    if (data := page_of(numbers, raws)) is not None:
+        return {id: data}
     pages = {}
     first = size = 0
     for at, raw in enumerate(raws):

@@ -237,6 +237,14 @@ def is_record(cls: type) -> bool:
     return issubclass(cls, msgspec.Struct) or any(hasattr(cls, mark) for mark in marks)
 
 
+def is_simple(record: Record) -> bool:
+    """Return whether a record is built by putting its stored names and values into its dict."""
+    return getattr(record.build, "func", None) is _filled and all(
+        it.key == it.name and not inspect.isdatadescriptor(inspect.getattr_static(record.cls, it.name, 0))
+        for it in record.fields
+    ) and bool(record.cls.__dictoffset__)
+
+
 def record_of(cls: type, where: str) -> Record | None:
     """Describe a class with named fields, or return None for any other class.
 

@@ -102,11 +102,16 @@ class _KeptKeys(Entry):
 class StoredTable:
     """The base class of the tables.
 
-    Attributes:
+    Args:
         name: the name of its rows, which is that of a field, or else begins with `@`.
+        rewrite: gets the edits of items and the new head, and returns True if it writes the pages.
     """
 
-    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
+    def __init__(self, owner: Owner, name: str, codec: Codec, rewrite: Any = None) -> None:
+        self._rewrite: Callable[[Edits, Any], bool] | None = rewrite
+        self._key, self._item = codec.parts[0], codec.parts[1] if codec.parts[1:] else None
+        #: The stored rows that `clear` has made void.
+        self._erased: list[tuple[str, int]] = []
         self.name, self.codec, self._owner, self._field = name, codec, owner, owner.field
         #: Counts the changes that end an iteration.
         self._version = 0
@@ -147,8 +152,10 @@ class StoredTable:
         """Add the rows for some edits of items, and return whether the table has a directory."""
         if not edits and head == self._head and self._pages.has_directory:
             return True
-        is_listed = self._pages.write(edits, self._owner.edits, may_list=self._owner.has_level_7)
-        self._owner.edits[self.name, HEAD] = encode(head)
+        owner, is_listed = self._owner, self._pages.has_directory
+        if self._rewrite is None or not self._rewrite(edits, head):
+            is_listed = self._pages.write(edits, owner.edits, may_list=owner.has_level_7)
+        owner.edits[self.name, HEAD] = encode(head)
         return is_listed
 
     def _plains(self) -> Iterator[Any]:
@@ -159,13 +166,6 @@ class StoredTable:
 
 class KeyedTable(StoredTable):
     """The items of a dict or a set. Its head is the next number."""
-
-    def __init__(self, owner: Owner, name: str, codec: Codec) -> None:
-        self._key = codec.parts[0]
-        self._item = codec.parts[1] if len(codec.parts) > 1 else None
-        #: The stored rows that `clear` has made void.
-        self._erased: list[tuple[str, int]] = []
-        super().__init__(owner, name, codec)
 
     def _open(self, rows: RowView) -> None:
         super()._open(rows)
