@@ -1,5 +1,7 @@
 # cython: binding=False, embedsignature=True, embedsignature.format=clinic, auto_pickle=False
-"""Finds the changes of Python values by comparing pointers. `_reference/shadows.py` has the rules."""
+"""Finds the changes of values by comparing pointers. `_reference/shadows.py` has the rules."""
+
+from collections import deque
 
 cimport cython
 from cpython.dict cimport PyDict_Next
@@ -39,6 +41,7 @@ cdef extern from *:
     """
     uint64_t rl_dict_version(PyObject *dict) noexcept
     bint rl_has_dict(PyObject *value, PyObject *dict) noexcept
+    void PyObject_GC_UnTrack(void *value) noexcept
     bint rl_has_weak_references(PyObject *value) noexcept
     bint rl_is_scalar(PyObject *value) noexcept
     object rl_attribute(PyObject *descriptor, PyObject *value)
@@ -121,7 +124,7 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
             while PyDict_Next(value, &at, &key, &item):
                 parts.append(<object>key)
                 parts.append(<object>item)
-        elif isinstance(value, (list, tuple, frozenset, set, _deque)):
+        elif isinstance(value, (list, tuple, frozenset, set, deque)):
             kind = _IMMUTABLE if isinstance(value, (tuple, frozenset)) else _ITERABLE
             kind = _LIST if type(value) is list else kind
             parts.extend(value)
@@ -136,7 +139,8 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
             raise MemoryError
         buffer.data, buffer.capacity = data, 2 * end
     cdef Node *node = <Node *>(buffer.data + start)
-    node.value, node.type, node.layout = <PyObject *>value, _type(<PyObject *>value), <PyObject *>layout
+    node.value, node.layout = <PyObject *>value, <PyObject *>layout
+    node.type = _type(node.value)
     node.version = rl_dict_version(<PyObject *>value) if type(value) is dict else 0
     node.count, node.kind = len(parts), kind
     for at in range(len(parts)):
@@ -151,8 +155,11 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
     return 0
 
 
-cdef object _deque
-from collections import deque as _deque
+def column():
+    """Return an empty list that the garbage collector need not visit."""
+    found = []
+    PyObject_GC_UnTrack(<PyObject *>found)
+    return found
 
 
 def take(list values not None, layouts, /):

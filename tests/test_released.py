@@ -1,4 +1,4 @@
-"""Programs of the releases 7056923, dddec4b, 0535a34e and fc3adc7d keep working, and pickles open.
+"""Programs of the releases in cluster/releases.py keep working, and pickles open.
 
 vectors/make_released.py wrote down the first one's public names, and what its locators answered.
 """
@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FIFTH, FIRST, FOURTH, SIXTH, release
+from cluster.releases import FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, release
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
@@ -58,6 +58,7 @@ def surface(source: Path) -> set[str]:
         (FOURTH, "ringleader.locks.Cell.lock(timeout=)"),
         (FIFTH, "ringleader.open_mapped"),
         (SIXTH, "ringleader cluster recover --accept-loss"),
+        (SEVENTH, "ringleader.replicated.set_alarm"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

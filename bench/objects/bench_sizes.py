@@ -1,4 +1,4 @@
-"""What a call of a large replicated object costs, beside the same call of a small one.
+"""What a call of an object with large tables costs, beside the same call of a small one.
 
 The members run in this process. *Work* is the time that the leader spends on a call: loading what
 the method uses, running it, and encoding its changes. The commit would hide that, and is left out.
@@ -12,7 +12,7 @@ import gc
 import sys
 import tempfile
 import time
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -24,7 +24,18 @@ from bench.cluster.loads import Times, TimesResult
 from bench.objects.bench_objects import OURS, Goal, Row, verdict
 from bench.support.cases import progress, scaled
 from bench.support.harness import Record
-from ringleader.replicated import Member, StateError, command, now, query, replicate, set_alarm
+from ringleader.replicated import (
+    Member,
+    StateError,
+    Table,
+    TableQueue,
+    TableSet,
+    command,
+    now,
+    query,
+    replicate,
+    set_alarm,
+)
 
 SMALL = "the same with 100 items"
 RECORDS, ITEMS = scaled(1_000_000, 1_000), scaled(100_000, 300)
@@ -32,7 +43,7 @@ ROUNDS, CALLS = scaled(5, 1), scaled(50, 5)
 #: A failover gives one sample of a single commit, which varies by more than the goal allows.
 FAILOVERS = scaled(15, 1)
 PIECE = 10_000
-CONTAINERS = ("set", "deque", "Counter", "OrderedDict", "nested dict")
+CONTAINERS = ("TableSet", "TableQueue", "Table", "nested Table")
 
 
 @dataclass
@@ -44,12 +55,11 @@ class Job:
 @dataclass
 class Everything:
     total: int = 0
-    jobs: dict[int, Job] = field(default_factory=dict)
-    seen: set[int] = field(default_factory=set)
-    line: deque[Job] = field(default_factory=deque)
-    counts: Counter[int] = field(default_factory=Counter)
-    used: OrderedDict[int, Job] = field(default_factory=OrderedDict)
-    nested: dict[str, dict[int, Job]] = field(default_factory=dict)
+    jobs: Table[int, Job] = field(default_factory=Table)
+    seen: TableSet[int] = field(default_factory=TableSet)
+    line: TableQueue[Job] = field(default_factory=TableQueue)
+    used: Table[int, Job] = field(default_factory=Table)
+    nested: dict[str, Table[int, Job]] = field(default_factory=dict)
 
     @command(deadline=60)
     def fill(self, what: str, first: int, count: int) -> None:
@@ -61,8 +71,8 @@ class Everything:
             else:
                 self.seen.add(key)
                 self.line.append(Job())
-                self.counts[key], self.used[key] = 1, Job()
-                self.nested.setdefault("inner", {})[key] = Job()
+                self.used[key] = Job()
+                self.nested.setdefault("inner", Table())[key] = Job()
 
     @command
     def retry(self, key: int, is_undone: bool) -> None:
@@ -74,16 +84,14 @@ class Everything:
 
     @command
     def use(self, container: str, key: int) -> None:
-        if container == "set":
+        if container == "TableSet":
             self.seen.remove(key)
             self.seen.add(key)
-        elif container == "deque":
+        elif container == "TableQueue":
             self.line.append(self.line.popleft())
-        elif container == "Counter":
-            self.counts.update([key])
-        elif container == "OrderedDict":
+        elif container == "Table":
             self.used.move_to_end(key)
-        elif container == "nested dict":
+        elif container == "nested Table":
             self.nested["inner"][key].tries += 1
         else:
             self.total += 1

@@ -204,15 +204,15 @@ class Ringleader(Library):
 
 
 class RingleaderDict(Ringleader):
-    """Replicates dicts. Each command replaces the value of one key, and counts."""
+    """Replicates tables. Each command replaces the value of one key, and counts."""
 
     def start(self, me: int, ports: list[int], secret: str) -> None:
-        from ringleader.replicated import command, query
+        from ringleader.replicated import Table, command, query
 
         @dataclass
-        class Table:
+        class Items:
             total: int = 0
-            items: dict[str, bytes] = field(default_factory=dict)
+            items: Table[str, bytes] = field(default_factory=Table)
 
             @command(deadline=60)
             def extend(self, count: int) -> None:
@@ -231,7 +231,7 @@ class RingleaderDict(Ringleader):
             def value(self) -> int:
                 return self.total
 
-        self._replicate(Table, me, ports, secret)
+        self._replicate(Items, me, ports, secret)
 
     def fill(self, name: str, count: int) -> None:
         """Give a new object `count` keys."""

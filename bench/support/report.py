@@ -52,6 +52,7 @@ SERVICES = {
     "locks": "The lock service",
     "objects": "Replicated objects",
     "sizes": "Large replicated objects",
+    "plain": "Replicated objects with plain types",
     "wan": "Datacenters apart",
     "databases": "Databases with a home datacenter",
     "queues": "The commands of task queues",

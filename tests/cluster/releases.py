@@ -20,6 +20,8 @@ FOURTH = "dddec4b"
 FIFTH = "0535a34e"
 #: The fourth release.  It knows level 6.
 SIXTH = "fc3adc7d"
+#: The fifth release.  It knows level 7.
+SEVENTH = "172f0573"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -45,6 +45,8 @@ ALERTS = [
     ("BackupOld", "ringleader_backup_age_seconds", "89700+60x30"),
     ("BackupMissing", "ringleader_backup_age_seconds", "_x30"),
     ("BackupFails", "ringleader_backup_failed", "1+0x30"),
+    ("AlarmsOverdue", "ringleader_object_alarms_overdue", "1+0x30"),
+    ("AlarmsFailed", "ringleader_object_alarms_failed", "1+0x30"),
     ("LeadersChange", "ringleader_shard_term", "1+1x30"),
     ("Timing", "ringleader_timing_unsuitable", "1+0x30"),
     ("Stalls", "ringleader_slow_turns_seconds_total", "0+20x30"),
@@ -56,6 +58,7 @@ RESTART = {
     "ringleader_peer_connected": "1 1 0 1+0x27",
     "ringleader_shards_leaderless": "0 0 1 0+0x27",
     "ringleader_database_leaderless": "0 0 1 0+0x27",
+    "ringleader_object_alarms_overdue": "0 0 9 9 0+0x26",
     "ringleader_lag_entries": "3 5 9000 2000 4+0x26",
     "ringleader_backup_age_seconds": "86300 86360 stale 86480 30+60x26",
     "ringleader_backup_failed": "0 0 0 1+0x5 0+0x21",
@@ -130,6 +133,8 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
         for metric, labels, value in re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", page, re.MULTILINE)
         if metric in rules
     ]
+    for metric in re.findall(r"ringleader_object_\w+", rules):  # only members have these
+        recorded.append((metric, "", f'{metric}{{job="ringleader",instance="a",shard="0"}}', "0"))
 
     def case(changes: dict[str, str], *alerts: str) -> dict[str, Any]:
         changes = MACHINE | changes

@@ -133,6 +133,15 @@ def test_a_shadow_leaves_no_reference_behind(shadows: ModuleType) -> None:
     assert sys.getrefcount(text) == before
 
 
+def test_a_column_keeps_its_values_through_a_collection(shadows: ModuleType) -> None:
+    (column := shadows.column()).append(Job(1, ["a"]))
+    job = weakref.ref(column[0])
+    gc.collect()
+    assert (column, gc.is_tracked(column)) == ([Job(1, ["a"])], shadows is reference)
+    del column
+    assert job() is None
+
+
 #: Equal objects that are not the same.
 POOL = [str(1000 + at % 8) for at in range(12)]
 picks = st.lists(st.sampled_from(POOL), max_size=12)

@@ -7,19 +7,23 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import pytest
 from runtime.counter import TIMEOUT_S, wait_for
 
 from ringleader.errors import MisuseError, SchemaError, SettingError
+from ringleader.limits import OBJECT_ALARM_ATTEMPTS
 from ringleader.replicated import (
+    AlarmInfo,
     ArgumentError,
     Member,
     RemoteError,
     VersionError,
     cancel_alarm,
     command,
+    get_alarm,
+    list_alarms,
     now,
     query,
     replicate,
@@ -27,6 +31,7 @@ from ringleader.replicated import (
 )
 from ringleader.replicated.testing import advance_clock, check, local_members
 from ringleader.runtime.datadir import level
+from ringleader.services.objects.models import Model
 
 HOUR = 3600.0
 
@@ -169,6 +174,143 @@ def test_an_alarm_outlasts_a_restart_a_restore_and_a_new_signature(tmp_path: Pat
         assert asyncio.run(go_on(**options)) == ["first", "second!"]
 
 
+#: Whether `Rates.refresh` can reach its source.
+IS_UP = [True]
+
+
+@dataclass
+class Rates:
+    updates: int = 0
+
+    @command(atomic=True)
+    def refresh(self, source: str) -> None:
+        assert self.updates == 0 or (alarm := get_alarm("refresh")) is None or alarm.has_failed
+        set_alarm("refresh", now() + HOUR, self.refresh, source)
+        self.updates += 1
+        if not IS_UP[0]:
+            raise ConnectionError(source)
+
+    @command
+    def replan(self, gone: str, *, keys: list[str]) -> list[str]:
+        cancel_alarm(gone)
+        for hours, key in enumerate(keys, 5):
+            set_alarm(key, now() + hours * HOUR, self.replan, key, keys=[])
+        return [alarm.key for alarm in list_alarms()]
+
+    @query
+    def state(self) -> tuple[int, list[AlarmInfo]]:
+        return self.updates, list_alarms()
+
+
+def alarm_counts(member: Member[Any]) -> list[int]:
+    [shard] = member.status()["objects"]["shards"]
+    counts = [shard[f"alarms_{name}"] for name in ("waiting", "overdue", "failed")]  # type: ignore[literal-required]
+    line = f'ringleader_object_alarms_failed{{shard="0"}} {counts[2]}.0'
+    wait_for(lambda: line in member.metrics(), "the metric")
+    return counts
+
+
+def test_an_atomic_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_path: Path) -> None:
+    IS_UP[0] = True
+    with replicate(Rates, directory=tmp_path) as member:
+        (rates := member.get()).refresh("bank")
+        [first] = rates.state()[1]
+        assert first[2:] == ("refresh", ("bank",), 0, "", False)
+        assert (alarm_counts(member), member.status()["warnings"]) == ([1, 0, 0], [])
+        IS_UP[0] = False
+        advance_clock(member, HOUR + 1)
+        updates, [late] = rates.state()
+        assert (updates, late.at, late.error) == (1, first.at, "ConnectionError: bank")
+        assert alarm_counts(member) == [1, 1, 0]
+        assert "overdue alarms (1)" in member.status()["warnings"][0]
+        IS_UP[0] = True
+        advance_clock(member, HOUR / 2)
+        assert (rates.state()[0], alarm_counts(member)) == (2, [1, 0, 0])
+        IS_UP[0] = False
+        for _ in range(OBJECT_ALARM_ATTEMPTS):
+            advance_clock(member, HOUR + 1)
+    IS_UP[0] = True
+    with replicate(Rates, directory=tmp_path) as member:
+        updates, [failed] = (rates := member.get()).state()
+        advance_clock(member, 99 * HOUR)
+        assert (updates, failed.failures, failed.has_failed) == (2, OBJECT_ALARM_ATTEMPTS, True)
+        assert alarm_counts(member) == [0, 0, 1]
+        assert (
+            "'refresh' of the object '' (ConnectionError: bank)" in member.status()["warnings"][0]
+        )
+        rates.refresh("bank")
+        assert (alarm_counts(member), member.status()["warnings"]) == ([1, 0, 0], [])
+
+
+def test_an_alarm_that_is_undone_never_fails_for_good() -> None:
+    with replicate(Bell) as member:
+        (bell := member.get()).set_broken(True)
+        bell.plan("a", 0)
+        for _ in range(OBJECT_ALARM_ATTEMPTS + 1):
+            advance_clock(member, HOUR)
+        assert alarm_counts(member) == [1, 1, 0]
+
+
+@pytest.mark.parametrize("count", [10, 1000])
+def test_a_method_reads_its_alarms_with_its_own_changes(count: int) -> None:
+    keys = [*map(str, range(count))]
+    with replicate(Rates) as member:
+        watch = (rates := member.get()).state.watch()
+        assert rates.replan("none", keys=keys) == keys
+        wait_for(lambda: len(watch.next(TIMEOUT_S)[1]) == count, "the watch")
+        assert rates.replan("1", keys=["new"]) == ["0", "new", *keys[2:]]
+        assert rates.state()[1][0].args == rates.state.local()[1][0].args == ("0", [])
+        assert member.get("other").state() == Rates().state() == (0, [])
+
+
+@dataclass
+class RenamedBell(Bell):
+    @command
+    def ring(self, words: str) -> None:
+        self.rung.append(words)
+
+
+@dataclass
+class UpgradedBell(RenamedBell):
+    volume: int = 0
+
+    @classmethod
+    def upgrade(cls, old: Bell) -> Self:
+        return cls(old.rung)
+
+
+def test_a_class_that_would_strand_alarms_is_refused(tmp_path: Path) -> None:
+    stranded = r"alarms wait for the command ring\(text: str\), which \w+ lacks"
+    with replicate(Bell, directory=tmp_path) as member:
+        member.get().plan("a", HOUR)
+    with (
+        pytest.raises(VersionError, match=stranded),
+        replicate(RenamedBell, directory=tmp_path) as it,
+    ):
+        it.wait_ready(TIMEOUT_S)
+    with replicate(UpgradedBell, directory=tmp_path) as member:
+        with pytest.raises(RemoteError, match=stranded):
+            member.upgrade()
+        advance_clock(member, HOUR + 1)
+        member.upgrade()
+        assert member.get().heard() == ["a"]
+
+
+def test_alarms_that_an_earlier_release_has_stranded_are_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with replicate(Bell, directory=tmp_path) as member:
+        member.get().plan("a", HOUR)
+    with monkeypatch.context() as patches:
+        patches.setattr(Model, "stranded", lambda *_: "")
+        with replicate(RenamedBell, directory=tmp_path) as member:
+            member.get().ring("now")
+    with replicate(RenamedBell, directory=tmp_path) as member:
+        member.wait_ready(TIMEOUT_S)
+        assert "alarms wait for the command ring(text: str)" in member.status()["warnings"][0]
+
+
+@pytest.mark.soak
 def test_alarms_ring_once_through_a_failover() -> None:
     keys = [str(number) for number in range(300)]
     with local_members(Bell) as members:

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FIFTH, SIXTH, release
+from cluster.releases import FIFTH, SEVENTH, SIXTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 
@@ -106,10 +106,10 @@ class Program:
 
 @contextmanager
 def program(
-    root: Path, options: dict[str, Any], old: Path | None, commit: str
+    root: Path, options: dict[str, Any], old: Path | None, commit: str, text: str = PROGRAM
 ) -> Iterator[Program]:
     environment = os.environ | ({"PYTHONPATH": str(old), "RINGLEADER_PURE": "1"} if old else {})
-    line = [sys.executable, "-c", PROGRAM, json.dumps(options), json.dumps(commit != FIFTH)]
+    line = [sys.executable, "-c", text, json.dumps(options), json.dumps(commit != FIFTH)]
     pipes: Any = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "encoding": "utf-8"}
     with subprocess.Popen(line, cwd=root, env=environment, **pipes) as process:
         try:
@@ -119,7 +119,7 @@ def program(
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("commit", [FIFTH, SIXTH])
+@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH])
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
     old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
@@ -151,7 +151,7 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: st
             members[name]("it.stop()")
             members[name] = start(name, None)
             members[name]("it.wait_ready(120)")
-        if commit == SIXTH:  # until the upgrade is finished, a member can go back
+        if commit != FIFTH:  # until the upgrade is finished, a member can go back
             for source in (old, None):
                 progress()
                 members["a"]("it.stop()")
@@ -182,3 +182,81 @@ def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: st
             wait_for(lambda it=each: it("history()") == expected, "the same history everywhere")
         members["b"]("it.backup('backup')")  # a majority confirms the checksum of the rows
         assert [it("it.status()['problems']") for it in members.values()] == [[]] * 3
+
+
+#: With this release, its fields are lazy if the options say so.
+STORE = """\
+import json, sys
+from collections import Counter, deque
+from dataclasses import dataclass, field
+from ringleader import replicated
+from ringleader.replicated import command, now, query, replicate, set_alarm
+from ringleader.replicated.testing import advance_clock
+
+options = json.loads(sys.argv[1])
+Map, Tally, Set, Queue = dict, Counter, set, deque
+if options.pop("is_lazy"):
+    Map = Tally = replicated.Table
+    Set, Queue = replicated.TableSet, replicated.TableQueue
+
+@dataclass
+class Store:
+    items: Map[str, int] = field(default_factory=Map)
+    tally: Tally[int] = field(default_factory=Tally)
+    rooms: dict[str, Set[int]] = field(default_factory=dict)
+    line: Queue[int] = field(default_factory=Queue)
+
+    @command
+    def go_on(self, count: int) -> int:
+        room = self.rooms.setdefault("room", Set())
+        for number in range(first := len(self.items), first + count):
+            self.items[str(number)] = self.tally[number] = number
+            room.add(number)
+            self.line.appendleft(number)
+        self.items["7"] = self.items.pop("7")
+        return len(self.items)
+
+    @command(atomic=True)
+    def fail(self, is_due: bool) -> None:
+        set_alarm("fail", now(), self.fail, True)
+        assert not is_due
+
+    @query
+    def is_whole(self, count: int) -> bool:
+        room, numbers = self.rooms["room"], [*range(count)]
+        assert len(self.items) == len(self.tally) == len(room) == count
+        assert all(self.items[str(it)] == self.tally[it] and it in room for it in numbers)
+        return [*self.line] == numbers[::-1]
+
+it = replicate(Store, **options).start()
+store = it.get(timeout=120)
+for line in sys.stdin:
+    print(json.dumps(eval(line)), flush=True)
+"""
+
+
+@pytest.mark.soak
+def test_indexes_and_alarms_pass_between_release_0_5_and_plain_or_lazy_fields(
+    tmp_path: Path,
+) -> None:
+    old, count = release(SEVENTH, tmp_path / "old"), 0
+    for source, is_lazy in (
+        (old, 0),
+        (None, 0),
+        (old, 0),
+        (None, 1),
+        (old, 0),
+        (None, 1),
+        (None, 0),
+    ):
+        options = {"directory": "data", "is_lazy": is_lazy}
+        with program(tmp_path, options, source, SEVENTH, STORE) as member:
+            for more in (300, 1, 1):
+                count += more
+                assert member(f"store.go_on({more})") == count
+            assert member(f"store.is_whole({count})")
+            if count == 2 * 302:
+                member("store.fail(False) or [advance_clock(it, 601) for _ in range(12)]")
+            if source is None:
+                assert member("it.status()['objects']['shards'][0]['alarms_failed']") == 1
+            member("it.stop()")

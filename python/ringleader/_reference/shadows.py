@@ -84,6 +84,15 @@ def _has_parts(value: Any, layout: Any, held: list[Any]) -> bool:
     return len(parts) == len(held) and all(map(_is_part, parts, held))
 
 
+def column() -> list[Any]:
+    """Return an empty list that the garbage collector need not visit.
+
+    No thread runs during a collection, and long lists would double its time. Nothing in the list
+    may refer back to it.
+    """
+    return []
+
+
 def take(values: list[Any], layouts: Mapping[type, Any], /) -> list[Shadow | Literal[False] | None]:
     """Return the shadow of each value, None if it cannot change, or False if it cannot be seen.
 
@@ -117,7 +126,9 @@ def changed(shadows: list[Any], owners: int, /) -> list[int]:
 def list_changes(now: list[Any], old: list[Any], shift: int, /) -> list[int]:
     """Return each position in `now` whose item is not the one at `position + shift` in `old`."""
     return [
-        at for at, it in enumerate(now) if not 0 <= at + shift < len(old) or it is not old[at + shift]
+        at
+        for at, it in enumerate(now)
+        if not 0 <= at + shift < len(old) or it is not old[at + shift]
     ]
 
 

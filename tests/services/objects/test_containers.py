@@ -1,4 +1,4 @@
-"""`Table`, `TableSet` and `TableQueue` behave the same at every size, and in or out of an object."""
+"""`Table`, `TableSet` and `TableQueue` behave the same at every size, in an object or not."""
 
 from __future__ import annotations
 
@@ -188,7 +188,7 @@ def test_a_container_claims_no_plain_type_and_ends_with_its_call(count: int) -> 
     assert len(kept.pop()) == count
     for container in kept:
         with pytest.raises(RuntimeError, match="after its call had ended"):
-            [*container]
+            list(container)
 
 
 @pytest.mark.parametrize(

@@ -705,12 +705,28 @@ def test_a_key_that_is_changed_by_force_is_saved_as_that() -> None:
     assert stored.do(lambda it: [key.y for key in it.places], "look") == "[-1, 0, 0]"
 
 
+def test_keys_that_a_change_of_their_class_makes_equal_become_one() -> None:
+    def model(kind: type) -> Model:
+        own = [("seen", set[kind], field(default_factory=set))]  # type: ignore[valid-type]
+        methods = {"run": State.run, "look": State.look}
+        return Model(dataclasses.make_dataclass("Numbers", own, namespace=methods), "")
+
+    stored = Stored(model(int))
+    stored.do(lambda it: it.seen.update((2**53, 2**53 + 1)))
+    stored.model = model(float)
+    for number in (1.0, 2.0):
+        stored.do(lambda it, number=number: it.seen.add(number))
+    assert stored.loaded().seen == {1.0, 2.0, 2.0**53}
+
+
 def test_a_call_decodes_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     stored, built = Stored(), []
     stored.do(lambda it: fill(it, 1000))
     stored.do(vars, "look")
     take = kept.shadows.take
-    monkeypatch.setattr(kept.shadows, "take", lambda it, layouts: built.append(repr(it)) or take(it, layouts))
+    monkeypatch.setattr(
+        kept.shadows, "take", lambda it, layouts: built.append(repr(it)) or take(it, layouts)
+    )
     stored.do(lambda it: (it.jobs[5].notes.append("x"), it.line.popleft(), it.places[Point(7)]))
     stored.do(lambda it: (it.jobs[6].notes.append("y"), len(it.line), len(it.places)), "look")
     stored.do(lambda it: len(it.jobs), "look")
@@ -723,7 +739,9 @@ def test_kept_values_follow_the_rows_in_any_order(seed: int) -> None:
     """Queries read older rows than commands, batches are lost, and objects begin again."""
     random, stored, states = Random(seed), Stored(), [{}]
     for _ in range(100):
-        stored.rows = dict(random.choice(states[-8:] + states[:1] * (random.random() < 0.2))) or None
+        stored.rows = (
+            dict(random.choice(states[-8:] + states[:1] * (random.random() < 0.2))) or None
+        )
         assert stored.do(text, "look") == str(text(stored.loaded()))
         steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(30)]
         stored.do(lambda state, steps=steps: [step(state, n) for step, n in steps] and None)

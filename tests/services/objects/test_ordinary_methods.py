@@ -8,6 +8,7 @@ import csv
 import dataclasses
 import functools
 import heapq
+import inspect
 import io
 import json
 import marshal
@@ -132,6 +133,11 @@ def on_threads(s: Office) -> Any:
         return pool.submit(json.dumps, s.stock).result(), pool.submit(s.banned.add, -5).result()
 
 
+def first_used_by_threads(s: Office) -> None:
+    with ThreadPoolExecutor(4) as pool:
+        [*pool.map(lambda key: s.rows[key].tags.append(key), numbered(8))]
+
+
 def change_while_iterating(s: Office) -> None:
     for key in s.stock:
         del s.stock[key]
@@ -144,6 +150,7 @@ def fail(s: Office) -> None:
 
 BODIES = [
     *(sweep, grant, take_best, archive, matched, written, on_threads, change_while_iterating, fail),
+    first_used_by_threads,
     lambda s: json.dumps({"stock": s.stock, "line": s.line}, default=list),
     lambda s: json.dumps(s.rooms, default=sorted),
     lambda s: json.dumps(s.rows, default=vars),
@@ -195,7 +202,8 @@ def test_a_method_behaves_as_in_plain_python(body: Any, count: int) -> None:
     outcomes = []
 
     def fill(office: Office) -> None:
-        for name in CONTENTS.keys() & {*body.__code__.co_names}:
+        codes = [body.__code__, *filter(inspect.iscode, body.__code__.co_consts)]
+        for name in CONTENTS.keys() & {name for code in codes for name in code.co_names}:
             setattr(office, name, CONTENTS[name](count))
 
     def run(office: Office) -> None:

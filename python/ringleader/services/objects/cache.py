@@ -1,6 +1,6 @@
 """Keeps decoded values from one call to the next, and lends each to one call at a time.
 
-An entry is compared with the stored bytes before each use, so the cache need not be told of changes.
+An entry is compared with the stored bytes before each use, so nothing has to report changes.
 """
 
 from __future__ import annotations
@@ -83,9 +83,9 @@ class Cache:
                     if found.is_whole:
                         return found  # type: ignore[return-value]
                     found.lock.release()
-                elif may_wait and (found.uses != uses or is_decoding):
-                    if (steps := steps + is_decoding) < _STEPS_MAX:
-                        continue
+                elif may_wait and (found.uses != uses or (is_decoding and steps < _STEPS_MAX)):
+                    steps += is_decoding
+                    continue
             (new := kind()).lock.acquire()
             with self._lock:
                 if self.entries.get(key) is found:
@@ -94,39 +94,29 @@ class Cache:
                     return new
 
     def give_back(self, taken: dict[Key, Entry]) -> None:
-        """End the use of a call's entries. Each must come before those of the tables within it."""
+        """End the use of a call's entries. Each must come before those of the tables within it.
+
+        If this is interrupted, the remaining entries stay locked, and so are never used again.
+        """
         entries = self.entries
-        try:
-            for key, entry in taken.items():
-                if entry.is_whole:
-                    entry.is_whole = False
-                    entry.end_call()
-                    entry.is_whole = True
-                size = entry.size + OBJECT_CACHE_ENTRY_BYTES
-                with self._lock:
-                    if entries.get(key) is entry:
-                        entries.move_to_end(key)
-                        self._size, entry.counted = self._size + size - entry.counted, size
-            while self._size > OBJECT_CACHE_BYTES_MAX and len(entries) > len(taken):
-                with self._lock:
-                    oldest = next(iter(entries), None)
-                self._drop(oldest)
-        finally:
-            for entry in taken.values():
-                entry.uses += 1
-                entry.lock.release()
+        for key, entry in taken.items():
+            if entry.is_whole:
+                entry.end_call()
+            size = entry.size + OBJECT_CACHE_ENTRY_BYTES
+            with self._lock:
+                if entries.get(key) is entry:
+                    entries.move_to_end(key)
+                    self._size, entry.counted = self._size + size - entry.counted, size
+            entry.uses += 1
+            entry.lock.release()
+        while self._size > OBJECT_CACHE_BYTES_MAX and len(entries) > len(taken):
+            with self._lock:
+                self._size -= entries.popitem(last=False)[1].counted if entries else 0
 
     def forget(self, name: str) -> None:
-        """Drop the costs of an object that is deleted, and with them its large entries."""
-        if fields := [field for field, cost in self.costs.copy().items() if cost.name == name]:
-            for field in fields:
-                self.costs.pop(field, None)
+        """Drop the costs of an object that is deleted, and with them its entries."""
+        for field in [field for field, cost in self.costs.copy().items() if cost.name == name]:
+            self.costs.pop(field, None)
             with self._lock:
-                keys = [key for key in self.entries if key[0] == name]
-            for key in keys:
-                self._drop(key)
-
-    def _drop(self, key: Any) -> None:
-        with self._lock:
-            if (entry := self.entries.pop(key, None)) is not None:
-                self._size -= entry.counted
+                dropped = [self.entries.pop(key) for key in [*self.entries] if key[0] == name]
+                self._size -= sum(entry.counted for entry in dropped)

@@ -25,6 +25,7 @@ cdef class LiveCopy:
     cdef list _is_loaded
     cdef object _rows
     cdef dict _sealed
+    cdef object _lock
     cdef list _slots
 
     cdef _begin(self, dict attributes)

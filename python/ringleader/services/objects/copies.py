@@ -1,5 +1,5 @@
 # cython: auto_pickle=False
-"""Runs one call on a live copy of an object, which is loaded for that call and ends with it.
+"""Runs one call on a live copy of an object, which is made for that call and ends with it.
 
 The copy is an instance of a subclass whose attributes load the fields at their first use. So a
 field that a call does not use costs nothing, and undoing a call means not saving it.
@@ -26,6 +26,7 @@ from ringleader.services.objects.values import encode
 
 _ABSENT: Final = object()
 _INT_MIN, _INT_MAX = -(2**63), 2**64 - 1
+_new_lock: Final = type(threading.RLock())
 _new: Final = object.__new__
 _set: Final = object.__setattr__
 _get: Final = object.__getattribute__
@@ -109,7 +110,7 @@ def _live_class(model: Model) -> type:
 
 
 class LiveCopy:
-    """An object for one call. One thread may use it.
+    """An object for one call.
 
     Args:
         rows: the object's rows, or None if it does not exist. The rows of a field that the model
@@ -124,29 +125,6 @@ class LiveCopy:
         is_unreadable: whether the call has met a stored value that the class cannot load.
         saves_queries: set this to get the changes of a query too.
     """
-
-    __slots__ = (
-        "_base",
-        "_edits",
-        "_fields",
-        "_guard",
-        "_initial",
-        "_instance_id",
-        "_is_loaded",
-        "_is_running",
-        "_rows",
-        "_sealed",
-        "_slots",
-        "alarm_rows",
-        "alarms",
-        "has_level_7",
-        "has_run",
-        "is_command",
-        "is_unreadable",
-        "model",
-        "name",
-        "saves_queries",
-    )
 
     def __init__(
         self, model: Model, name: str, rows: RowView | None, has_level_7: bool = False
@@ -174,6 +152,7 @@ class LiveCopy:
         self._is_loaded = [False] * len(self._slots)
         #: The values that nothing can change, by the position of their field.
         self._sealed: dict[int, Any] = {}
+        self._lock = _new_lock()
         if model.is_custom:
             return model.build([self.load(0, {})])
         if (live_class := model.live_class) is None:
@@ -202,7 +181,7 @@ class LiveCopy:
     def load(self, at: int, attributes: dict[str, Any]) -> Any:
         """Load a field, and make it an attribute of the instance."""
         name, row, scalar, slot = self._slots[at]
-        if self._is_loaded[at]:
+        if self._is_loaded[at] and name not in attributes:
             raise AttributeError(f"{self.model.name!r} object has no attribute {name!r}")
         data, value = None if slot.is_paged else self._row(row), _ABSENT
         if data is not None and scalar is not None:
@@ -212,9 +191,11 @@ class LiveCopy:
             if kept is not None and (sealed := kept.sealed)[0] is data:
                 value = self._sealed[at] = sealed[1]
         if value is _ABSENT:
-            value = self._stored().load(slot)
-        self._is_loaded[at], attributes[name] = True, value
-        return value
+            with self._lock:  # several threads of a method may ask for a field at once
+                if name not in attributes:
+                    attributes.setdefault(name, self._stored().load(slot))
+        self._is_loaded[at] = True
+        return attributes.setdefault(name, value)
 
     def load_all(self, attributes: dict[str, Any]) -> dict[str, Any]:
         """Load all fields into the instance's dict, and return that."""

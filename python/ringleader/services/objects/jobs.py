@@ -467,7 +467,9 @@ class UpgradeJob:
             has_dropped = committed.get(DROPPED, self.old.kind) is not None
             commands = committed.schedule.commands_of(self.old.kind)
         if why := self.new.stranded(filter(self.old.command_of, commands)):
-            self.failure = results.refusal(RemoteError, f"the shard was not upgraded, because {why}")
+            self.failure = results.refusal(
+                RemoteError, f"the shard was not upgraded, because {why}"
+            )
         if has_dropped and self.failure is None and self._machine.catalog.choice is not False:
             self._check_defaults(guard)
         for position, name in enumerate(names):

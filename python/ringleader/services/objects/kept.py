@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from enum import Enum
 from functools import partial
 from itertools import chain, compress, islice
@@ -115,7 +115,7 @@ class KeptValue(Entry):
         return self.value
 
     def is_unchanged(self) -> bool:
-        """Return whether the value needs no encoding, if one attribute of the object still has it."""
+        """Return whether the value needs no encoding, if its attribute still has it."""
         return not shadows.changed(self._shadows, 0 if self._is_immutable else 2)
 
     def end_call(self) -> None:
@@ -139,7 +139,7 @@ class KeptItems(Entry):
     def _reset(self) -> None:
         self._data: dict[int, bytes] = {}
         #: The columns with an element for each item, in order. A missing key or value is None.
-        self._columns: tuple[list[Any], ...] = [], [], [], [], []
+        self._columns: tuple[list[Any], ...] = tuple(shadows.column() for _ in range(5))
         self._numbers, self._keys, self._values, self._key_shadows, self._shadows = self._columns
         #: The numbers of the items that must be decoded again.
         self._stale: list[int] = []
@@ -170,13 +170,15 @@ class KeptItems(Entry):
             return self._values.copy()
         if kind is deque:
             return deque(self._values, self._head[2])
-        if self._original is None:
-            self._original = self._filled(set() if kind is set else {})
+        if (original := self._original) is None or len(original) != len(self._keys):
+            original = self._filled(set() if kind is set else {})
+            # Two stored keys are equal if a change of their class has removed their difference.
+            self._original = original if len(original) == len(self._keys) else None
         if kind is dict or kind is set:
-            return self._original.copy()
+            return original.copy()
         if kind is OrderedDict:
             return self._filled(kind())
-        return kind(codec.factory, self._original) if kind is defaultdict else kind(self._original)
+        return kind(codec.factory, original) if kind is defaultdict else kind(original)
 
     def _filled(self, container: Any) -> Any:
         """Add all items to a set or a mapping, in steps between which other threads can run."""
@@ -189,7 +191,7 @@ class KeptItems(Entry):
         """Decode the items that differ in these pages, and those that were forgotten."""
         old, data, numbers = self._data, pages.all_data(), self._numbers
         if not self._stale and data == old:
-            return None
+            return
         before: dict[int, Raw] = {}
         for page in [page for id, page in old.items() if page != data.get(id)]:
             before |= items_in(page)
@@ -210,7 +212,8 @@ class KeptItems(Entry):
                     inserted += numbers[0] < number < numbers[-1]
         if inserted > OBJECT_PIECE_ITEMS:  # each would move all later items
             self._reset()
-            return self._follow(owner, pages)
+            self._follow(owner, pages)
+            return
         if gone or before:
             self._remove([bisect_left(numbers, number) for number in sorted([*gone, *before])])
         for number in self._stale:
@@ -225,7 +228,6 @@ class KeptItems(Entry):
             else:
                 for number, plain in zip(part, owner.decode(encoded), strict=True):
                     self._put(owner, [number], [plain])
-        return None
 
     def _has_same_key(self, one: Raw, other: Raw) -> bool:
         if self._key is None or self._item is None:
@@ -299,15 +301,14 @@ class KeptItems(Entry):
         Return False instead if the container has too little in common with the kept items.
         """
         item, keys, numbers = self._item, self._keys, self._numbers
-        owners = 0 if item is None or item.is_immutable else 2 + (self._key is not None)
+        owners = 0 if item is None or item.is_immutable else 2 + (self._original is not None)
         suspects = shadows.changed(self._shadows, owners)
         if self._key is None:
             self._save_sequence(owner, name, container, suspects)
             return True
         if self._has_key_shadows and shadows.changed(self._key_shadows, 0):
             return False
-        front, replaced = 0, list[tuple[int, Any]]()
-        added: Iterable[tuple[Any, Any]]
+        front = 0
         if item is None:
             gone, members = shadows.set_changes(container, keys)
             added = [(member, None) for member in members]
@@ -320,12 +321,13 @@ class KeptItems(Entry):
                     front, (gone, replaced, added) = skip, other
         if len(gone) > OBJECT_PAGE_ITEMS < len(added):  # the keys may be equal copies
             return False
-        used = {at: self._values[at] for at in suspects}
-        used.update(replaced)
-        for at in gone if used else ():
-            used.pop(at, None)
-        encoded = {} if item is None else dumped_items(owner, item, used, keys)
-        changed = {numbers[at]: data for at, data in encoded.items()}
+        changed: dict[int, bytes] = {}
+        if item is not None and (suspects or replaced):
+            used = {at: self._values[at] for at in suspects}
+            used.update(replaced)
+            for at in gone:
+                used.pop(at, None)
+            changed = {numbers[at]: it for at, it in dumped_items(owner, item, used, keys).items()}
         if gone or added or not self._rewrite(owner, name, changed, None):
             table = KeyedTable(owner, name, self._codec, partial(self._rewrite, owner, name))
             lost = {numbers[at]: keys[at] for at in gone}
@@ -360,7 +362,8 @@ class KeptItems(Entry):
             if data is None:
                 del numbers[at:end], raws[at:end]
             else:
-                new[number] = data if head is not None else b"".join((PAIR, split_pair(raws[at])[0], data))
+                key = PAIR + bytes(split_pair(raws[at])[0]) if head is None else b""
+                new[number] = key + data
                 numbers[at:end], raws[at:end] = [number], [Raw(new[number])]
         for position, (numbers, raws) in pages.items():
             if (page := page_of(numbers, raws)) is None:

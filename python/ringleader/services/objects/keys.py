@@ -141,19 +141,6 @@ class KeyIndex:
         is_usable: whether `candidates` may be asked.
     """
 
-    __slots__ = (
-        "_buckets",
-        "_changed",
-        "_count",
-        "_name",
-        "_rows",
-        "_scheme",
-        "_stored_count",
-        "is_stored",
-        "is_usable",
-        "size",
-    )
-
     def __init__(self, rows: RowView, name: str, scheme: int) -> None:
         self._rows, self._name, self._scheme = rows, name + INDEX, scheme
         head = rows.get((self._name, HEAD))

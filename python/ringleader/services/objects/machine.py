@@ -25,10 +25,18 @@ from ringleader.services.objects import entries, results, snapshots
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.entries import AGAIN, Args, Batch, Checkpoint, Switch
 from ringleader.services.objects.guard import Guard, MethodCounters
-from ringleader.services.objects.models import Binding, Catalog, Model, has_other_commands
+from ringleader.services.objects.models import Binding, Catalog, Model
 from ringleader.services.objects.readers import Readers
 from ringleader.services.objects.replay import ReplayMachine, Steps
-from ringleader.services.objects.rows import ALARMS, DROPPED, STAGED, Rows, is_class, name_of, size_of
+from ringleader.services.objects.rows import (
+    ALARMS,
+    DROPPED,
+    STAGED,
+    Rows,
+    is_class,
+    name_of,
+    size_of,
+)
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
@@ -220,7 +228,7 @@ class ObjectMachine(ReplicaMachine):
         for kind, model in () if self.is_admitted else binding.models.items():
             problem = model.stranded(rows.schedule.commands_of(kind))
             # If the stored class lacks the command too, release 0.5.0 has accepted the change.
-            if problem and has_other_commands(model, rows.outlines[kind]):
+            if problem and not model.has_commands_of(rows.outlines[kind]):
                 return Binding({}, {}, {}, f"the stored data does not fit the class: {problem}")
         self.is_admitted |= not binding.problem
         return binding

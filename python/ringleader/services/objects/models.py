@@ -24,7 +24,13 @@ from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
 from ringleader.services.objects.bounded import is_bounded
 from ringleader.services.objects.cache import Cache
-from ringleader.services.objects.codec import EMPTY_FACTORIES, LEVEL_7_ADVICE, Codec, Misfit, codec_of
+from ringleader.services.objects.codec import (
+    EMPTY_FACTORIES,
+    LEVEL_7_ADVICE,
+    Codec,
+    Misfit,
+    codec_of,
+)
 from ringleader.services.objects.constants import Constants
 from ringleader.services.objects.declarations import (
     Declaration,
@@ -124,7 +130,7 @@ class Model(Declaration):
         self.has_constant_defaults = self.is_custom or _has_constant_defaults(cls)
         self.may_drop = True
         self.live_class: type | None = None
-        self.cache = Cache()
+        self.cache, self._readings = Cache(), dict[bytes, Model]()
         older = predecessor(cls)
         outline = Outline(
             self.name,
@@ -172,6 +178,8 @@ class Model(Declaration):
         """Return this model for a shard whose stored shape says how to read older values."""
         if shape == self.outline.shape:
             return self
+        if (model := self._readings.get(key := encode(shape))) is not None:
+            return model  # commands and queries share its cache
         model, stored = copy.copy(self), shapes.fields_of(shape)
         model.slots, model.cache = [], Cache()
         vars(model).pop("heads", None)
@@ -189,7 +197,7 @@ class Model(Declaration):
         keys = {slot.key for slot in self.slots}
         model.removed = tuple(it for it in stored.keys() - keys if stored[it] == shapes.REMOVED)
         model.may_drop = stored.keys() <= keys.union(model.removed) and not self.new_defaults(shape)
-        return model
+        return self._readings.setdefault(key, model)
 
     def new_defaults(self, shape: list[Any]) -> list[Slot]:
         """Return the fields that have another default than a stored shape says."""
@@ -228,6 +236,10 @@ class Model(Declaration):
                     "with that name and those parameters until they have run or are cancelled"
                 )
         return ""
+
+    def has_commands_of(self, outline: bytes) -> bool:
+        """Return whether this class has the same commands as the one that has stored an outline."""
+        return bool(self.outline.commands == _decode_outline(outline).commands)
 
     def new_rows(self) -> ObjectRows:
         """Return the rows with which an object begins now. The caller must not change them.
@@ -343,11 +355,6 @@ class Binding(NamedTuple):
                     if form.fingerprint == fingerprint:
                         return self.forms.setdefault(fingerprint, (model, form))
         return None
-
-
-def has_other_commands(model: Model, outline: bytes) -> bool:
-    """Return whether a class has other commands than the one which has stored an outline."""
-    return bool(model.outline.commands != _decode_outline(outline).commands)
 
 
 class Catalog:

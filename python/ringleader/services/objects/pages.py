@@ -179,7 +179,8 @@ class Pages:
             self._list(pages, self._root, out)
         elif may_list:
             pages = {**dict.fromkeys(self.ids(), b""), **pages}
-            if sum(data is not None for data in pages.values()) < 2 and not self._rows.is_large:
+            is_small = not self._rows.is_large and self._name[0] != "@"  # a field gets one later
+            if is_small and sum(data is not None for data in pages.values()) < 2:
                 return False
             self._list(pages, [], out)
         return self.has_directory or may_list

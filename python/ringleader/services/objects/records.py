@@ -239,10 +239,10 @@ def is_record(cls: type) -> bool:
 
 def is_simple(record: Record) -> bool:
     """Return whether a record is built by putting its stored names and values into its dict."""
-    return getattr(record.build, "func", None) is _filled and all(
-        it.key == it.name and not inspect.isdatadescriptor(inspect.getattr_static(record.cls, it.name, 0))
-        for it in record.fields
-    ) and bool(record.cls.__dictoffset__)
+    cls, is_filled = record.cls, getattr(record.build, "func", None) is _filled
+    own = [inspect.getattr_static(cls, it.name, None) for it in record.fields]
+    is_plain = is_filled and cls.__dictoffset__ != 0 and not any(map(inspect.isdatadescriptor, own))
+    return is_plain and all(it.key == it.name for it in record.fields)
 
 
 def record_of(cls: type, where: str) -> Record | None:

@@ -135,10 +135,6 @@ class RowView:
         """Return a copy of all rows, in which None stands for a row that is deleted."""
         return self.base | self.edits
 
-    def equals(self, merged: RowEdits) -> bool:
-        """Return True only if `merged` would return these rows."""
-        return self.base == merged and not self.edits
-
     @property
     def is_large(self) -> bool:
         """Whether it takes long to look at every row."""

@@ -4,7 +4,7 @@ A table never changes its stored rows. It keeps each item that the call has set 
 encodes all of those that can change, so no change of an item can be missed. Its methods for items
 are those of an `OrderedDict` or a `deque`, for the lazy containers of `containers.py`.
 
-A container that the call has replaced is saved by `assign`, which compares it with the stored items.
+A container that the call has replaced is saved by `assign`, which compares all its items.
 """
 
 from __future__ import annotations
@@ -405,7 +405,7 @@ class KeyedTable(StoredTable):
         is_sorted: bool,
         front: int = 0,
     ) -> None:
-        """Add the rows for some encoded values and the keys that are gone, by number, and new items.
+        """Add the rows for encoded values and lost keys, both by number, and for new items.
 
         Args:
             count: the number of stored items.
@@ -540,7 +540,9 @@ class SequenceTable(StoredTable):
         items = {number - first: it for number, it in sorted(self._values.items())}
         used = dumped_items(self._owner, self.codec.parts[0], items, None)
         stored = self._pages.item
-        changed = {at: data for at, data in used.items() if data != bytes(stored(first + at) or b"")}
+        changed = {
+            at: data for at, data in used.items() if data != bytes(stored(first + at) or b"")
+        }
         self.write(first - self._head[0], changed, self._size, self.maxlen)
 
     def assign(self, value: Any) -> None:

@@ -67,17 +67,18 @@ MUTANTS = {
     "a part of a new index is lost": _bug(
         {13, 15}, ObjectReplica._end_commands, "in job.indexing)", "in job.indexing[::-1][:2])", 6
     ),
-    "an alarm stays after it has rung": _bug(
-        {15}, JOBS, "self._set_alarms(key, {alarm: None})", "pass"
-    ),
+    "an alarm stays after it has rung": _bug({15}, JOBS, "copy.alarms = {alarm: None}", "pass"),
     "an alarm rings although a batch in flight has moved it": _bug(
         {15}, JOBS, ".due_ms > now_ms:", ".due_ms < 0:"
     ),
     "an alarm whose command was stopped is lost": _bug(
         {15}, JOBS, "{(key, HEAD): encode(later)}", "{(key, HEAD): None}"
     ),
+    "an atomic alarm that raises is lost": _bug(
+        {15}, JOBS, "return result, False  # it has changed", "copy.alarms = {alarm: None}  #"
+    ),
     "a cancelled alarm stays in the schedule": _bug(
-        {15}, rows.Schedule.replace, "if old:", "if old and new:"
+        {15}, rows.Schedule.replace, "if gone and self", "if gone and alarm and self"
     ),
 }
 TABLE = Table(MUTANTS, run, 60, __file__, runs_control=True)

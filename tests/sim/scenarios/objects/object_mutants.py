@@ -13,10 +13,10 @@ from support.mutants import Mutant, Outcome, Table, main
 
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session, SessionTable
+from ringleader.services.objects.kept import KeptItems
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.replay import ReplayMachine
 from ringleader.services.objects.rows import Rows
-from ringleader.services.objects.tables import KeyedTable
 from ringleader.sim.runner import Settings
 from ringleader.sim.runner import run as run_once
 from ringleader.sim.scenarios.objects.oracle import ObjectOracle
@@ -145,7 +145,18 @@ MUTANTS = {
         13, CALLER, "self.index = max(self.index, index)", "pass"
     ),
     "a change inside a dict's value is missed": _bug(
-        5, KeyedTable.assign, "edits[last] = PAIR + bytes(key_data) + now", "pass", "raft, changes"
+        5,
+        KeptItems.save,
+        "self._values[at] for at in suspects}",
+        "0 for at in ()}",
+        "raft, changes",
+    ),
+    "a call gets kept items although their rows have changed": _bug(
+        5,
+        KeptItems.load,
+        "not contents or contents != self._contents",
+        "not self._ids",
+        "raft, changes",
     ),
     "a batch takes effect after another one than its leader expects": _bug(
         5, ObjectMachine._apply_batch, "batch.previous != rows.last or ", "", "paxos, changes"

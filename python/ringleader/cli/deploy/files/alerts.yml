@@ -167,6 +167,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot take or copy its backup. See ringleader status."
 
+      - alert: RingleaderAlarmsOverdue
+        expr: ringleader_object_alarms_overdue > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Alarms of shard {{ $labels.shard }} are late or being retried. The log of its leader says why."
+
+      - alert: RingleaderAlarmsFailed
+        expr: ringleader_object_alarms_failed > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "Alarms of shard {{ $labels.shard }} have failed, and will not run. See ringleader status."
+
       - alert: RingleaderLeadersChange
         expr: max without (shard) (changes(ringleader_shard_term[10m])) > 5
         for: 15m

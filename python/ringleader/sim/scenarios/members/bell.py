@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass, field
 
 from ringleader.services.objects.alarms import cancel_alarm, set_alarm
+from ringleader.services.objects.containers import Table
 from ringleader.services.objects.context import now
 from ringleader.services.objects.decorators import command, query
 
@@ -78,7 +80,18 @@ class Bell:
 
 @dataclass
 class WaveringBell(Bell):
-    """A bell with an atomic command, which replay does not support."""
+    """A bell with a table and atomic commands, which replay does not support."""
+
+    tickets: Table[str, int] = field(default_factory=Table)  # type: ignore[assignment]
+
+    @command(atomic=True)
+    def ring(self, key: str, ticket: str) -> None:
+        """Note a ticket. Some tickets raise at first, so that their alarms must run again."""
+        _, due = self.waiting.get(key, (None, 0.0))
+        with contextlib.suppress(ValueError):
+            super().ring(key, ticket)
+        if ticket.endswith("2") and now() < due + 0.5:
+            raise TimeoutError(ticket)
 
     @command(atomic=True)
     def waver(self, key: str, ticket: str, seconds: float) -> None:
