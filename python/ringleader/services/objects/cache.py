@@ -65,7 +65,7 @@ class Cache:
     def __init__(self) -> None:
         self.costs: dict[str, Cost] = {}
         self._lock = threading.Lock()
-        self.entries: OrderedDict[Key, Entry] = OrderedDict()
+        self.entries: OrderedDict[Key, Any] = OrderedDict()
         self._size = 0
 
     def take(self, key: Key, kind: type[_Entry], may_wait: bool) -> _Entry:
@@ -81,7 +81,7 @@ class Cache:
                 wait_s = _STEP_S if is_decoding else found.size / OBJECT_DECODED_BYTES_PER_S
                 if found.lock.acquire(True, wait_s if may_wait else 0):
                     if found.is_whole:
-                        return found  # type: ignore[return-value]
+                        return found  # type: ignore[no-any-return]
                     found.lock.release()
                 elif may_wait and (found.uses != uses or (is_decoding and steps < _STEPS_MAX)):
                     steps += is_decoding

@@ -43,7 +43,7 @@ Dump: TypeAlias = Callable[[Any, Seen], Any]
 Load: TypeAlias = Callable[[Any], Any]
 
 _NONE: Final = type(None)
-EMPTY_FACTORIES: Final = (
+EMPTY_FACTORIES: Final[tuple[Any, ...]] = (
     *(list, dict, set, collections.deque, collections.Counter, collections.OrderedDict),
     *LAZY,
 )
@@ -753,7 +753,8 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
 
     def load(plain: Any) -> Any:
         if type(plain) is dict and is_simple and [*plain, *map(type, plain.values())] == simple:
-            (value := object.__new__(cls)).__dict__.update(zip(loads, plain.values()))  # noqa: B905
+            value: Any = object.__new__(cls)
+            value.__dict__.update(zip(loads, plain.values()))  # noqa: B905
             return value
         values, unset = {}, set()
         for key, item in _expect(dict, plain).items():

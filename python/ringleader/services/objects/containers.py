@@ -33,10 +33,10 @@ class Lazy:
         return item in self._items
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self._items)
+        return iter(self._items)  # type: ignore[no-any-return]
 
     def __reversed__(self) -> Iterator[Any]:
-        return reversed(self._items)
+        return reversed(self._items)  # type: ignore[no-any-return]
 
     def __reduce__(self) -> tuple[type[Self], tuple[Any, ...]]:
         return type(self), (ordinary(self) if self._kind is dict else [*self],)

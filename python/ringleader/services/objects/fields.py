@@ -203,31 +203,25 @@ class Fields(Saving):
                 if slot.is_paged and type(value) is defaultdict:
                     value.default_factory = codec.factory
             else:
-                value = self._paused(self._load_value, slot.key, codec, head or slot.default)
+                self._may_wait |= len(data := head or slot.default) > OBJECT_QUICK_BYTES
+                kept = self._sources[slot.key] = self._paused(self.kept, KeptValue, slot.key, codec)
+                value = self._paused(kept.load, self, codec, data)
         except MemoryError:
             raise
         except Exception as error:
             raise self.unreadable(slot.key, error) from None
         return value
 
-    def _load_value(self, name: str, codec: Codec, data: bytes) -> Any:
-        self._may_wait = self._may_wait or len(data) > OBJECT_QUICK_BYTES
-        kept = self._sources[name] = self.kept(KeptValue, name, codec)
-        return kept.load(self, codec, data)
-
     def _open(self, name: str, codec: Codec) -> tuple[Any, Any]:
         """Return the container for a table, and its source."""
         if self._cache is None:
             return table_of(self, name, codec).detached(), None
         if codec.lazy is None:
-            return self._paused(self._load_items, name, codec)  # type: ignore[no-any-return]
+            kept = self._paused(self.kept, KeptItems, name, codec)
+            return self._paused(kept.load, self, name, codec), kept
         value = object.__new__(codec.lazy)
         value._items = table_of(self, name, codec)
         return value, value._items
-
-    def _load_items(self, name: str, codec: Codec) -> tuple[Any, KeptItems]:
-        kept = self.kept(KeptItems, name, codec)
-        return kept.load(self, name, codec), kept
 
     def _reference(self, code: int, data: memoryview) -> Any:
         if code != REFERENCE:

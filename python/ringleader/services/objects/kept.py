@@ -71,17 +71,12 @@ class _Layouts(dict[type, Any]):
         return layout
 
 
-LAYOUTS: Final = _Layouts(
-    {
-        **dict.fromkeys((dict, list, set, frozenset), ()),
-        **dict.fromkeys(LAZY, lambda _: (object(),)),
-        deque: (vars(deque)["maxlen"],),
-        Counter: (None,),
-        defaultdict: (vars(defaultdict)["default_factory"],),
-        OrderedDict: lambda it: (vars(it), *chain.from_iterable(OrderedDict.items(it))),
-        bytearray: lambda it: (bytes(it),),
-    }
-)
+LAYOUTS: Final = _Layouts(dict.fromkeys((dict, list, set, frozenset), ()))
+LAYOUTS.update(dict.fromkeys(LAZY, lambda _: (object(),)))  # it counts as changed
+LAYOUTS[deque], LAYOUTS[Counter] = (vars(deque)["maxlen"],), (None,)
+LAYOUTS[defaultdict] = (vars(defaultdict)["default_factory"],)
+LAYOUTS[OrderedDict] = lambda it: (vars(it), *chain.from_iterable(OrderedDict.items(it)))
+LAYOUTS[bytearray] = lambda it: (bytes(it),)
 
 
 def _shadows(codec: Codec | None, values: list[Any]) -> list[Any]:
@@ -134,18 +129,21 @@ class KeptItems(Entry):
         self._rows: list[tuple[str, int]] = []
         self._contents: list[Any] = []
         self._ids: list[int] = []
-        self._reset()
-
-    def _reset(self) -> None:
         self._data: dict[int, bytes] = {}
         #: The columns with an element for each item, in order. A missing key or value is None.
-        self._columns: tuple[list[Any], ...] = tuple(shadows.column() for _ in range(5))
+        self._columns = [shadows.column() for _ in range(5)]
         self._numbers, self._keys, self._values, self._key_shadows, self._shadows = self._columns
         #: The numbers of the items that must be decoded again.
         self._stale: list[int] = []
         #: A dict or a set of the items, which is quick to copy, or None if it must be built again.
         self._original: Any = None
-        self.size = 0
+
+    def __del__(self) -> None:
+        """Free the items in steps, between which other threads can run."""
+        self._original = None
+        while self._numbers:
+            for column in self._columns:
+                del column[-OBJECT_COPIED_ITEMS:]
 
     # --- loading -------------------------------------------------------------------------------
 
@@ -159,7 +157,7 @@ class KeptItems(Entry):
             self._has_key_shadows = self._key is not None and not self._key.is_sealed
             self._item = None if kind is set else codec.parts[-1]
             self._follow(owner, pages)
-            self._data, self._head = pages.all_data(), decode(rows.get((name, HEAD)))
+            self._data, self._head = pages.all_data(), decode(rows.get((name, HEAD)) or b"")
             if [*self._data] != self._ids or pages.has_directory != bool(self._rows):
                 self._ids = [*self._data]
                 self._rows = [*pages.all_rows(), (name, HEAD)] if pages.has_directory else []
@@ -201,7 +199,7 @@ class KeptItems(Entry):
         for page in [page for id, page in data.items() if page != old.get(id)]:
             self.size += len(page)
             if not old:
-                new |= items_in(page)
+                self._put_all(owner, page)
                 continue
             for number, raw in items_in(page).items():
                 if (was := before.pop(number, None)) != raw:
@@ -211,7 +209,8 @@ class KeptItems(Entry):
                     gone += [] if was is None else [number]
                     inserted += numbers[0] < number < numbers[-1]
         if inserted > OBJECT_PIECE_ITEMS:  # each would move all later items
-            self._reset()
+            self._remove([*range(len(numbers))])
+            self._data, self._stale, self.size = {}, [], 0
             self._follow(owner, pages)
             return
         if gone or before:
@@ -222,12 +221,13 @@ class KeptItems(Entry):
         self._stale, order = [], sorted(new)
         for first in range(0, len(order), OBJECT_PIECE_ITEMS):
             part = order[first : first + OBJECT_PIECE_ITEMS]
-            encoded = encode([*map(new.pop, part)])
-            if REFERENCE_START not in encoded:
-                self._put(owner, part, owner.decode(encoded))
-            else:
-                for number, plain in zip(part, owner.decode(encoded), strict=True):
-                    self._put(owner, [number], [plain])
+            self._put_all(owner, encode((part, [*map(new.pop, part)])))
+
+    def _put_all(self, owner: Owner, page: bytes) -> None:
+        numbers, plains = owner.decode(page)
+        step = 1 if REFERENCE_START in page else len(numbers)  # each item may have a table inside
+        for at in range(0, len(numbers), step):
+            self._put(owner, numbers[at : at + step], plains[at : at + step])
 
     def _has_same_key(self, one: Raw, other: Raw) -> bool:
         if self._key is None or self._item is None:
@@ -365,12 +365,11 @@ class KeptItems(Entry):
                 key = PAIR + bytes(split_pair(raws[at])[0]) if head is None else b""
                 new[number] = key + data
                 numbers[at:end], raws[at:end] = [number], [Raw(new[number])]
-        for position, (numbers, raws) in pages.items():
-            if (page := page_of(numbers, raws)) is None:
-                return False
-            pages[position] = page
+        written = {position: page_of(*items) or b"" for position, items in pages.items()}
+        if not all(written.values()):
+            return False
         self.is_whole = False
-        for position, page in pages.items():
+        for position, page in written.items():
             self.size += len(page) - len(self._data[id := ids[position]])
             self._data[id] = owner.edits[name, row_of(id)] = page
             self._contents[position : position + 1] = [page] if self._contents else []

@@ -51,8 +51,6 @@ class Pages:
         has_directory: whether the rows have one.
     """
 
-    __slots__ = ("_all", "_blocks", "_last", "_name", "_opened", "_root", "_rows", "has_directory")
-
     def __init__(self, rows: RowView, name: str) -> None:
         self._rows, self._name = rows, name
         root = rows.get((name + DIRECTORY, HEAD))

@@ -159,9 +159,8 @@ class StoredTable:
         return is_listed
 
     def _plains(self) -> Iterator[Any]:
-        return chain.from_iterable(
-            self._owner.decode(page)[1] for page in self._pages.all_data().values()
-        )
+        pages = map(self._owner.decode, self._pages.all_data().values())
+        return chain.from_iterable(plains for _, plains in pages)
 
 
 class KeyedTable(StoredTable):
