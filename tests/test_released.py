@@ -58,7 +58,7 @@ def surface(source: Path) -> set[str]:
         (FOURTH, "ringleader.locks.Cell.lock(timeout=)"),
         (FIFTH, "ringleader.open_mapped"),
         (SIXTH, "ringleader cluster recover --accept-loss"),
-        (SEVENTH, "ringleader.replicated.set_alarm"),
+        (SEVENTH, "ringleader install --no-start"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

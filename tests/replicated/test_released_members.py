@@ -194,15 +194,15 @@ from ringleader.replicated import command, now, query, replicate, set_alarm
 from ringleader.replicated.testing import advance_clock
 
 options = json.loads(sys.argv[1])
-Map, Tally, Set, Queue = dict, Counter, set, deque
+Map, Tally, Set, Queue = dict, Counter[int], set, deque
 if options.pop("is_lazy"):
-    Map = Tally = replicated.Table
+    Map, Tally = replicated.Table, replicated.Table[int, int]
     Set, Queue = replicated.TableSet, replicated.TableQueue
 
 @dataclass
 class Store:
     items: Map[str, int] = field(default_factory=Map)
-    tally: Tally[int] = field(default_factory=Tally)
+    tally: Tally = field(default_factory=Tally)
     rooms: dict[str, Set[int]] = field(default_factory=dict)
     line: Queue[int] = field(default_factory=Queue)
 

@@ -82,6 +82,7 @@ MSGPACK: dict[str, Any] = {
     "object switch": object_entries.Switch,
     "object key": object_rows.KeyRow,
     "object alarm": object_rows.Alarm,
+    "object alarm that was put off": object_rows.RetriedAlarm,
     "object outline": object_models.Outline,
     "object snapshot header": object_snapshots.Header,
     "lock listing": console_locks.Message,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Container, Mapping
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 import msgspec
 
@@ -128,7 +128,7 @@ class ObjectShardStatus(TypedDict):
         disputed: the checkpoint at which no checksum had a majority, or None.
         alarms_waiting: the alarms that have yet to run.
         alarms_overdue: those of them that are a minute late, or wait for another attempt.
-        alarms_failed: the alarms that get no further attempt.
+        alarms_failed: the alarms that get no further attempt. Releases up to 0.5.0 lack all three.
     """
 
     id: int
@@ -139,9 +139,9 @@ class ObjectShardStatus(TypedDict):
     checkpoint: int | None
     diverged: int | None
     disputed: int | None
-    alarms_waiting: int
-    alarms_overdue: int
-    alarms_failed: int
+    alarms_waiting: NotRequired[int]
+    alarms_overdue: NotRequired[int]
+    alarms_failed: NotRequired[int]
 
 
 class ObjectsStatus(TypedDict):

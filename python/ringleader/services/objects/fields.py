@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import count, islice
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.msgpack import Decoder, Ext
@@ -46,9 +46,6 @@ from ringleader.services.objects.pages import DIRECTORY, Pages, paginate
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.tables import PAIR, checked_key, table_of
 from ringleader.services.objects.values import encode
-
-if TYPE_CHECKING:
-    from ringleader.services.objects.guard import Guard
 
 #: The row with the number of the next table within a value. Such a table is named `@NUMBER`.
 _TABLE_COUNT: Final = ("@", HEAD)
@@ -98,7 +95,7 @@ class Fields(Saving):
     Args:
         cache, name: where decoded values are kept, and the object's name. Without a cache, each
             value is loaded in full, and has nothing to do with the rows.
-        guard: is paused while plain values are loaded and compared, however large they are.
+        guard: the call's `Guard`, which is paused while plain values are loaded and compared.
 
     Attributes:
         problem: the field or table with a value that the class cannot load, and the error.
@@ -115,7 +112,7 @@ class Fields(Saving):
         cache: Cache | None = None,
         name: str = "",
         has_level_7: bool = False,
-        guard: Guard | None = None,
+        guard: Any = None,
     ) -> None:
         self.rows, self.has_level_7 = rows, has_level_7
         self.spill = self._spill if has_level_7 else None
