@@ -319,7 +319,7 @@ class CommandJob:
         self._counters.add(result, seconds)
         if alarm is not None and method.is_atomic and result.startswith(results.FAILED):
             return result, False  # it has changed nothing, so it may run again
-        if edits is None and not (alarm is not None and copy.has_run):
+        if edits is None and not (copy.has_run and copy.alarms):
             return result, False
         if copy.alarms:
             self._set_alarms(key, copy.alarms)
