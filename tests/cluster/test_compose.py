@@ -19,7 +19,7 @@ from cluster.processes import ROOT, wait_until
 from cluster.test_manual_commands import tokens
 from support.needs import give_up
 
-pytestmark = [pytest.mark.soak, pytest.mark.needs("docker-compose")]
+pytestmark = pytest.mark.needs("docker-compose")
 
 #: What the build needs to reach the packages as this machine does.
 NETWORK_FILES = "/etc/resolv.conf", "/etc/hosts", "/etc/ssl/certs/ca-certificates.crt"

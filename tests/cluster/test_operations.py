@@ -207,7 +207,6 @@ def restore(operator: Operator, names: list[str], backup: str) -> None:
         operator.follow_for("systemctl start ringleader@us-1", name)
 
 
-@pytest.mark.soak
 def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
     operator: Operator,
 ) -> None:
@@ -312,7 +311,6 @@ def lose_all_disks(operator: Operator) -> None:
     assert "of an earlier cluster" in operator.run("ringleader status", "us-1")
 
 
-@pytest.mark.soak
 def test_machines_are_rebooted_and_wiped_and_a_backup_is_restored(operator: Operator) -> None:
     back_up_off_the_site(operator, keep=1)
     reboot_all(operator)
@@ -380,13 +378,11 @@ def lose_the_folder(operator: Operator) -> None:
     has_its_data(operator, "eu-1")
 
 
-@pytest.mark.soak
 def test_haproxy_the_watchdog_and_a_lost_folder(operator: Operator) -> None:
     for part in (start_haproxy, lose_the_folder, freeze_a_node):
         part(operator)
 
 
-@pytest.mark.soak
 def test_install_says_why_a_node_cannot_run(reader: Operator) -> None:
     names = {name: f"{name[:2]}.test" for name in FIRST}
     init = reader.block(INIT)

@@ -20,8 +20,6 @@ from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.membership.map.effective import stored_map
 from ringleader.runtime.monitor.certificates import require_certificate
 
-pytestmark = pytest.mark.soak
-
 
 def init(*words: object) -> str:
     result = CliRunner().invoke(app, ["init", *map(str, words)])

@@ -8,15 +8,12 @@ import time
 from pathlib import Path
 
 import kazoo.security
-import pytest
 from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
 
 from ringleader.cli.app import app
 from ringleader.runtime.membership.map.effective import stored_map
-
-pytestmark = pytest.mark.soak
 
 
 def metric(cluster: CellCluster, node: str, name: str) -> float | None:

@@ -310,7 +310,6 @@ def test_alarms_that_an_earlier_release_has_stranded_are_reported(
         assert "alarms wait for the command ring(text: str)" in member.status()["warnings"][0]
 
 
-@pytest.mark.soak
 def test_alarms_ring_once_through_a_failover() -> None:
     keys = [str(number) for number in range(300)]
     with local_members(Bell) as members:

@@ -48,7 +48,7 @@ class LazyJobs(Jobs):
     jobs: Table[int, Job] = field(default_factory=Table)  # type: ignore[assignment]
 
 
-@pytest.mark.parametrize("count", [20_000, pytest.param(1_000_000, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("count", [20_000, 1_000_000])
 def test_the_status_names_a_costly_field_until_it_is_a_table(tmp_path: Path, count: int) -> None:
     with replicate(Jobs, directory=tmp_path) as member:
         member.get("small").fill(0, 1000)

@@ -235,7 +235,6 @@ for line in sys.stdin:
 """
 
 
-@pytest.mark.soak
 def test_indexes_and_alarms_pass_between_release_0_5_and_plain_or_lazy_fields(
     tmp_path: Path,
 ) -> None:
