@@ -19,7 +19,7 @@ from ringleader.cli.cluster import installed
 from ringleader.cli.deploy import folders, installing, units
 from ringleader.errors import RefusedError
 from ringleader.runtime.config.parse import load_config
-from ringleader.runtime.datadir import identity, permit
+from ringleader.runtime.datadir import identity, permit, prior_cluster
 
 MACHINES = "eu=127.0.0.1,nodes=2", "eu=127.0.0.2", "eu=127.0.0.3"
 
@@ -94,6 +94,20 @@ def test_only_the_first_installation_and_new_let_the_nodes_found_a_cluster(run, 
     assert (run("install", "orders/eu-1").exit_code, granted()) == (0, [False, False])
     assert (run("install", "orders/eu-1", "--new").exit_code, granted()) == (0, [True, True])
     assert "systemctl restart ringleader@eu-1.service" in machine.commands
+
+
+def test_only_new_discards_the_evidence_of_a_prior_cluster(run, machine):
+    config, directory = load_config("orders/eu-1/cluster.toml"), machine.data / "eu-1"
+    cluster_id = config.identity().cluster_id
+    prior_cluster.write_marker(directory, cluster_id)
+    for folder in (directory, machine.etc):
+        shutil.rmtree(folder)
+    assert run("install", "orders/eu-1").exit_code == 0
+    config.check_identity(directory, "eu-1")
+    assert "eu-1.grown" in prior_cluster.evidence(directory, cluster_id)
+    identity.update(directory, {identity.PRIOR_CLUSTER: "eu-9 saw another disk"})
+    assert run("install", "orders/eu-1", "--new").exit_code == 0
+    assert prior_cluster.evidence(directory, cluster_id) == ""
 
 
 def test_backups_show_that_a_machine_has_been_installed_before(run, machine, tmp_path, monkeypatch):

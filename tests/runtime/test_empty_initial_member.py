@@ -82,6 +82,15 @@ def test_an_installed_node_founds_its_cluster_once(
     asyncio.run(test())
 
 
+def test_an_installed_node_says_that_its_cluster_still_runs(tmp_path: Path) -> None:
+    async def test() -> None:
+        async with life(dataclasses.replace(file(1), is_installed=True), tmp_path / "n1") as node:
+            node.peers.hello.on_prior_cluster("n9 saw another disk", False)
+            assert re.search("n9 saw.*cluster replace.*n1 --restore.*n1 --new", node.waiting)
+
+    asyncio.run(test())
+
+
 def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: Path) -> None:
     """An older map may lack replicas that have its data."""
     config = file(3)

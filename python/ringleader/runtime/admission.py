@@ -241,14 +241,15 @@ class Admission:
     @property
     def waiting(self) -> str | None:
         """The reason why this node does not vote in all its groups, with the remedy, or None."""
+        if self._evidence and not (self.disks.state == disks.LOST and self.config.epoch):
+            return prior_cluster.explain(
+                self.name, self._evidence,
+                is_embedded=self.written.is_embedded, is_installed=self.written.is_installed,
+            )  # fmt: skip
         if self.disks.state == disks.NEW and not self.disks.may_found:
             abouts = filter(None, self._peers.abouts().values())
             if not any(it.state == disks.MEMBER for it in abouts):
                 return permit.explain(self.name, self.directory)
-        if self._evidence and not (self.disks.state == disks.LOST and self.config.epoch):
-            return prior_cluster.explain(
-                self.name, self._evidence, is_embedded=self.written.is_embedded
-            )
         if self.disks.state == disks.MEMBER:
             if self.config.epoch or not self.awaits_first_map:
                 return None

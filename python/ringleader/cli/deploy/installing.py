@@ -40,7 +40,7 @@ from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import PORTS, ClusterConfig, NodeConfig, Tls
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.datadir import identity, permit
+from ringleader.runtime.datadir import identity, permit, prior_cluster
 from ringleader.runtime.monitor.certificates import require_certificate
 from ringleader.runtime.net import sockets
 from ringleader.storage import durable
@@ -241,7 +241,9 @@ class Installation:
             for node in filter(self._is_initial, self._nodes):
                 if is_new or self._is_first_time(node):
                     with self._being_user():
-                        permit.grant(self._config.directory(node.name))
+                        permit.grant(directory := self._config.directory(node.name))
+                        if is_new:
+                            prior_cluster.forget(directory)
         for path in self._differing() if self._overwrites else ():
             durable.replace(path.with_name(f"{path.name}.old"), path.read_bytes())
         for path, content in files.items():

@@ -11,14 +11,13 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from ringleader.runtime.datadir import identity, prior_cluster
+from ringleader.runtime.datadir import identity
 from ringleader.storage import durable
 
 
 def grant(directory: Path) -> None:
     """Let the node of a directory, which is created, found a cluster. May raise OSError."""
     durable.make_directory(directory)
-    prior_cluster.remove_marker(directory)
     durable.replace(directory / identity.PERMIT, b"")
 
 

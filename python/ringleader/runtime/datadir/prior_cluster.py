@@ -46,9 +46,11 @@ def write_marker(directory: Path, cluster_id: bytes) -> None:
         durable.replace(_mark(directory), _content(cluster_id))
 
 
-def remove_marker(directory: Path) -> None:
-    """Delete what `write_marker` has written, if anything. May raise OSError."""
+def forget(directory: Path) -> None:
+    """Delete all stored evidence of a prior cluster. The errors are those of `identity.update`."""
     _mark(directory).unlink(missing_ok=True)
+    if (directory / identity.FILE_NAME).exists():
+        identity.update(directory, {identity.PRIOR_CLUSTER: None})
 
 
 def _is_marked(directory: Path, cluster_id: bytes) -> bool:
@@ -71,7 +73,9 @@ def evidence(directory: Path, cluster_id: bytes) -> str:
     return str(fields.get(identity.PRIOR_CLUSTER, ""))
 
 
-def explain(name: str, evidence: str, *, is_embedded: bool = False) -> str:
+def explain(
+    name: str, evidence: str, *, is_embedded: bool = False, is_installed: bool = False
+) -> str:
     """Return a message for the operator: why this node refuses to bootstrap, and the remedy."""
     if is_embedded:
         replace = "start a member with a new name, join=True and replaces="
@@ -82,6 +86,12 @@ def explain(name: str, evidence: str, *, is_embedded: bool = False) -> str:
             "`ringleader cluster replace` on another node"
         )
         begin = "start this node once with --new"
+    if is_installed:
+        begin = (
+            f"move their directories away. Then run `ringleader install {name} --restore FILE` "
+            f"with a backup, or `ringleader install {name} --new` to begin without any data. Do "
+            "the same on each machine"
+        )
     return (
         f"{name} began with an empty directory, but its cluster exists already: {evidence}. "
         "Mount its disk. If the disk is lost for good, start the node on an empty directory while "
