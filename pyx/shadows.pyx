@@ -59,7 +59,7 @@ cdef enum Kind:
 cdef struct Node:
     PyObject *value
     void *type
-    PyObject *layout
+    PyObject *layout  # owned, because the mapping that gave it may drop it
     uint64_t version  # that of a dict when it last had these parts, or else 0
     Py_ssize_t count
     Kind kind
@@ -84,6 +84,7 @@ cdef void _release(char *data, size_t size) noexcept:
     while <char *>node < data + size:
         for at in range(node.count):
             Py_XDECREF(_parts(node)[at])
+        Py_XDECREF(node.layout)
         node = _next(node)
 
 
@@ -95,7 +96,7 @@ cdef class Shadow:
     cdef char *data
     cdef size_t size
     cdef object root
-    cdef object layouts  # keeps the types and the layouts of the nodes alive
+    cdef object layouts  # keeps the types of the nodes alive
 
     def __dealloc__(self):
         _release(self.data, self.size)
@@ -140,6 +141,7 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
         buffer.data, buffer.capacity = data, 2 * end
     cdef Node *node = <Node *>(buffer.data + start)
     node.value, node.layout = <PyObject *>value, <PyObject *>layout
+    Py_INCREF(layout)
     node.type = _type(node.value)
     node.version = rl_dict_version(<PyObject *>value) if type(value) is dict else 0
     node.count, node.kind = len(parts), kind
@@ -223,18 +225,22 @@ cdef int _is_unchanged(Node *node) except -1:
         held += 1
         count -= 1
     if node.kind == _DICT:
-        if 2 * _dict_size(value) != count:
-            return False
-        while PyDict_Next(<object>value, &position, &key, &item):
-            if not (_is_part(key, held[0]) and _is_part(item, held[1])):
+        with cython.critical_section(<object>value):  # a thread of a method may outlive its call
+            if 2 * _dict_size(value) != count:
                 return False
-            held += 2
+            while count and PyDict_Next(<object>value, &position, &key, &item):
+                if not (_is_part(key, held[0]) and _is_part(item, held[1])):
+                    return False
+                held += 2
+                count -= 2
         node.version = node.version and rl_dict_version(value)
     elif node.kind == _LIST:
-        if _size(value) != count:
-            return False
-        if count and memcmp(_items(value), held, count * sizeof(PyObject *)) != 0:
-            return _has_parts(<object>value, held, count)
+        with cython.critical_section(<object>value):
+            if _size(value) != count:
+                return False
+            if not count or memcmp(_items(value), held, count * sizeof(PyObject *)) == 0:
+                return True
+        return _has_parts(<object>value, held, count)
     elif node.kind == _ITERABLE:
         return _has_parts(<object>value, held, count)
     return True
@@ -284,13 +290,14 @@ def list_changes(list now not None, list old not None, Py_ssize_t shift, /):
     """Return each position in `now` whose item is not the one at `position + shift` in `old`."""
     cdef list found = []
     cdef Py_ssize_t at = 0
-    while at < PyList_GET_SIZE(now):
-        if (
-            not -at <= shift < PyList_GET_SIZE(old) - at
-            or PyList_GET_ITEM(now, at) != PyList_GET_ITEM(old, at + shift)
-        ):
-            found.append(at)
-        at += 1
+    with cython.critical_section(now):
+        while at < PyList_GET_SIZE(now):
+            if (
+                not -at <= shift < PyList_GET_SIZE(old) - at
+                or PyList_GET_ITEM(now, at) != PyList_GET_ITEM(old, at + shift)
+            ):
+                found.append(at)
+            at += 1
     return found
 
 
@@ -331,8 +338,9 @@ def dict_changes(mapping, list keys not None, list values not None, Py_ssize_t s
     matcher.keys, matcher.values, matcher.skip = keys, values, skip
     matcher.gone, matcher.replaced, matcher.added = [], [], []
     if type(mapping) is dict:
-        while PyDict_Next(mapping, &position, &key, &item):
-            matcher.see(key, item)
+        with cython.critical_section(mapping):
+            while PyDict_Next(mapping, &position, &key, &item):
+                matcher.see(key, item)
     else:
         for own_key, value in mapping.items():
             matcher.see(<PyObject *>own_key, <PyObject *>value)

@@ -169,3 +169,20 @@ def test_the_changes_of_dicts_and_sets_lead_from_the_old_items_to_the_new(
     assert {*map(id, members), *(id(it) for at, it in enumerate(keys) if at not in gone)} == {
         *map(id, now)
     }
+
+
+def test_a_shadow_outlives_the_entry_of_its_layout(shadows: ModuleType) -> None:
+    """Two threads that meet a class at once each make a layout, and the mapping keeps only one."""
+
+    def layout(value: bytearray) -> tuple[bytes]:
+        return (bytes(value),)
+
+    value, layouts, alive = bytearray(b"old"), {bytearray: layout}, weakref.ref(layout)
+    found = shadows.take([value], layouts)
+    del layout, layouts[bytearray]
+    assert alive() is not None
+    assert shadows.changed(found, 0) == []
+    value[:] = b"new"
+    assert shadows.changed(found, 0) == [0]
+    del found
+    assert alive() is None

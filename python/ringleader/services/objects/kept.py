@@ -67,8 +67,7 @@ class _Layouts(dict[type, Any]):
             found = [it for base in cls.__mro__ for it in vars(base).values()]
             layout = tuple(it for it in found if type(it) is MemberDescriptorType)
             layout += (None,) * bool(cls.__dictoffset__)
-        self[cls] = layout
-        return layout
+        return self.setdefault(cls, layout)
 
 
 LAYOUTS: Final = _Layouts(dict.fromkeys((dict, list, set, frozenset), ()))
