@@ -20,7 +20,7 @@ from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.releases import FIFTH, FIRST, FOURTH, SIXTH, THIRD, release
+from cluster.releases import FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, THIRD, release
 
 from ringleader.cli.app import app
 from ringleader.runtime.datadir.level import MAPPED, NEWEST
@@ -155,6 +155,28 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             "they are of format 2" if level == 1 else "install a newer release"
         ) in cluster.logs()
         print(load.tally)
+
+
+def test_release_0_5_is_replaced_node_by_node_under_load(tmp_path: Path, consensus: str) -> None:
+    """It knows the newest level, so there is no upgrade to finish."""
+    old = release(SEVENTH, tmp_path / "old")
+    with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
+        for node in cluster.nodes.values():
+            node.release = old
+        cluster.start()
+        with Load(cluster, 1, clients=4) as load:
+            load.wait_for_progress()
+            for name, code in [
+                ("eu-1", None),
+                ("eu-1", old),
+                *((it, None) for it in cluster.nodes),
+            ]:
+                assert cluster.stop(name) == {name: 0}
+                cluster.nodes[name].release = code
+                cluster.start(name)
+                load.wait_for_progress()
+        load.verify()
+        assert levels(cluster) == {NEWEST}
 
 
 def test_the_second_release_gets_databases_lists_and_scripts(
