@@ -16,7 +16,7 @@ It adds these checks to the group's invariants, numbered as in `sim.checker`:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from functools import cache
+from functools import lru_cache
 from random import Random
 from typing import Any, Final
 
@@ -56,8 +56,9 @@ TIMEOUT_FACTORS: Final = (0.05, 0.3, 1, 4, 4)
 PENDING_MAX: Final = 12
 
 
-@cache
-def _catalog(version: int, switches: bool) -> Catalog:
+@lru_cache(maxsize=2)
+def _catalog(run: World, version: int, switches: bool) -> Catalog:
+    """Return a version of the class. It keeps decoded values, so no other run may share it."""
     classes = (MirroredJournal, MirroredJournal2) if switches else (Journal, Journal2)
     return Catalog(classes[version - 1])
 
@@ -97,7 +98,9 @@ class JournalMachine(NodeMachine):
     def __init__(self, cluster: World, node: NodeId, switches: bool) -> None:
         # The first nodes start before the workload exists, which then gives them its table.
         workload: JournalWorkload | None = getattr(cluster, "workload", None)
-        first = ObjectMachine(_catalog(1, switches), may_switch=lambda: self._workload.may_switch())
+        first = ObjectMachine(
+            _catalog(cluster, 1, switches), may_switch=lambda: self._workload.may_switch()
+        )
         machine = first if workload is None else workload.new_machine()
         super().__init__(cluster, node, machine)
         self._cut: Cut | None = None
@@ -279,7 +282,7 @@ class JournalWorkload(ObjectWorkload):
 
     def catalog(self, version: int) -> Catalog:
         """Return a version of this run's class."""
-        return _catalog(version, self._switches)
+        return _catalog(self.cluster, version, self._switches)
 
     def may_switch(self) -> bool:
         """Return whether the cluster has reached the feature level that ends replay."""
