@@ -32,7 +32,7 @@ def judge(gate, monkeypatch, tmp_path):
 
     def run(cycles, *arguments, toolchain=HERE, recorded_here=None):
         def costs(of_set, of_get):
-            return {"set": gate.Cost(of_set, 500), "get": gate.Cost(of_get, 500)}
+            return {"set": gate.Cost(of_set, of_set // 2), "get": gate.Cost(of_get, of_get // 2)}
 
         now = gate.Counts(costs(cycles, recorded_here or 1000), toolchain)
         monkeypatch.setattr(gate, "count", lambda *_: now)
@@ -56,6 +56,11 @@ def test_a_change_passes_once_it_is_recorded_with_its_reason(gate, judge):
     assert judge(1100, "--record", "It checks a quota.") == judge(1100) == 0
     cases = json.loads(gate.RECORD.read_text("utf-8"))["cases"]
     assert (cases["set"]["why"], cases["get"]["why"]) == ("It checks a quota.", "It began so.")
+
+
+def test_another_layout_of_the_memory_alone_is_no_change(gate):
+    assert not gate.has_changed(gate.Cost(1040, 1005), gate.Cost(1000, 1000))
+    assert gate.has_changed(gate.Cost(1040, 1015), gate.Cost(1000, 1000))
 
 
 def test_a_record_does_not_absorb_small_steps(judge):

@@ -26,6 +26,9 @@ from bench.support.report import ROOT
 RECORD: Final = Path(__file__).with_name("recorded.json")
 #: A gain must be recorded too, or it would hide a later loss.
 CHANGE_MAX: Final = 0.03
+#: The layout of the memory alone, which follows even from the clone's path, moves an estimate by up
+#: to 2 %. So the number of instructions must have changed by this share too.
+INSTRUCTIONS_CHANGE_MIN: Final = 0.01
 
 
 def count_commit(name: str, cases: Sequence[str], root: Path = ROOT) -> dict[str, Cost]:
@@ -60,6 +63,12 @@ def baseline(record: dict[str, Any], now: Counts) -> dict[str, Cost]:
     return count_recording_commit(cases)
 
 
+def has_changed(now: Cost, before: Cost) -> bool:
+    """Return whether a cost differs by more than the gate allows."""
+    cycles, instructions = (abs(new - old) / old for new, old in zip(now, before, strict=True))
+    return cycles > CHANGE_MAX and instructions > INSTRUCTIONS_CHANGE_MIN
+
+
 def compare(now: dict[str, Cost], before: dict[str, Cost]) -> list[str]:
     """Print the counts, and return the cases that are new or have changed."""
     changed = []
@@ -68,7 +77,7 @@ def compare(now: dict[str, Cost], before: dict[str, Cost]) -> list[str]:
         old = before[name].cycles if name in before else 0
         change = f"{cost.cycles / old - 1:+.1%}" if old else "new"
         print(f"{name:16}{cost.instructions:14,}{cost.cycles:12,}{old:12,}{change:>9}")
-        if abs(cost.cycles - old) > CHANGE_MAX * old:
+        if not old or has_changed(cost, before[name]):
             changed.append(name)
     return changed
 
