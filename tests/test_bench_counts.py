@@ -9,10 +9,10 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 HERE = {"python": "3.11"}
-#: This makes each turn of a node add up some numbers.
+#: This makes the leader add up some numbers for each entry of its log.
 SLOWER = """
-_before_turn = StoreService.before_turn
-StoreService.before_turn = lambda self: sum(range(500)) and _before_turn(self)
+_encode = Store.encode_linked
+Store.encode_linked = lambda *arguments: sum(range(1000)) and _encode(*arguments)
 """
 
 
@@ -30,11 +30,11 @@ def judge(gate, monkeypatch, tmp_path):
     monkeypatch.setattr(gate, "RECORD", tmp_path / "recorded.json")
     gate.RECORD.write_text(json.dumps(record), encoding="utf-8")
 
-    def run(cycles, *arguments, toolchain=HERE, recorded_here=None):
+    def run(cycles, *arguments, toolchain=HERE, recorded_here=1000):
         def costs(of_set, of_get):
             return {"set": gate.Cost(of_set, of_set // 2), "get": gate.Cost(of_get, of_get // 2)}
 
-        now = gate.Counts(costs(cycles, recorded_here or 1000), toolchain)
+        now = gate.Counts(costs(cycles, recorded_here), toolchain)
         monkeypatch.setattr(gate, "count", lambda *_: now)
         again = costs(recorded_here, recorded_here)
         monkeypatch.setattr(gate, "count_recording_commit", lambda cases: again)
@@ -80,7 +80,9 @@ def test_a_slower_set_is_counted_and_the_same_source_counts_the_same(gate, tmp_p
     before = gate.count(ROOT / "python", ["set-1"]).costs
     copy = shutil.copytree(ROOT / "python", tmp_path / "python")
     assert gate.compare(gate.count(copy, ["set-1"]).costs, before) == []
-    with (copy / "ringleader/services/store/service.py").open("a", encoding="utf-8") as source:
+    with (copy / "ringleader/services/store/machine/store.py").open(
+        "a", encoding="utf-8"
+    ) as source:
         source.write(SLOWER)
     after = gate.count(copy, ["set-1"]).costs
     assert gate.compare(after, before) == ["set-1"]

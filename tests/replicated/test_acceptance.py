@@ -14,18 +14,18 @@ from runtime.counter import wait_for
 
 from ringleader.limits import OBJECT_CALL_TIMEOUT_S
 
-KILLS = 200
 ITEMS = 1_000_000
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
 @both
-def test_kills_lose_and_repeat_no_command(tmp_path: Path, consensus: str) -> None:
+@pytest.mark.parametrize("count", [20, 200])
+def test_kills_lose_and_repeat_no_command(tmp_path: Path, consensus: str, count: int) -> None:
     draw, kills, most = random.Random(consensus), Counter[str](), 0
     with Processes(tmp_path, consensus, is_busy=True) as cluster:
         ledger = cluster.client.get(timeout=WAIT_S)
         with cluster.calling(WAIT_S, WAIT_S, 0.3):
-            for _ in range(KILLS):
+            for _ in range(count):
                 if not kills or draw.random() < 0.8:  # the other kills hit a cluster that recovers
                     least, most = most, ledger.sizes()[0]
                     assert most >= least
@@ -43,7 +43,7 @@ def test_kills_lose_and_repeat_no_command(tmp_path: Path, consensus: str) -> Non
             wait_for(lambda n=name: cluster.ask(n, processes.local_history) == history, "a replica")
             assert cluster.ask(name, processes.snapshot_index)
     assert [each["objects"]["shards"][0]["diverged"] for each in statuses] == [None] * 3
-    assert counts["acknowledged"] > 5 * KILLS
+    assert counts["acknowledged"] > 5 * count
     # The callers that outlive the members, and wait long enough, always learn their result.
     lines = cluster.journal.read_text("utf-8").splitlines()
     outcomes = dict(line.split(" ", 1) for line in lines if line.startswith(("k0.", "k1.")))
