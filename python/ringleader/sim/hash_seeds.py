@@ -254,7 +254,8 @@ def _first_difference(steps: Iterable[Step], values: list[object]) -> dict[str, 
 
 def excerpts(*texts: str) -> list[str]:
     """Return the part of each text in which the texts begin to differ."""
-    same = len(os.path.commonprefix(texts))  # noqa: RUF071 - these are no paths
+    columns = enumerate(zip(*texts, strict=False))
+    same = next((at for at, column in columns if len({*column}) > 1), min(map(len, texts)))
     start = 0 if same < SHOWN_CHARS * 3 // 4 else same - SHOWN_CHARS // 2
     end = start + SHOWN_CHARS
     return ["..." * (start > 0) + text[start:end] + "..." * (len(text) > end) for text in texts]
