@@ -22,6 +22,10 @@ def test_the_lowest_versions_of_all_dependencies():
     check(".ci/lowest", ".venv/bin/python")
 
 
+def test_the_long_cases_under_the_sanitizers():
+    check(".ci/sanitize", "-m", "soak")
+
+
 def test_installing_on_other_pythons():
     check(".ci/pythons")
 
