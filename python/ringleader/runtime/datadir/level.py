@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 7
+NEWEST: Final = 8
 #: From this level on, a cluster has a map (`runtime.membership`).
 MAPPED: Final = 4
 #: From this level on, the map may have databases, and places the lock service by datacenter.
