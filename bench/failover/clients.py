@@ -2,7 +2,9 @@
 
 A client's program, in drivers/, writes a new token at each interval, or as soon as the last write
 has ended. It appends each acknowledged token to the file `acknowledged`, with the Unix time. A
-queue's token is a job, and the worker appends it to the file `ran` in the same way.
+queue's token is a job, and the worker appends it to the file `ran` in the same way. The store's
+other clients increment their token, which shows a repeat. Each error that reaches a program gets a
+line in `errors`.
 """
 
 from __future__ import annotations
@@ -192,11 +194,15 @@ class Application:
         del self._processes["reader"]
         return log.read_text("utf-8")
 
-    def noted(self, file: str) -> dict[str, float]:
-        """Return the tokens in `acknowledged` or `ran`, each with the time of its first line."""
+    def lines(self, file: str) -> list[tuple[str, float]]:
+        """Return the token and the time of each line in `acknowledged`, `ran` or `errors`."""
         path = self.directory / file
         lines = path.read_text("utf-8").split("\n")[:-1] if path.exists() else []
-        return {token: float(when) for token, when in map(str.split, reversed(lines))}
+        return [(token, float(when)) for token, when in map(str.split, lines)]
+
+    def noted(self, file: str) -> dict[str, float]:
+        """Return the tokens in one of those files, each with the time of its first line."""
+        return dict(reversed(self.lines(file)))
 
     def progress(self) -> list[dict[str, float]]:
         """Return what the writer has done, and then what the worker has, if there is one."""

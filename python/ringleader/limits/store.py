@@ -131,6 +131,25 @@ SENTINEL_DOWN_S_MIN: Final = 1.0
 SENTINEL_CONNECT_S_MAX: Final = 3.0
 #: The hosts of which a node remembers that they use Sentinel.
 SENTINEL_HOSTS_MAX: Final = 2**14
+#: A stopping node accepts connections for this long after the last sentinel has ceased to name it.
+SENTINEL_STOP_S: Final = 0.2
+#: Clients move back to their datacenter when it has served for this time, and within so many
+#: further seconds. That number is a prime, because it divides the connections by their ids.
+FAILBACK_DELAY_S: Final = 5.0
+FAILBACK_SPREAD_S: Final = 11
+#: The last reply of a connection waits this long for more of a pipeline, in a stop and from another
+#: datacenter. If more does come from there, no reply waits for FAILBACK_RETRY_S.
+CLOSE_HOLD_S: Final = 0.05
+FAILBACK_HOLD_S: Final = 0.25
+FAILBACK_RETRY_S: Final = 30.0
+#: A client that goes on sending gets this time to read its last replies.
+CLOSE_LINGER_S: Final = 0.1
+#: A stopping node closes a connection that has been idle for CLOSE_IDLE_S, and all after
+#: CLOSE_WAIT_S_MAX, which outlasts one blocking pop of Sidekiq. It looks at them every
+#: CLOSE_POLL_S.
+CLOSE_IDLE_S: Final = 0.5
+CLOSE_WAIT_S_MAX: Final = 2.5
+CLOSE_POLL_S: Final = 0.02
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
 #: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes
@@ -253,6 +272,13 @@ PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
 PUBSUB_BACKLOG_BYTES_MAX: Final = 2**26
 #: While this much waits to be sent to a node, messages for it are dropped.
 PUBSUB_PEER_BYTES_MAX: Final = 2**24
+#: The channels of which a node remembers its last message. If more have lost a message on one link,
+#: the receiver closes all its subscribers.
+PUBSUB_SUMMARY_CHANNELS_MAX: Final = 2**12
+#: The counts of subscribers and clients that a node sends to another in one turn.
+PRESENCE_STEP_COUNTS: Final = 2**9
+#: PUBSUB and CLIENT LIST leave out a connected node that has not answered within this time.
+PRESENCE_QUERY_S_MAX: Final = 5.0
 #: Deliveries in one turn. The first one to each subscriber counts more, for its write.
 PUBSUB_TURN_WORK: Final = 2**12
 PUBSUB_WAKE_WORK: Final = 2**4

@@ -52,6 +52,8 @@ RECOVERY: Final = 6
 USERS_EPOCH: Final = 7
 #: From this level on, nodes take detours around broken links, and send long frames in fragments.
 LINKS: Final = 7
+#: From this level on, nodes tell each other of their Redis clients, and whether they are ready.
+PRESENCE: Final = 8
 
 
 class Level:

@@ -28,9 +28,10 @@ from ringleader.services.store.machine import commands as store_commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
-from ringleader.services.store.redis import pubsub
+from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
-from ringleader.services.store.redis.failover import CutOffClients
+from ringleader.services.store.redis.cut_off import CutOffClients
+from ringleader.services.store.redis.peering import Peering
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.redis.state import NodeHooks
@@ -59,7 +60,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     """
 
     commands = store_commands
-    prefix = pubsub.PREFIX
+    prefix = links.PREFIX
     polls_lazily = True
     may_diverge = False  # the store does not compare its replicas
     backups: Backups
@@ -169,6 +170,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
                 self._sandbox, runtime.peers, runtime.wake, self._set_timer, self._await_command
             ),
         )
+        self._peering = Peering(self.server.state, self.server.connections, runtime.peers)
         self._cut_off_clients = CutOffClients(
             runtime.reachability.is_cut_off,
             self.server.connections,
@@ -221,13 +223,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     async def start(self) -> None:
         """Open the port for Redis clients, and the second port for cluster clients if it is set."""
         own = self.runtime.own
+        self._peering.poll()
         await listen(own, "port", self.server.start())
         second_port = own.listen_port("second_port")
         await listen(own, "second_port", self.server.listen_on_second_port(second_port))
 
     async def drain(self) -> None:
         """Stop accepting Redis clients, answer their commands, and close their connections."""
-        await self.server.drain()
+        await self.server.drain(is_graceful=await self._peering.leave())
         transactions = self.server.state.transactions
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(COORDINATOR_DRAIN_S):
@@ -274,35 +277,29 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Expire old redirects and overdue waits for the map, free deleted keys' memory, recover
         old transactions, and move clients to a node that serves."""
         runtime = self.runtime
-        self.server.state.sentinel.poll(runtime.peers, runtime.clock.now_s())
+        self._peering.poll()
         self._cut_off_clients.poll((0, *runtime.router.shard_of_database))
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()
-        self._announce_messages()
         self.databases.check()
         self.runtime.router.scheduler.add(sweeping())
 
-    # --- pub/sub between nodes ------------------------------------------------------------------
+    # --- other nodes ----------------------------------------------------------------------------
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Pass a message that was published on another node to this node's subscribers."""
-        self.server.state.pubsub.receive(peer, data)
+        """Pass on what another node's Redis server has sent, such as a published message."""
+        self._peering.receive(peer, data)
 
     def peer_changed(self, is_connected: bool) -> None:
-        """Close the subscribers, which may miss messages while a link is broken.
+        """Tell the Redis server that a link has broken or returned.
 
         A peer that connects may also report another host for clients, which redirects must name.
         """
-        self.server.state.pubsub.link_changed()
-        self.server.state.sentinel.poll(self.runtime.peers, self.runtime.clock.now_s())
+        self._peering.poll()
         if is_connected:
             self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
-            self._announce_messages()
-
-    def _announce_messages(self) -> None:
-        """Let the other nodes notice if they have missed the last messages of this node."""
-        if self.level.active >= level.PUBSUB:
-            self.server.state.pubsub.announce()
+        else:
+            self._peering.link_broke()
 
     # --- reports --------------------------------------------------------------------------------
 
@@ -345,6 +342,11 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def election_s(self) -> float:
         """The election timeout."""
         return self.runtime.config.election_ms / 1000
+
+    @property
+    def leader_dcs(self) -> tuple[str, ...]:
+        """The datacenters that should have the leaders, the most preferred first."""
+        return self.runtime.config.leaders
 
     def needs_detour(self, name: str) -> bool:
         """Return whether some node reaches the node `name` only through others."""

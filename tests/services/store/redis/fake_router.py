@@ -245,6 +245,8 @@ class FakeRouter:
     def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         done(AdminReply("refused", "this router has no cluster map"))
 
+    leader_dcs: tuple[str, ...] = ()
+
     def needs_detour(self, name: str) -> bool:
         return False
 

@@ -71,6 +71,8 @@ cdef class RedisSession:
     cdef object _chunks
     cdef int64_t _unanswered_bytes
     cdef bint _is_blocked
+    cdef bint _is_tracked
+    cdef bint _has_asked_sentinel
     cdef bint _large
     cdef bint _ending
 

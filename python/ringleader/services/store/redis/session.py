@@ -213,8 +213,10 @@ class RedisSession:
         "_clock_s",
         "_ending",
         "_execute",
+        "_has_asked_sentinel",
         "_held",
         "_is_blocked",
+        "_is_tracked",
         "_large",
         "_leased_reader",
         "_long_rest",
@@ -295,6 +297,7 @@ class RedisSession:
         self.watched: dict[bytes, int] = {}
         self.watches_in_flight = 0
         self.has_refused_watch = self.is_readonly = False
+        self._has_asked_sentinel = self._is_tracked = False
         self.subscriber: Subscriber | None = None
         self.database = self.watched_database = 0
         self.shards: Sequence[int] = state.router.shard_of_slot
@@ -628,7 +631,18 @@ class RedisSession:
             and self.replying
             and not self.skips_next
             and self.shards is not NO_SHARDS
+            and not self._is_tracked
         )
+
+    def track_commands(self) -> None:
+        """Leave the fast path for good, so that `last_command` is that of every later command."""
+        self._is_tracked = True
+        self.update_is_plain()
+
+    @property
+    def is_for_sentinel(self) -> bool:
+        """Return whether the client uses this connection to ask a sentinel, or for its events."""
+        return self.subscriber.has_only_events if self.subscriber else self._has_asked_sentinel
 
     def select(self, database: int) -> None:
         """Send later commands to a database, which need not exist yet."""
@@ -1094,6 +1108,7 @@ class RedisSession:
             if local is not None:
                 if local.is_barrier and self._pending:
                     return BLOCKED
+                self._has_asked_sentinel |= local.name == b"SENTINEL"
                 return local.run(self, args, waiter)
             assert command is not None
             return self.route(command, args, waiter)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import zlib
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
@@ -15,6 +16,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply
+from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.users import Users
 from ringleader.services.store.lua.sandbox import Sandbox
@@ -23,12 +25,14 @@ from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
-from ringleader.services.store.redis.failover import Sentinel
-from ringleader.services.store.redis.pubsub import Links, PubSub
+from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.presence import Presence
+from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.replication_waits import ReplicationWaits
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.script_cache import ScriptCache
+from ringleader.services.store.redis.sentinel import Sentinel
 from ringleader.services.store.redis.turn import TurnBudget
 from ringleader.services.store.transactions.coordinator import Coordinator
 
@@ -96,6 +100,7 @@ class ServerState(Generic[S]):
         transactions: coordinates and recovers the transactions across shards.
         last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
         stable_shards: the shards that cannot be split before this node has prepared for it.
+        presence: what this node and the others know of each other's clients.
         pubsub: the subscriptions of all connections.
         sentinel: names the master for the clients of Redis Sentinel.
         held_bytes: memory held for all clients, as of the last check.
@@ -149,8 +154,17 @@ class ServerState(Generic[S]):
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
-        self.pubsub = PubSub(call_soon, node.links, node.wake, log)
-        self.sentinel = Sentinel(cluster, router, self.pubsub, clock_s)
+        self.presence = Presence(node.links, call_soon, node.wake, router.clock.now_s)
+        self.pubsub = PubSub(
+            call_soon,
+            node.links,
+            node.wake,
+            log,
+            self.presence,
+            router.clock.now_s,
+            lambda: cluster.level.active >= level.PRESENCE,
+        )
+        self.sentinel = Sentinel(cluster, router, self.pubsub, self.presence, clock_s)
         self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run)
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router, node.on_deferred)
@@ -160,7 +174,8 @@ class ServerState(Generic[S]):
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
         self.reset_counts()
-        self._last_id = 0
+        # CLIENT LIST shows the ids of all nodes, and JavaScript reads integers of up to 53 bits.
+        self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
 
     def refuse_web_page(self, address: str) -> None:
         """Count and log a client that is closed because it sent HTTP."""
