@@ -37,8 +37,7 @@ class Client:
             frameworks' programs, and {python} is the interpreter that has ringleader.
         db: the database that the manual gives it, or None if it is no client of the store.
         has_counterpart: whether it also runs against Redis.
-        pops_jobs: whether a job leaves the store before its worker has it. The job is then gone if
-            the worker's connection breaks, so each fault may cost one job.
+        pops_jobs: whether its worker takes a job with a pop, so that it needs `redeliver on`.
         needs: the programs and files that it needs, as tests/support/needs.py names them.
     """
 
@@ -68,6 +67,7 @@ CLIENTS = {
         "{scripts}/python -m drive rq",
         3,
         worker=f"{{scripts}}/{manual.worker('rq')}",
+        pops_jobs=True,
     ),
     "django": Client("django-redis", "{scripts}/python -m drive django", 4),
     "bullmq": Client(
@@ -124,11 +124,10 @@ class Application:
         password: str,
     ) -> None:
         self.name, self.client, self.directory = name, CLIENTS[name], directory
-        self.restarts = 0
+        self.restarts, self.interval_seconds = 0, INTERVAL_SECONDS
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._variables = {
             manual.PASSWORD_VARIABLE: password,
-            "INTERVAL_SECONDS": str(INTERVAL_SECONDS),
             "OWN_HOST": hosts[0],
             "PYTHONPATH": f"{directory}:{DRIVERS}",
             "NODE_PATH": str(NODE_MODULES),
@@ -163,6 +162,7 @@ class Application:
 
     def start(self, namespace: int) -> None:
         self._namespace = namespace
+        self._variables["INTERVAL_SECONDS"] = str(self.interval_seconds)
         for role in ("proxy", "worker", "writer"):
             if command := getattr(self.client, role):
                 self._launch(role, command, namespace)

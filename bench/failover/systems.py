@@ -125,6 +125,9 @@ def _wait_until_ready(cluster: Cluster, dc: str) -> None:
 class Ringleader(System):
     """A node in each datacenter, and beside it a member of a replicated class."""
 
+    #: Whether the queues' databases get `redeliver on`, as the manual asks.
+    redelivers = True
+
     def start(self) -> None:
         self._dbs = {db for name in self.clients if (db := CLIENTS[name].db)}
         self._clusters = [store := self._launch_store()]
@@ -137,6 +140,9 @@ class Ringleader(System):
             with self._connect(*self._primary(db)) as connection:
                 connection.call("SELECT", db)
                 wait_until(lambda: connection.call("SET", "created", 1) == b"OK", f"database {db}")
+        for client in map(CLIENTS.__getitem__, self.clients):
+            if client.pops_jobs and self.redelivers:
+                store.admin(f"{WITNESS}-1", "set", "--db", str(client.db), "redeliver", "on")
 
     def _secret_file(self, name: str, secret: str) -> str:
         (path := self.directory / f"{name}.secret").touch(0o600)
@@ -183,9 +189,11 @@ class Ringleader(System):
         groups = [store["locks"], *store["databases"], *(each["shards"][0] for each in statuses)]
         return {group["leader"] for group in groups} == {f"{self.leaders[0]}-1"}
 
+    def client_list(self) -> str:
+        return str(self._call(self.wan.host(WITNESS, 0), manual.PORT, "CLIENT", "LIST").decode())
+
     def has_distant_clients(self) -> bool:
-        listed = self._call(self.wan.host(WITNESS, 0), manual.PORT, "CLIENT", "LIST").decode()
-        found = re.findall(r" laddr=(\S+):.* db=(\d+)", listed)
+        found = re.findall(r" laddr=(\S+):.* db=(\d+)", self.client_list())
         return any(int(db) and host != self.wan.host(HOME, 0) for host, db in found)
 
     def kill(self, dc: str) -> None:
@@ -193,8 +201,12 @@ class Ringleader(System):
             cluster.kill(f"{dc}-1")
 
     def restart(self, dc: str) -> None:
-        for is_members, cluster in enumerate(self._clusters):
+        for cluster in self._clusters:
             assert cluster.stop(f"{dc}-1") == {f"{dc}-1": 0}
+        self.start_again(dc)
+
+    def start_again(self, dc: str) -> None:
+        for is_members, cluster in enumerate(self._clusters):
             cluster.launch(f"{dc}-1", options=self._member_options if is_members else ())
             _wait_until_ready(cluster, dc)
 

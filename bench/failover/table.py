@@ -58,7 +58,7 @@ def failures(results: Results) -> list[str]:
         for each in outcomes if system == OURS else ():
             if each.pause_seconds is None:
                 found.append(f"{_named(fault, client)} did not work again.")
-            if each.lost > CLIENTS[client].pops_jobs:
+            if each.lost:
                 found.append(f"{_named(fault, client)} lost {each.lost} acknowledged writes.")
             if fault == ROLLING and (each.errors or each.restarts or each.repeats):
                 counts = f"{each.errors + each.restarts} errors and {each.repeats} repeats"

@@ -28,8 +28,9 @@ _TOKEN = re.compile(r"<\w+-\d+>")
 RECENT_COUNT_MIN, RECENT_SECONDS = 2, 5.0
 #: A fault lasts until all clients work, but within these limits.
 FAULT_SECONDS_MIN, FAULT_SECONDS_MAX = 8.0, 25.0
-#: How long a worker gets to run the jobs that it had taken when the store was read back.
-DRAIN_SECONDS = 3.0
+#: How long a worker gets to run the jobs that it had taken when the store was read back, and those
+#: that have yet to be redelivered.
+DRAIN_SECONDS = 15.0
 #: The time between two restarts, in which clients move back to their datacenter.
 RESTART_PAUSE_SECONDS = 18.0
 

@@ -96,6 +96,14 @@ BLOCKING_KEY_OVERHEAD_BYTES: Final = 2**9
 BLOCKING_STEP_ITEMS: Final = 2**8
 #: A blocked connection is read until it has sent this much more, so that its end is noticed.
 BLOCKING_INPUT_BYTES_MAX: Final = 2**16
+#: With `redeliver on`, an element returns to its queue if its delivery is not confirmed in this
+#: time.
+REDELIVERY_MS: Final = 10_000
+#: A node confirms a delivery no sooner than CONFIRM_AFTER_S after the reply, and for a client that
+#: has left no later than CONFIRM_CLOSED_S_MAX. It sends its confirmations every CONFIRM_PERIOD_S.
+CONFIRM_AFTER_S: Final = 0.5
+CONFIRM_CLOSED_S_MAX: Final = 2.0
+CONFIRM_PERIOD_S: Final = 0.1
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16
 TRANSACTION_BYTES_MAX: Final = 2**25

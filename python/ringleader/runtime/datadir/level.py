@@ -54,6 +54,8 @@ USERS_EPOCH: Final = 7
 LINKS: Final = 7
 #: From this level on, nodes tell each other of their Redis clients, and whether they are ready.
 PRESENCE: Final = 8
+#: From this level on, a database may return popped elements whose delivery is not confirmed.
+REDELIVERY: Final = 8
 
 
 class Level:

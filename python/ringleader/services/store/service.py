@@ -216,6 +216,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Update this node's datacenter, the addresses to which Redis clients are redirected, and
         the shards that will not be split soon, after the cluster map has changed."""
         self.server.state.stable_shards = stable_shards(map, self.name)
+        policies = {number: map.own_policy(it.number) for number, it in map.databases.items()}
+        self.server.state.redeliver_in(frozenset(it for it in policies if policies[it].redeliver))
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
         self.databases.check()
@@ -282,7 +284,22 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()
         self.databases.check()
+        self._return_overdue()
         self.runtime.router.scheduler.add(sweeping())
+
+    def _return_overdue(self) -> None:
+        """Return the elements that no node has confirmed, in the databases that this node leads."""
+        router = self.runtime.router
+        for shard in router.shard_of_database.values():
+            replica = router.local_replicas[shard]
+            if (
+                replica is not None
+                and isinstance(store := replica.machine, Store)
+                and store.deliveries
+                and replica.leads
+                and store.deliveries.is_overdue(max(store.now, router.clock.wall_ms()))
+            ):
+                self.server.state.blocking.redelivery.return_overdue(shard)
 
     # --- other nodes ----------------------------------------------------------------------------
 

@@ -20,11 +20,14 @@ from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
+from ringleader.services.store.redis.receipts import Receipts
+from ringleader.services.store.redis.redelivery import Redelivery
+from ringleader.services.store.service import StoreService
 from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.queues.scenario import QueueScenario
+from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
 
 FAULTS = "failovers"
 
@@ -157,6 +160,18 @@ MUTANTS = {
     "timeout-without-a-read": Mutant(
         "13", BlockedCommand._begin_round, "left_s <= 0 and not self._unseen", "left_s <= 0",
         FAULTS),
+    "unwritten-reply-is-confirmed": Mutant(
+        "17", Redelivery._arrived, "left.nacks.append(id)", "left.acks.append(id)", FAULTS,
+        RedeliveryScenario),
+    "delivery-is-never-confirmed": Mutant(
+        "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
+        RedeliveryScenario),
+    "deliveries-of-a-dead-node-stay": Mutant(
+        "7", StoreService.poll, "self._return_overdue()", "pass", "all,failovers",
+        RedeliveryScenario),
+    "snapshot-lacks-the-deliveries": Mutant(
+        "6 13 14 16 17", Store.state, "if self.deliveries:", "if False:", "all,failovers",
+        RedeliveryScenario),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 150, __file__)

@@ -17,7 +17,7 @@ from ringleader.errors import InvariantViolation
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.sim.runner import Report, Settings, Subject, Total, run
 from ringleader.sim.scenarios.queues.calls import Kind
-from ringleader.sim.scenarios.queues.scenario import QueueScenario
+from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
 
 MUST_HAPPEN = (
     "batches voided",
@@ -75,6 +75,15 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
 )
 def test_a_seed_that_once_failed(seed: int) -> None:
     assert sound(settings(seed)).coverage["splits"]
+
+
+@pytest.mark.parametrize("faults", ["none", "failovers", "all,failovers,pieces,databases"])
+def test_with_redelivery_no_element_is_lost(faults: str) -> None:
+    total = Total()
+    for seed in seeds(range(1, 5), soak=100):
+        total.add(sound(replace(settings(seed, faults), clients=8), RedeliveryScenario))
+    assert total.coverage["deliveries confirmed"]
+    assert total.coverage["elements redelivered"] or faults == "none"
 
 
 def test_a_request_that_a_split_refused_is_repeated() -> None:

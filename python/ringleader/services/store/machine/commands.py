@@ -25,6 +25,7 @@ from ringleader.services.store.machine import (
     bits,
     blocking,
     cross_shard,
+    deliveries,
     generic,
     group_commands,
     hashes,
@@ -42,7 +43,11 @@ from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
-_AnyRun: TypeAlias = Run | Callable[[internal.Executor, list[bytes]], Reply]
+_AnyRun: TypeAlias = (
+    Callable[[deliveries.Executor, list[bytes]], Reply]
+    | Run
+    | Callable[[internal.Executor, list[bytes]], Reply]
+)
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
 HIDDEN_FLAGS: Final = frozenset(
@@ -305,6 +310,8 @@ INTERNAL: Final = _table(
     ("ONCE", -3, "write internal compound level5", 0, 0, 0, internal.request),
     ("ONCE.ALL", 3, "write internal compound level5", 0, 0, 0, internal.request),
     ("ONCE.OPEN", 2, "write internal compound level5", 0, 0, 0, internal.request),
+    ("POP.DELIVER", -4, "write pop value internal compound level8", 3, 3, 1, deliveries.deliver),
+    ("POP.SETTLE", 3, "write internal compound level8", 0, 0, 0, deliveries.settle),
     ("SCRIPT.DONE", -3, "write value internal compound level5", 0, 0, 0, scripts.done),
     ("SCRIPT.EXEC", 6, "write once internal level5", 0, 0, 0, scripts.not_run),
     (

@@ -62,6 +62,7 @@ from ringleader.services.store.machine.batches import (
     encode_batch,
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
+from ringleader.services.store.machine.deliveries import Deliveries
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION, Steps
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
@@ -70,6 +71,7 @@ from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
 from ringleader.services.store.machine.snapshots import (
     CHAIN_PART,
+    DELIVERIES_PART,
     GENERATION_MAX,
     RECORDS_PART,
     SNAPSHOT_MAGIC,
@@ -143,6 +145,7 @@ class Store(ReplicaMachine):
         generation: the number of splits that led to this store.
         last_batch: the id of the last linked batch that took effect.
         records: the client sessions, with the replies to their requests.
+        deliveries: the popped elements whose delivery is not confirmed yet.
         transactions: the transactions across shards, and the pauses.
         locked: the prepared transaction that owns each locked slot. A restore replaces this table.
         on_unlock: is called when locks may have been released, possibly in the middle of an entry.
@@ -163,6 +166,7 @@ class Store(ReplicaMachine):
         "answering",
         "applied",
         "child_state",
+        "deliveries",
         "extra_commands",
         "faults",
         "generation",
@@ -194,6 +198,7 @@ class Store(ReplicaMachine):
     ) -> None:
         self.keys = Keys(keyspace.Keyspace(), 0)
         self.records = Records()
+        self.deliveries = Deliveries()
         self.transactions = Transactions()
         self.locked = self.transactions.locked
         self.on_unlock: Callable[[], None] = lambda: None
@@ -754,6 +759,8 @@ class Store(ReplicaMachine):
         )
         if self.last_batch != NO_BATCH:
             state.parts[CHAIN_PART] = LastBatch(self.last_batch)
+        if self.deliveries:
+            state.parts[DELIVERIES_PART] = self.deliveries
         if self.records.opened:
             state.parts[RECORDS_PART] = self.records
         if self.transactions.size or self.transactions.pauses:
@@ -825,6 +832,8 @@ class Store(ReplicaMachine):
         self.last_batch = last.id if isinstance(last, LastBatch) else NO_BATCH
         records = state.parts.get(RECORDS_PART)
         self.records = records if isinstance(records, Records) else Records()
+        kept = state.parts.get(DELIVERIES_PART)
+        self.deliveries = kept if isinstance(kept, Deliveries) else Deliveries()
         found = state.parts.get(TRANSACTIONS_PART)
         self.transactions = found if isinstance(found, Transactions) else Transactions()
         self.locked = self.transactions.locked

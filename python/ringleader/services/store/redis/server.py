@@ -226,6 +226,7 @@ class RedisServer:
             log=self.log_info,
             call_soon=self._call_soon,
             stopwatch_s=host.budget_s,
+            random_bytes=host.random_bytes,
             node=node,
         )
         settings.users.listeners.append(partial(follow_users, self.state))
@@ -439,7 +440,8 @@ class RedisServer:
                 blocking.stop()
                 for connection in list(self.connections.values()):
                     connection.end()
-                while self.connections or blocking.unsettled_count:  # it may push an element back
+                # Elements may have to be pushed back, or their delivery be confirmed.
+                while self.connections or blocking.unsettled_count or blocking.redelivery.unsettled:
                     # A connection that lies in a client's pool never answers the closing of TLS.
                     flushed = [it for it in self.connections.values() if it.is_flushed]
                     await asyncio.sleep(CLOSE_POLL_S)

@@ -50,7 +50,8 @@ cdef class RedisSession:
     cdef object _pending
     cdef list _out
     cdef int64_t _out_bytes
-    cdef int64_t _answered_count
+    cdef public int64_t answered_count
+    cdef public object receipts
     cdef int64_t _reads_left
     cdef int64_t _reads_max
     cdef public object blocker

@@ -18,6 +18,7 @@ from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.users import Users
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.keys import KeyCounts
@@ -129,6 +130,7 @@ class ServerState(Generic[S]):
         call_soon: Callable[[Callable[[], None]], object] | None = None,
         clock_s: Callable[[], float] = time.time,
         stopwatch_s: Callable[[], float] = time.monotonic,
+        random_bytes: Callable[[int], bytes] = SYSTEM.random_bytes,
         node: NodeHooks = NO_NODE,
     ) -> None:
         self.router = router
@@ -148,6 +150,7 @@ class ServerState(Generic[S]):
         self.clock_s = clock_s
         self._warn = warn
         self._warned_s = self._unanswered_s = 0.0
+        self._whole_table = table
         self.table = dict(table)  # `commands.gates` changes it
         self.scripts = ScriptCache(node.sandbox or Sandbox())
         self.version = REDIS_VERSION
@@ -165,7 +168,7 @@ class ServerState(Generic[S]):
             lambda: cluster.level.active >= level.PRESENCE,
         )
         self.sentinel = Sentinel(cluster, router, self.pubsub, self.presence, clock_s)
-        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run)
+        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run, random_bytes)
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router, node.on_deferred)
         self.last_on_slot: dict[int, DeferredReply] = {}
@@ -195,6 +198,12 @@ class ServerState(Generic[S]):
         if now_s - self._unanswered_s >= CLIENT_WARNING_SECONDS:
             self._unanswered_s = now_s
             self._warn("client closed: its command got no answer", address=address, error=error)
+
+    def redeliver_in(self, databases: frozenset[int]) -> None:
+        """Turn redelivery on in exactly these databases, and take pops off the fast path for it."""
+        if databases != self.blocking.redelivery.databases:
+            self.blocking.redelivery.databases = databases
+            self.table.update(self._whole_table)
 
     def new_id(self) -> int:
         """Return a connection id that this server has not used before."""
