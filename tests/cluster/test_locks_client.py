@@ -32,6 +32,8 @@ from ringleader.locks import aio
 
 CACHE_S = 1.0
 PATIENCE_S = 60
+#: The end of the request that deletes the second claim on a lock, whatever its version.
+SECOND_CLAIMS_DELETION = b"__lock__0000000001\xff\xff\xff\xff"
 Start = Callable[..., Any]
 on_both = pytest.mark.parametrize("hosts", ["ours", "zookeeper"], indirect=True)
 on_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc/PID/environ")
@@ -274,6 +276,69 @@ def test_a_claim_of_unknown_name_goes_after_a_timeout(
     relay.is_down = False
     assert cell.lock(path, timeout=PATIENCE_S)
     assert other.state != "lost"
+
+
+@pytest.mark.parametrize("client", ["threads", "asyncio"])
+@pytest.mark.parametrize("lost", ["creation", "deletion"])
+def test_a_timeout_on_a_broken_connection_strands_no_claim(
+    cell: locks.Cell, relay: Relay, path: str, client: str, lost: str
+) -> None:
+    def reconnect() -> None:
+        wait_until(lambda: relay.is_down, "the connection breaks")
+        wait_until(lambda: states(cell, path) == ["holds", "waits"], "the claim is there")
+        relay.is_down = False
+        wait_until(lambda: states(cell, path) == ["holds"], "the claim is deleted")
+
+    async def with_asyncio() -> None:
+        async with aio.connect(relay.host, timeout=30) as waiter:
+            with pytest.raises(errors.LockTimeout):
+                await waiter.lock(path, timeout=0.1)
+            await asyncio.to_thread(reconnect)
+            assert len(await waiter.contenders(path)) == 1  # so the session has not expired
+
+    relay.stays_down = True
+    if lost == "creation":
+        relay.lose_reply = b"__lock__"
+    else:
+        relay.lose_request = SECOND_CLAIMS_DELETION
+    with cell.lock(path):
+        if client == "asyncio":
+            asyncio.run(with_asyncio())
+            return
+        with locks.connect(relay.host, timeout=30) as waiter:
+            with pytest.raises(errors.LockTimeout):
+                waiter.lock(path, timeout=0.1)
+            reconnect()
+            assert len(waiter.contenders(path)) == 1
+
+
+@on_both
+def test_kazoo_strands_that_claim_and_the_remedies_of_the_manual_work(
+    cell: locks.Cell, relay: Relay, path: str
+) -> None:
+    def stranded(at: str) -> Any:
+        lock, relay.lose_request = kazoo.Lock(at), SECOND_CLAIMS_DELETION
+        with cell.lock(at), pytest.raises(pytest.importorskip("kazoo.exceptions").LockTimeout):
+            lock.acquire(timeout=0.1)
+        wait_until(lambda: kazoo.connected, "kazoo reconnects")
+        kazoo.retry(kazoo.sync, at)
+        assert [it.session for it in cell.contenders(at)] == [kazoo.client_id[0]]
+        assert not lock.is_acquired
+        return lock
+
+    kazoo = pytest.importorskip("kazoo.client").KazooClient(relay.host, timeout=30)
+    kazoo.start(PATIENCE_S)
+    try:
+        lock = stranded(f"{path}/retried")
+        assert lock.acquire(timeout=PATIENCE_S)
+        lock.release()
+        assert cell.lock(f"{path}/retried", timeout=10)
+        stranded(f"{path}/restarted")
+        kazoo.restart()
+        assert cell.lock(f"{path}/restarted", timeout=10)
+    finally:
+        kazoo.stop()
+        kazoo.close()
 
 
 def test_an_interrupt_strands_no_claim(cell: locks.Cell, path: str) -> None:
