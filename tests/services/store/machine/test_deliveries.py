@@ -6,6 +6,7 @@ import pytest
 
 from ringleader.consensus.ready import BytesSource
 from ringleader.limits import REDELIVERY_MS
+from ringleader.node.backup.gather import without_sessions
 from ringleader.runtime.base.replies import ReplyStream
 from ringleader.services.store.machine.store import Store, encode_batch
 
@@ -76,6 +77,14 @@ def test_a_moved_element_that_its_worker_has_removed_does_not_return():
     run(store := filled(2), "POP.DELIVER", A, "LMOVE", "q", "mine", "LEFT", "RIGHT")
     run(store, "LREM", "mine", 1, 0)
     assert (run(store, "POP.SETTLE", "", A), run(store, "LRANGE", "q", 0, -1)) == (0, [b"1"])
+
+
+def test_the_restore_of_a_backup_returns_the_unconfirmed_elements():
+    store = filled(10)
+    for id, pop in ((A, "LPOP q 2"), (B, "LMOVE q taken LEFT LEFT"), (C, "ZPOPMIN z")):
+        run(store, "POP.DELIVER", id, *pop.split())
+    store.restore(without_sessions(BytesSource(store.snapshot())))
+    assert (store.deliveries, contents(store)) == ({}, contents(filled(10)))
 
 
 def test_deliveries_have_the_published_format():
