@@ -39,9 +39,12 @@ def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str)
     assert table.failures({(table.OURS, fault, name): [it] for name, it in outcomes.items()}) == []
 
 
-def test_no_job_is_lost_while_the_workers_node_fails_again_and_again(tmp_path: Path) -> None:
-    require(redelivery.QUEUES)
-    for jobs in redelivery.run(tmp_path, 12).values():
+@pytest.mark.parametrize("part", ["short", "1", "2", "3", "4"])
+def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) -> None:
+    """The soak has its 100 faults in four parts, so that none reaches the time limit of a test."""
+    faults, names = (2, ("celery", "sidekiq")) if part == "short" else (25, redelivery.QUEUES)
+    require(names)
+    for jobs in redelivery.run(tmp_path, faults, names).values():
         assert jobs.acknowledged > jobs.held
         assert jobs.lost == 0
 
