@@ -27,6 +27,7 @@ from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.queues.redelivery import check_redelivery
 from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
 
 FAULTS = "failovers"
@@ -73,6 +74,30 @@ class CutOff(QueueScenario):
 
         process.start = started
         return process
+
+
+class Unconfirmed(RedeliveryScenario):
+    """A node crashes before it confirms a delivery, and so do all before the element returns."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(replace(settings, only=(), clients=8))
+        self.timeout_us = 30 * SECOND
+        self.clock.after(0, self._look)
+
+    def _look(self, _: object) -> None:
+        for node in self.site.running():
+            if self.clients.calls and node.process.state.blocking.redelivery.unsettled:
+                node.crash(SECOND)
+                for each in self.site.nodes.values():
+                    self.clock.after(4 * SECOND, each.crash, 0)
+                return
+        self.clock.after(SECOND // 20, self._look)
+
+    def _check_calls(self, history: Any, calls: Any) -> None:
+        if history.queue.database:
+            check_redelivery(history, calls, has_faults=True)
+            if not history.returns:
+                self.checker.violate(17, "an element whose delivery nobody confirmed stays away")
 
 
 class Splitting(QueueScenario):
@@ -167,11 +192,9 @@ MUTANTS = {
         "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),
     "deliveries-of-a-dead-node-stay": Mutant(
-        "7", StoreService.poll, "self._return_overdue()", "pass", "all,failovers",
-        RedeliveryScenario),
+        "12", StoreService.poll, "self._return_overdue()", "pass", FAULTS, Unconfirmed),
     "snapshot-lacks-the-deliveries": Mutant(
-        "6 13 14 16 17", Store.state, "if self.deliveries:", "if False:", "all,failovers",
-        RedeliveryScenario),
+        "6 13 14 16 17", Store.state, "if self.deliveries:", "if False:", FAULTS, Unconfirmed),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 150, __file__)

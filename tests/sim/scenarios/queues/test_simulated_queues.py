@@ -9,7 +9,14 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from sim.scenarios.queues.queue_mutants import MUTANTS, TABLE, CutOff, Splitting, settings
+from sim.scenarios.queues.queue_mutants import (
+    MUTANTS,
+    TABLE,
+    CutOff,
+    Splitting,
+    Unconfirmed,
+    settings,
+)
 from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
@@ -95,6 +102,11 @@ def test_an_element_is_pushed_back_after_a_long_outage() -> None:
     coverage = sound(settings(TABLE.seeds()["refused-push-back-not-repeated"]), CutOff).coverage
     assert coverage["cut off"]
     assert coverage["elements pushed back"]
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_an_unconfirmed_element_returns_after_all_nodes_have_crashed(seed: int) -> None:
+    assert sound(settings(seed), Unconfirmed).coverage["crashes"] > 3
 
 
 @pytest.mark.parametrize("name", MUTANTS)
