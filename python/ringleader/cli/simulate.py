@@ -107,6 +107,7 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
             "cluster",
             "queues",
             "redelivery",
+            "drafts",
             "transactions",
             "members",
         )
@@ -254,7 +255,7 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    is_cluster = machine in ("cluster", "queues", "redelivery", "transactions", "members")
+    is_cluster = machine in ("cluster", "queues", "redelivery", "drafts", "transactions", "members")
     states = () if is_cluster else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
@@ -312,6 +313,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
         return ClusterScenario
+    if machine == "drafts":
+        from ringleader.sim.scenarios.queues.scenario import DraftScenario
+
+        return DraftScenario
     if machine in ("queues", "redelivery"):
         from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
 

@@ -295,16 +295,12 @@ PUBSUB_WAKE_WORK: Final = 2**4
 #: The text of a script, which is compiled in one turn, and all texts that stay compiled.
 LUA_TEXT_BYTES_MAX: Final = 2**16
 LUA_COMPILED_BYTES_MAX: Final = 2**21
-#: The instructions of a script between two calls of Redis.
-LUA_INSTRUCTIONS_MAX: Final = 2 * 10**7
-#: What a script may use without a pause. One is due after about a quarter of the first two.
-LUA_STRETCH_INSTRUCTIONS_MAX: Final = 10**6
+#: The time after which a script's loops try to pause, and what it may use without a pause.
+LUA_STRETCH_SECONDS: Final = 0.0025
 LUA_STRETCH_SECONDS_MAX: Final = 0.01
 LUA_STRETCH_BYTES_MAX: Final = 2**24
-#: What a script may use in all. Each call counts as LUA_CALL_SECONDS more than Lua needed.
-LUA_SECONDS_MAX: Final = 1.0
-LUA_CALL_SECONDS: Final = 2e-6
-LUA_MEMORY_BYTES_MAX: Final = 2**26
+#: The memory of a script, with its garbage.
+LUA_MEMORY_BYTES_MAX: Final = 2**29
 #: A script offers its caller a pause after this time.
 LUA_PAUSE_SECONDS: Final = 0.002
 #: A pattern, and a string that a function of the string library goes through byte by byte.
@@ -324,8 +320,12 @@ LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4
-#: The CPU time of a script and its calls, during which the other writes of its shard wait.
-SCRIPT_SECONDS_MAX: Final = 2.0
+#: SCRIPT KILL spares the scripts that have used less CPU time.
+SCRIPT_KILL_SECONDS: Final = 0.1
+#: The encoded writes of a script, and again the data that it adds.
+SCRIPT_BYTES_MAX: Final = 2**29
+#: More writes than these, or than BATCH_BYTES, are logged in pieces. Reads wait for one piece.
+SCRIPT_PIECE_WRITES: Final = 2**12
 #: The messages that a script publishes, which are all sent in one turn.
 SCRIPT_MESSAGES_MAX: Final = 2**12
 #: The steps of one dry run for a script across shards, which all take place in one turn.

@@ -56,6 +56,8 @@ LINKS: Final = 7
 PRESENCE: Final = 8
 #: From this level on, a database may return popped elements whose delivery is not confirmed.
 REDELIVERY: Final = 8
+#: From this level on, a script may write several log entries, outlast timeouts, and be killed.
+LONG_SCRIPTS: Final = 8
 
 
 class Level:

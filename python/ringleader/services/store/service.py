@@ -9,7 +9,12 @@ from functools import partial
 from typing import Any
 
 from ringleader.consensus.driver import Recovered
-from ringleader.limits import COORDINATOR_BACKOFF_S_MIN, COORDINATOR_DEFER_S, COORDINATOR_DRAIN_S
+from ringleader.limits import (
+    COORDINATOR_BACKOFF_S_MIN,
+    COORDINATOR_DEFER_S,
+    COORDINATOR_DRAIN_S,
+    SCRIPT_PIECE_WRITES,
+)
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
@@ -27,6 +32,7 @@ from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine import commands as store_commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
@@ -52,6 +58,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         make_store: takes a shard's number and the arguments of `Store`. The simulator watches its
             stores through a subclass.
         sandbox: runs scripts. The simulator needs one without a limit on real time.
+        piece_writes: as in `Trial`. The simulator makes short scripts take several log entries.
 
     Attributes:
         server: the Redis server, from `attach` on.
@@ -66,8 +73,12 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     backups: Backups
 
     def __init__(
-        self, make_store: Callable[..., Store] | None = None, sandbox: Sandbox | None = None
+        self,
+        make_store: Callable[..., Store] | None = None,
+        sandbox: Sandbox | None = None,
+        piece_writes: int = SCRIPT_PIECE_WRITES,
     ) -> None:
+        self._piece_writes = piece_writes
         self._make_store = make_store or (lambda group, *settings: Store(*settings))
         #: The logs of the new shards that a split has prepared, until their replicas start.
         self._split_logs: dict[int, SplitLog] = {}
@@ -99,9 +110,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         )
         assert isinstance(store, Store)
         store.keys.counts = self.server.state.key_counts
-        on_denied, cpu_s = self.runtime.users.denials.add, self.runtime.host.cpu_s
         store.trial = Trial(
-            store, self._sandbox.run, refusal, replica.clock.now_s, on_denied, cpu_s
+            store,
+            self._sandbox.run,
+            refusal,
+            replica.clock.now_s,
+            self.runtime.users.denials.add,
+            self.server.state.supervisor,
+            self._piece_writes,
         )
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
@@ -167,7 +183,12 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             flush_soon=runtime.wake,
             host=runtime.host,
             node=NodeHooks(
-                self._sandbox, runtime.peers, runtime.wake, self._set_timer, self._await_command
+                self._sandbox,
+                runtime.peers,
+                runtime.wake,
+                self._set_timer,
+                self._await_command,
+                Supervisor(limits.script_ms_max / 1000, runtime.host.cpu_s, runtime.logger.warning),
             ),
         )
         self._peering = Peering(self.server.state, self.server.connections, runtime.peers)
@@ -326,11 +347,15 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         return LocalNodeStatus(
             clients=views.clients(state),
             transactions=views.transactions(state.transactions),
+            scripts_stopped=state.supervisor.stopped_count,
             refused={"client: no RESP": state.protocol_errors},
         )
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of users and of transactions across shards."""
+        """Yield the metrics of scripts, of users and of transactions across shards."""
+        if "scripts_stopped" in status:
+            words = "Scripts that a limit or SCRIPT KILL has stopped on this node."
+            yield counter("scripts_stopped", words, status["scripts_stopped"])
         if "access_denied" in status:
             words = "Logins and requests that were refused to users."
             yield counter("access_denied", words, status["access_denied"])

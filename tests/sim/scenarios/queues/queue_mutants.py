@@ -28,7 +28,11 @@ from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.queues.redelivery import check_redelivery
-from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
+from ringleader.sim.scenarios.queues.scenario import (
+    DraftScenario,
+    QueueScenario,
+    RedeliveryScenario,
+)
 
 FAULTS = "failovers"
 
@@ -175,6 +179,12 @@ MUTANTS = {
         "copy.generation).__class__ is ReplyError:", FAULTS),
     "stopped-script-stays-on-the-copy": Mutant(
         "13 16", Trial._script, "yield from before.rolling_back()", "pass", FAULTS),
+    "draft-runs-on-the-store": Mutant(
+        "6 13 14 16 17", Store.draft_copy, ".counted_copy()", "", FAULTS, DraftScenario),
+    "draft-not-in-snapshots": Mutant(
+        "6 13 14 16 17", Store.cut, "self.state().copy()",
+        "(state := self.state().copy(), state.parts.pop(DRAFT_PART, None))[0]", FAULTS,
+        DraftScenario),
     "element-not-pushed-back": Mutant(
         "17", BlockedCommand.abandon, "if unsent.__class__ is list and", "if False and", FAULTS),
     "pop-of-a-closed-client-not-repeated": Mutant(

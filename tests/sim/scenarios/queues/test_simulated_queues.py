@@ -24,7 +24,11 @@ from ringleader.errors import InvariantViolation
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.sim.runner import Report, Settings, Subject, Total, run
 from ringleader.sim.scenarios.queues.calls import Kind
-from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
+from ringleader.sim.scenarios.queues.scenario import (
+    DraftScenario,
+    QueueScenario,
+    RedeliveryScenario,
+)
 
 MUST_HAPPEN = (
     "batches voided",
@@ -91,6 +95,14 @@ def test_with_redelivery_no_element_is_lost(faults: str) -> None:
         total.add(sound(replace(settings(seed, faults), clients=8), RedeliveryScenario))
     assert total.coverage["deliveries confirmed"]
     assert total.coverage["elements redelivered"] or faults == "none"
+
+
+@pytest.mark.parametrize("faults", ["failovers", "all,failovers,pieces,databases"])
+def test_scripts_of_several_entries_are_atomic(faults: str) -> None:
+    total = Total()
+    for seed in seeds(range(1, 5), soak=100):
+        total.add(sound(replace(settings(seed, faults), clients=4), DraftScenario))
+    assert total.coverage["drafts begun"] > total.coverage["drafts adopted"] > 0
 
 
 def test_a_request_that_a_split_refused_is_repeated() -> None:

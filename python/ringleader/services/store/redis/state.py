@@ -22,6 +22,7 @@ from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.users import Users
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.keys import KeyCounts
+from ringleader.services.store.machine.supervisor import KILL, Supervisor
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
@@ -59,6 +60,7 @@ class NodeHooks(NamedTuple):
         links, wake: as in `PubSub`.
         request_run: as in `Timers`, for `BlockedCommands.tick`.
         on_deferred: as in `Sender`.
+        supervisor: watches the scripts that run on the node.
     """
 
     sandbox: Sandbox | None = None
@@ -66,6 +68,7 @@ class NodeHooks(NamedTuple):
     wake: Callable[[], None] = ignore
     request_run: Callable[[float], None] = ignore
     on_deferred: Callable[[], None] | None = None
+    supervisor: Supervisor | None = None
 
 
 NO_NODE: Final = NodeHooks()
@@ -153,6 +156,8 @@ class ServerState(Generic[S]):
         self._whole_table = table
         self.table = dict(table)  # `commands.gates` changes it
         self.scripts = ScriptCache(node.sandbox or Sandbox())
+        self.supervisor = node.supervisor or Supervisor()
+        router.leader_calls.handlers[KILL] = lambda _, args, answer: answer(self.supervisor.kill())
         self.version = REDIS_VERSION
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}

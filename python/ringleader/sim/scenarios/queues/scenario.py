@@ -15,7 +15,7 @@ from ringleader.sim.scenarios.queues.calls import QueueCall
 from ringleader.sim.scenarios.queues.clients import QUEUES, QueueClients
 from ringleader.sim.scenarios.queues.faults import QueueNemesis
 from ringleader.sim.scenarios.queues.history import Histories, QueueHistory
-from ringleader.sim.scenarios.queues.process import QueueProcess
+from ringleader.sim.scenarios.queues.process import DraftProcess, QueueProcess
 from ringleader.sim.scenarios.queues.redelivery import check_redelivery
 
 
@@ -65,6 +65,15 @@ class QueueScenario(RedisScenario):
 
     def _check_calls(self, history: QueueHistory, calls: list[QueueCall]) -> None:
         history.check(calls)
+
+
+class DraftScenario(QueueScenario):
+    """The same run with scripts that take several log entries: `ringleader simulate --machine
+    drafts`."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.site.make_process = partial(DraftProcess, self.histories)
 
 
 class RedeliveryScenario(QueueScenario):

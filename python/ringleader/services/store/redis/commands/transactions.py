@@ -155,7 +155,9 @@ class Transaction:
         if local is not None and local.name == b"SELECT":
             if integer(args[1]) != self._session.database:
                 raise CommandError(_ONE_DATABASE)
-        elif local is not None and "no_multi" in local.flags:
+        elif local is not None and (
+            "no_multi" in local.flags or (local.name == b"SCRIPT" and args[1].upper() == b"KILL")
+        ):
             raise CommandError(_NOT_HERE)
         elif local is not None and local.name == b"PUBLISH":
             check_publish(args, level)
