@@ -331,7 +331,8 @@ class Keyspace(Table):
         return sum(self._shows(key, hide_ms) for key in keys)
 
     def counted_copy(self) -> Keyspace:
-        return self.copy()
+        made: Keyspace = self.copy()
+        return made
 
     def count_in_slot(self, slot: int, skipped: int) -> int:
         keys = self._values.keys() - self._by_number()[:skipped]

@@ -71,6 +71,19 @@ def test_a_shard_without_a_quorum_delays_the_others_only_briefly() -> None:
     asyncio.run(test())
 
 
+def test_the_turns_of_a_long_script_do_not_grow() -> None:
+    async def test() -> None:
+        proposer = Proposer(asyncio.get_running_loop(), lambda: 0.0, lambda: None, print)
+        shard: Any = Shard()
+        steps: list[None] = []
+        shard.flush = lambda proposes: steps.append(proposer.add(shard))
+        for _ in range(50):
+            write(proposer, shard)
+        assert len(steps) < 2 * 50
+
+    asyncio.run(test())
+
+
 def test_a_deadline_passes_once_and_only_where_it_was_last_set() -> None:
     async def test() -> None:
         calls: list[None] = []

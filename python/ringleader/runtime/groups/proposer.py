@@ -101,6 +101,9 @@ class Proposer:
                         self._count += count
             except Exception as error:
                 self._report(error)
+        if len(self._dirty) > 1:
+            # A replica with a long script adds itself at each flush, so duplicates would pile up.
+            self._dirty[:] = dict.fromkeys(self._dirty)
         if proposes and (self._round or self._waiting):
             self._deadline.set(SHARD_GATHER_S + TIMER_STEP_S)
 

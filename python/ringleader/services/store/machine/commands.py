@@ -46,6 +46,7 @@ from ringleader.services.store.machine.strings import wrong_arity
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
 _AnyRun: TypeAlias = (
     Callable[[deliveries.Executor, list[bytes]], Reply]
+    | Callable[[drafts.Executor, list[bytes]], Reply]
     | Run
     | Callable[[internal.Executor, list[bytes]], Reply]
 )

@@ -13,8 +13,8 @@ and so does a split.
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
-from typing import TYPE_CHECKING, Final, final
+from collections.abc import Generator, Iterable, Iterator
+from typing import Final, Protocol, final
 
 from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.services.store.machine.batches import Joined, decoding_commands, joining
@@ -22,10 +22,17 @@ from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.snapshot_reader import ARRAY, BYTES, Reader, invalid
 from ringleader.services.store.machine.strings import integer
 
-if TYPE_CHECKING:
-    from ringleader.services.store.machine.store import Store
-
 PIECES: Final = b"SCRIPT.PIECES"
+
+
+class Executor(Protocol):
+    """The part of `Store` that a draft uses."""
+
+    draft_source: Draft | None
+
+    def draft_copy(self) -> Executor: ...
+    def applying_batch(self, batch: Joined) -> Steps: ...
+    def running(self, commands: Iterable[list[bytes]], is_short: bool) -> Steps: ...
 
 
 @final
@@ -42,13 +49,13 @@ class Draft:
 
     def __init__(self, bodies: list[Joined]) -> None:
         self.bodies = bodies
-        self.store: Store | None = None
+        self.store: Executor | None = None
         self.replies: list[Reply] | None = None
         self._steps: Steps | None = None
         #: The position in `bodies` of the piece that runs now, or for which the batch waits.
         self._at = 0
 
-    def advancing(self, original: Store) -> Iterator[None]:
+    def advancing(self, original: Executor) -> Iterator[None]:
         """Execute the batch in short steps, until it ends or needs a piece that has not arrived."""
         if self.store is None:
             self.store = original.draft_copy()
@@ -95,7 +102,7 @@ def read_draft(reader: Reader) -> Generator[None, None, Draft]:
     return Draft(bodies)
 
 
-def run_pieces(store: Store, args: list[bytes]) -> Steps:
+def run_pieces(store: Executor, args: list[bytes]) -> Steps:
     """Run SCRIPT.PIECES: execute the writes in the next pieces of the draft."""
     if store.draft_source is None:
         raise CommandError("ERR only the batch of a draft has pieces")

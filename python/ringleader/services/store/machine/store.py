@@ -363,7 +363,7 @@ class Store(ReplicaMachine):
             yield from draft.advancing(self)
             if kind != split_entries.END:
                 return None
-            if draft.store is not None and draft.replies is not None:
+            if isinstance(draft.store, Store) and draft.replies is not None:
                 self._adopt_draft(draft.store)
                 return draft.replies if self.answering else None
         self.faults += 1

@@ -22,13 +22,12 @@ from ringleader.limits import (
     TRIAL_COPY_SECONDS,
 )
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
-from ringleader.runtime.datadir.level import LONG_SCRIPTS
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.machine import LastEntry
 from ringleader.runtime.groups.request_ids import ONCE
 from ringleader.services.store.machine import drafts, participant, scripts, split_entries, two_phase
 from ringleader.services.store.machine.batches import decoding_commands, encode_batch
-from ringleader.services.store.machine.commands import BUG_ERRORS, find
+from ringleader.services.store.machine.commands import BUG_ERRORS, INTERNAL, find
 from ringleader.services.store.machine.internal import (
     decode_watches,
     exec_args,
@@ -55,6 +54,7 @@ if TYPE_CHECKING:
 _Tried: TypeAlias = Generator[None, None, list[bytes]]
 #: Collects the pieces of writes that get their own log entries. It is None where none may.
 _Pieces: TypeAlias = list[bytes] | None
+_PIECES_LEVEL: Final = INTERNAL[drafts.PIECES].level
 #: Stands in the log for a script that the replicas will answer from its record, or refuse.
 _SKIPPED: Final = scripts.done_args([], ReplyError(scripts.NOT_RUN))
 
@@ -141,7 +141,7 @@ class Trial:
         logged: list[list[bytes]] = []
         size = tried_count = 0
         before: _Savepoint | None = None
-        pieces: _Pieces = [] if self._store.level() >= LONG_SCRIPTS else None
+        pieces: _Pieces = [] if self._store.level() >= _PIECES_LEVEL else None
         for args in commands:
             if args[-1] is not ATTACHED:
                 size += sum(map(len, args)) + ARGUMENT_BYTES * len(args)
@@ -169,7 +169,7 @@ class Trial:
             size += sum(map(len, logged[-1]))
             if size > BATCH_BYTES or self._clock_s() > ends_s:
                 break
-            yield
+            yield None
         if len(logged) > tried_count:
             yield from _running(copy, logged[tried_count:])
         copy.keys.hide_ms = HIDE_NONE
