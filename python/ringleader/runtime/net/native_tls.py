@@ -27,7 +27,11 @@ def native_accept() -> Callable[..., Awaitable[object]]:
     Raises:
         ImportError: aiofastnet is missing, or cannot find the OpenSSL of this build of Python.
     """
-    from aiofastnet import connect_accepted_socket
+    from aiofastnet import OPENSSL_DYN_LIBS, connect_accepted_socket
+
+    if OPENSSL_DYN_LIBS is None:
+        # It would fall back on the module `ssl`, and then raise whenever reading resumes.
+        raise ImportError("this build of Python links OpenSSL statically")
 
     def accept(
         factory: Callable[[], asyncio.BaseProtocol],

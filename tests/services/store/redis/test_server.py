@@ -780,6 +780,14 @@ def contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return context, ssl.create_default_context(cafile=str(cert))
 
 
+def test_a_static_openssl_gets_the_transport_of_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("aiofastnet.OPENSSL_DYN_LIBS", None)
+    settings = ClientSettings(**with_users({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)}))
+    router, logger = FakeRouter(), Mock()
+    assert RedisServer(settings, router, router, logger=logger)._accept_tls is None
+    assert "statically" in str(logger.warning.call_args)
+
+
 @pytest.mark.needs("openssl")
 class TestTls:
     @pytest.fixture(autouse=True, params=["aiofastnet", "the loop's"])
@@ -791,7 +799,8 @@ class TestTls:
         settings = ClientSettings(**with_users({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)}))
         router, logger = FakeRouter(), Mock()
         RedisServer(settings, router, router, logger=logger)
-        assert logger.warning.called == (sys.modules["aiofastnet"] is None)
+        libraries = getattr(sys.modules["aiofastnet"], "OPENSSL_DYN_LIBS", None)
+        assert logger.warning.called == (libraries is None)
 
     def test_new_connections_get_a_renewed_certificate(self, tmp_path: Path) -> None:
         def made(name: str) -> tuple[TlsContext, ssl.SSLContext]:
