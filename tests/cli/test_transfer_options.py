@@ -53,6 +53,7 @@ def test_a_damaged_url_is_parsed_or_refused_without_its_password() -> None:
         ("import redis://PLACE --to zookeeper://PLACE", "--to must be a redis:// URL"),
         ("import redis://ann@PLACE --to redis://PLACE", "a user, but no password"),
         ("import redis://PLACE --to redis://PLACE --delete", "--delete needs --resume"),
+        ("import redis://PLACE --to redis://PLACE --force", "--force needs --resume"),
         ("import redis://PLACE --to redis://PLACE --check --resume", "only one of"),
         ("import redis://PLACE --to redis://PLACE/1 --db 2", "does not go with"),
         ("import redis://PLACE --to redis://PLACE --db 1", "end its URL with a number"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 from cluster.processes import Cluster, living
@@ -32,3 +33,9 @@ def pytest_runtest_makereport(
     if report.failed:
         report.sections += [("nodes", cluster.logs()) for cluster in living()]
     return report
+
+
+@pytest.fixture
+def journals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep the journals of transfers apart from those of the user and of other tests."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))

@@ -5,8 +5,9 @@ Both directions are the same code, so these tests copy from one real Redis to an
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
@@ -14,12 +15,16 @@ import pytest
 from click.testing import CliRunner
 from cluster.processes import Connection, wait_until
 from cluster.redis_servers import connect, redis_on_port
-from cluster.test_transfer_redis import do, pairs, reasons, transfer
+from cluster.test_transfer_redis import LATER_MS, content, do, fill, pairs, reasons, transfer
 from support.certificates import Authority
 from support.ports import free_ports
 
 from ringleader.cli.app import app
 from ringleader.cli.transfer import redis_copy
+from ringleader.cli.transfer.journal import CHANGED, DELETED, NOT_WRITTEN
+from ringleader.cli.transfer.redis_client import Client
+
+pytestmark = pytest.mark.usefixtures("journals")
 
 LIMITED = "ACL SETUSER ann on >pw ~* +@all -@dangerous"
 LAST_STEP = "--resume", "--delete"
@@ -93,7 +98,7 @@ def test_a_database_that_the_source_does_not_use_is_spared(source: Redis, target
     assert "end the URL with /0" in reasons(copy(source.url, target, code=1))["*"]
     source("DEL a")
     result = CliRunner().invoke(app, ["import", source.url, "--to", target.url, *LAST_STEP])
-    assert result.stderr.startswith("Deleting 1 of the 3 keys in database 0 of the target")
+    assert result.stderr.startswith("The source lacks 1 of the 3 keys in database 0 of the target")
     copy(f"{source.url}/0", target, *LAST_STEP)
     assert (target("DBSIZE"), target("DBSIZE", db=2)) == (2, 2)
 
@@ -119,21 +124,148 @@ def test_functions_are_no_success(source: Redis, target: Redis) -> None:
     assert not copy(source.url, target, *LAST_STEP)["warnings"]
 
 
-def test_one_common_name_of_two_is_no_earlier_copy(source: Redis, target: Redis) -> None:
-    target("MSET a 9 order 1")
-    assert "end the URL with /0" in copy(source.url, target, *LAST_STEP, code=2)["message"]
-    assert target("MGET a order") == [b"9", b"1"]
+@pytest.mark.parametrize("database", ["", "/0"])
+def test_keys_of_another_application_stay(source: Redis, target: Redis, database: str) -> None:
+    copy(url := source.url + database, target)
+    target("MSET order 1 both theirs")
+    source("MSET a 9 both ours", "DEL b")
+    assert "another application, choose an empty" in copy(url, target, code=2)["message"]
+    result = copy(url, target, *LAST_STEP, code=1)
+    assert reasons(result) == {"order": NOT_WRITTEN, "both": NOT_WRITTEN}
+    assert "--force" in result["warnings"][0]
+    assert target("MGET a b order both") == [b"9", None, b"1", b"theirs"]
+    assert [*reasons(copy(url, target, "--resume", "--force", code=1))] == ["order"]
+    assert copy(url, target, *LAST_STEP, "--force")["deleted"] == 1
 
 
-def test_another_applications_database_must_be_named(source: Redis, target: Redis) -> None:
-    source("MSET celery 1 mine 1", db=2)
-    target("MSET celery 2 order:1 1 order:2 2", db=2)
-    assert "another application, choose an empty" in copy(source.url, target, code=2)["message"]
-    for words in (["--resume"], LAST_STEP):
-        assert "end the URL with /2" in copy(source.url, target, *words, code=2)["message"]
-    assert (target("DBSIZE"), target("GET celery", db=2)) == (0, b"2")
-    assert copy(f"{source.url}/2", target, *LAST_STEP)["deleted"] == 2
-    assert copy(source.url, target, *LAST_STEP)["verified"] == 5
+def test_keys_from_another_source_stay(
+    start: Callable[..., Redis], source: Redis, target: Redis
+) -> None:
+    copy(source.url, target)
+    (other := start())("SET a 9")
+    source("SET a 9", db=1)
+    for url in (f"{other.url}/0", f"{source.url}/1"):
+        result = copy(url, target, "--db", 0, *LAST_STEP, code=1)
+        assert reasons(result) == dict.fromkeys("abc", NOT_WRITTEN)
+
+
+def test_a_run_after_the_switch_changes_nothing(source: Redis, target: Redis) -> None:
+    fill(source.connection)
+    source(*(f"XGROUP CREATE s{n} g 0 MKSTREAM" for n in range(3)))
+    copy(source.url, target)
+    changes = {
+        "a": "INCR a",
+        "c": "EXPIRE c 1000",
+        "n": "PERSIST n",
+        "list": "LMOVE list list LEFT RIGHT",
+        "set": "SREM set a",
+        "hash": "HSET hash f w",
+        "zset": "ZADD zset 0.10000000000000002 b",
+        "stream": "XACK stream workers 2000-1",
+        "s0": "XGROUP SETID s0 g 1",
+        "s1": "XGROUP CREATECONSUMER s1 g c",
+        "s2": "XADD s2 MAXLEN 0 1 f v",
+    }
+    target(*changes.values(), "DEL geo", "SET order 1")
+    expected = dict.fromkeys(changes, CHANGED) | {"geo": DELETED, "order": NOT_WRITTEN}
+    before = content(target.connection)
+    for _ in range(2):
+        assert reasons(copy(source.url, target, *LAST_STEP, code=1)) == expected
+        assert content(target.connection) == before
+        source(["DEL", *changes])
+
+
+def test_an_emptied_target_is_filled_only_by_a_new_import(source: Redis, target: Redis) -> None:
+    copy(source.url, target)
+    target("FLUSHALL")
+    assert reasons(copy(source.url, target, *LAST_STEP, code=1)) == dict.fromkeys("abc", DELETED)
+    source("DEL a")
+    copy(source.url, target)
+    source("SET a 1")
+    assert copy(source.url, target, *LAST_STEP)["copied"] == 1
+
+
+def test_a_copy_that_has_expired_is_no_conflict(
+    source: Redis, target: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before_step(monkeypatch, "copying", lambda: source("PEXPIRE a 300"))
+    CliRunner().invoke(app, ["import", source.url, "--to", target.url])
+    source("SET a 1 EX 1000")
+    wait_until(lambda: not target("EXISTS a"), "the copy has expired")
+    assert copy(source.url, target, *LAST_STEP)["copied"] == 1
+
+
+def interrupted(source: Redis, target: Redis, count: int) -> bool:
+    """Resume, but stop after `count` writes. Return whether any were left."""
+    writing, ask, commands = redis_copy.writing, Client.ask, []
+
+    def note(*arguments: Any) -> Any:
+        commands[:], owners = writing(*arguments)
+        return commands, owners
+
+    async def stop(self: Client, data: bytes, total: int) -> Any:
+        if data != b"".join(commands):
+            return await ask(self, data, total)
+        await ask(self, b"".join(commands[:count]), min(count, total))
+        raise OSError("interrupted")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(redis_copy, "writing", note)
+        patch.setattr(Client, "ask", stop)
+        assert copy(source.url, target, "--resume", code=1)["outcome"] == "stopped"
+    return count < len(commands)
+
+
+def test_an_import_resumes_after_any_command(
+    source: Redis, target: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ringleader.cli.transfer.redis_values.TRANSFER_BATCH_BYTES", 1)
+    count, has_more = 0, True
+    while has_more:
+        source("FLUSHALL", "SET a 5", "RPUSH l a b", "SADD s a b", "HSET h a 1 b 2")
+        source("ZADD z -0 a 2 b", f"PEXPIREAT l {LATER_MS}", "XGROUP CREATE e g 0 MKSTREAM")
+        source("XADD x 1 f v", "XADD x 2 f v", "XGROUP CREATE x g 0")
+        source("XREADGROUP GROUP g c STREAMS x >", "XDEL x 2")
+        has_more = interrupted(source, target, count)
+        source("MSET a 1 l 1 h 1 x 1", "DEL s z e")
+        copy(source.url, target, *LAST_STEP)
+        count += 1
+    assert count > 25
+
+
+def test_changes_after_an_interruption_stay(source: Redis, target: Redis) -> None:
+    source("RPUSH list a")
+    interrupted(source, target, 100)
+    target("SET a 9", "EXPIRE b 1000", "RPUSH list b")
+    expected = dict.fromkeys(["a", "b", "list"], CHANGED)
+    assert reasons(copy(source.url, target, *LAST_STEP, code=1)) == expected
+    target("DEL c")
+    assert reasons(copy(source.url, target, *LAST_STEP, code=1)) == expected | {"c": DELETED}
+
+
+def test_a_journal_that_is_elsewhere(source: Redis, target: Redis, tmp_path: Path) -> None:
+    moved = Path(copy(source.url, target)["journal"]).rename(tmp_path / "moved")
+    source("SET a 9", "DEL b")
+    (tmp_path / "state").rename(tmp_path / "old")
+    (tmp_path / "state").touch()
+    result = copy(source.url, target, *LAST_STEP, code=1)
+    assert reasons(result) == dict.fromkeys("ab", NOT_WRITTEN)
+    assert "No journal is kept" in result["warnings"][0]
+    copy(source.url, target, *LAST_STEP, "--journal", moved)
+
+
+def test_an_unusable_journal_is_refused(source: Redis, target: Redis, tmp_path: Path) -> None:
+    def refusal(name: str) -> Any:
+        return copy(source.url, target, "--journal", tmp_path / name, code=2)["message"]
+
+    (tmp_path / "text").write_bytes(b"notes" * 100)
+    assert "not a database" in refusal("text")
+    with closing(sqlite3.connect(tmp_path / "other")) as other:
+        other.execute("CREATE TABLE orders (id)")
+        assert "another program" in refusal("other")
+        other.execute("BEGIN EXCLUSIVE")
+        assert "another transfer" in refusal("other")
+    assert (target("DBSIZE"), (tmp_path / "text").read_bytes()) == (0, b"notes" * 100)
 
 
 @pytest.mark.parametrize(
@@ -214,6 +346,7 @@ def test_a_replica_gives_only_a_first_copy(
     assert f"its master at 127.0.0.1:{source.port}" in reasons(result)["*"]
     assert "is a replica" in copy(replica.limited_url, target, *LAST_STEP, code=2)["message"]
     assert "is a replica" in copy(target.url, replica, "--resume", code=2)["message"]
+    source("SET a 9", "DEL b")
     copy(source.url, target, *LAST_STEP)
 
 

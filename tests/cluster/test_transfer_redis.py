@@ -23,6 +23,8 @@ from ringleader.cli.app import app
 from ringleader.cli.transfer import redis_client, redis_copy
 from ringleader.limits import TRANSFER_PAGE_ITEMS
 
+pytestmark = pytest.mark.usefixtures("journals")
+
 LATER_MS = int(time.time() + 86_400) * 1000 + 123
 MANY = 2 * TRANSFER_PAGE_ITEMS + 1
 
@@ -185,6 +187,30 @@ def test_each_kind_of_difference_is_found_and_repaired(
     do(redis, "FLUSHALL")
     result = transfer("import", port, cluster, "--resume", "--delete", code=2)
     assert "the source is empty" in result["message"]
+
+
+@pytest.mark.parametrize("count", [10, 1000, 100_000])
+def test_the_last_step_before_and_after_the_switch(
+    cluster: Cluster, ours: Connection, port: int, redis: Connection, count: int
+) -> None:
+    def each(side: Connection, command: str, first: int, step: int = 10) -> list[Any]:
+        lines = [command.format(n) for n in range(first, count, step)]
+        return [it for at in range(0, len(lines), 1000) for it in do(side, *lines[at : at + 1000])]
+
+    tenth = count // 10
+    each(redis, "SET k{} old", 0, 1)
+    transfer("import", port, cluster)
+    each(redis, "SET k{} new", 0)
+    each(redis, "DEL k{}", 1)
+    result = transfer("import", port, cluster, "--resume", "--delete")
+    assert (result["copied"], result["deleted"]) == (tenth, tenth)
+    for first, command in enumerate(["SET k{} old", "SET k{} old", "DEL k{}"]):
+        each(ours, command, first)
+    result = transfer("import", port, cluster, "--resume", "--delete", code=1)
+    assert (result["copied"], result["deleted"], len(result["problems"])) == (0, 0, 3 * tenth)
+    assert [{*each(ours, "GET k{}", first)} for first in range(3)] == [{b"old"}, {b"old"}, {None}]
+    result = transfer("import", port, cluster, "--resume", "--delete", "--force")
+    assert (result["copied"], result["deleted"]) == (2 * tenth, tenth)
 
 
 def test_what_cannot_be_taken_is_listed(

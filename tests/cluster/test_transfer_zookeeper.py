@@ -14,6 +14,8 @@ from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
 
 from ringleader.cli.app import app
+from ringleader.cli.transfer import znode_copy
+from ringleader.cli.transfer.journal import CHANGED, DELETED, NOT_WRITTEN
 from ringleader.locks.jute import Op
 
 ANN = make_digest_acl("ann", "pw", all=True)
@@ -59,7 +61,7 @@ def ours(cell: Ensemble) -> Iterator[KazooClient]:
 
 
 @pytest.fixture
-def transfer(port: int, cell: Ensemble) -> Any:
+def transfer(port: int, cell: Ensemble, journals: None) -> Any:
     def run(verb: str, path: str, *words: str, code: int = 0) -> Any:
         place = () if {"--to", "--from"} & {*words} else ("--config", str(cell.config))
         line = [verb, f"zookeeper://ann:pw@127.0.0.1:{port}{path}", *place, *words, "--json"]
@@ -96,14 +98,14 @@ def test_a_whole_tree_there_and_back(
     assert transfer("import", "", "--resume")["copied"] == 0
     ours.create("/other/order", makepath=True)
     ours.create("/app/old")
-    result = transfer("import", "", "--resume", "--delete", code=1)
+    result = transfer("import", "", "--resume", "--delete", "--force", code=1)
     assert (result["deleted"], ours.get_children("/other")) == (1, ["order"])
     assert [*result["problems"]] == ["/other"]
     assert "the target keeps it" in result["problems"]["/other"]
     theirs.create("/other", b"theirs")
-    result = transfer("import", "", "--resume", "--delete", code=2)
-    assert "end the URL with /other" in result["message"]
-    assert transfer("import", "/other", "--resume", "--delete")["deleted"] == 1
+    result = transfer("import", "", "--resume", "--delete", code=1)
+    assert result["problems"] == dict.fromkeys(["/other", "/other/order"], NOT_WRITTEN)
+    assert transfer("import", "/other", "--resume", "--delete", "--force")["deleted"] == 1
     source = f"zookeeper://:common@127.0.0.1:{cell.ports['eu-1']}/jobs"
     transfer("export", "/back/jobs", "--from", source)
     assert content(theirs, "/back/jobs") == content(theirs, "/jobs")
@@ -130,6 +132,55 @@ def test_differences_are_found_and_repaired(
     result = transfer("import", "/a/b", "--resume", "--delete")
     assert (result["copied"], result["deleted"]) == (2, 2)
     assert content(ours, "/a") == content(theirs, "/a")
+
+
+def test_a_run_after_the_switch_changes_nothing(
+    transfer: Any, theirs: KazooClient, ours: KazooClient
+) -> None:
+    for name in ("data", "acl", "done", "gone"):
+        theirs.create(f"/switch/{name}", makepath=True)
+    transfer("import", "/switch")
+    theirs.delete("/switch/gone")
+    ours.set("/switch/gone", b"new")
+    ours.set("/switch/data", b"new")
+    ours.set_acls("/switch/acl", [ANN])
+    ours.delete("/switch/done")
+    ours.create("/switch/new")
+    before = content(ours, "/switch")
+    found = transfer("import", "/switch", "--resume", "--delete", code=1)["problems"]
+    expected = {
+        "data": CHANGED,
+        "acl": CHANGED,
+        "gone": CHANGED,
+        "done": DELETED,
+        "new": NOT_WRITTEN,
+    }
+    assert found == {f"/switch/{name}": reason for name, reason in expected.items()}
+    assert content(ours, "/switch") == before
+    transfer("import", "/switch", "--resume", "--delete", "--force")
+    assert content(ours, "/switch") == content(theirs, "/switch")
+
+
+@pytest.mark.parametrize("step", ["copying", "setting ACLs"])
+def test_an_interrupted_import_resumes(
+    transfer: Any, theirs: KazooClient, ours: KazooClient, step: str
+) -> None:
+    root, ask = f"/{step[:3]}", znode_copy._Side.ask
+
+    def stop(self: Any, batch: Any, name: str = "") -> None:
+        ask(self, batch[:2] if name == step else batch)
+        if name == step:
+            raise OSError("interrupted")
+
+    theirs.create(root)
+    paths = [theirs.create(f"{root}/{name}", b"old", [ANN]) for name in "abc"]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(znode_copy._Side, "ask", stop)
+        assert transfer("import", root, code=1)["outcome"] == "stopped"
+    for path in paths:
+        theirs.set(path, b"new")
+    transfer("import", root, "--resume")
+    assert content(ours, root) == content(theirs, root)
 
 
 def test_what_cannot_be_taken_is_listed(

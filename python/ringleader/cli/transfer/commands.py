@@ -40,12 +40,23 @@ def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., Non
         ),
         click.option(
             "--resume", "resumes", is_flag=True,
-            help="Accept a target that has data, and copy only what is missing or differs.",
+            help="Accept a target that has data, and copy only what is missing or differs. What "
+            "somebody else has written, changed or deleted there is only listed.",
         ),
         click.option(
             "--delete", "deletes", is_flag=True,
-            help="With --resume, also delete from the target what the source lacks. A whole "
-            "database or top-level znode that the source lacks is only listed.",
+            help="With --resume, also delete what an earlier run has copied and the source now "
+            "lacks. A whole database or top-level znode that the source lacks is only listed.",
+        ),
+        click.option(
+            "--force", "forces", is_flag=True,
+            help="With --resume, also overwrite what somebody else has written to the target. With "
+            "--delete, also delete it.",
+        ),
+        click.option(
+            "--journal", type=click.Path(dir_okay=False, resolve_path=True), metavar="FILE",
+            help="The file that records what was copied. By default, each pair of servers has one "
+            "in $XDG_STATE_HOME/ringleader or ~/.local/state/ringleader.",
         ),
         click.option("--check", "only_checks", is_flag=True, help="Compare, and change nothing."),
         click.option(
@@ -123,6 +134,8 @@ def _transfer(
     *,
     resumes: bool,
     deletes: bool,
+    forces: bool,
+    journal: str | None,
     only_checks: bool,
     sequence_gap_max: int,
     as_json: bool,
@@ -130,16 +143,28 @@ def _transfer(
 ) -> None:
     if deletes and not resumes:
         raise click.UsageError("--delete needs --resume.")
+    if forces and not resumes:
+        raise click.UsageError("--force needs --resume.")
     if only_checks and resumes:
         raise click.UsageError("Give only one of --check and --resume.")
     import asyncio
 
     from ringleader.cli.transfer import redis_copy, znode_copy
+    from ringleader.cli.transfer.journal import CONFLICTS
 
     began_s, stopped = time.monotonic(), ""
     with refusals(as_json=as_json), working("connecting") as bar:
         source, target = _endpoints(url, url_flag, **given)
-        job = Job(resumes, deletes, only_checks, bar.update, bar.say, sequence_gap_max)
+        job = Job(
+            resumes,
+            deletes,
+            only_checks,
+            bar.update,
+            bar.say,
+            sequence_gap_max,
+            forces,
+            journal or "",
+        )
         try:
             if source.protocol == "redis":
                 asyncio.run(redis_copy.transfer(source, target, job))
@@ -149,6 +174,12 @@ def _transfer(
             if not job.has_begun:
                 raise
             stopped = str(error)
+    if count := sum(problem.reason in CONFLICTS for problem in job.problems):
+        job.warnings.append(
+            f"Another application may be using the target, because the journal does not account "
+            f"for {count:,} of the differences. To discard its changes, add --force. If an earlier "
+            "run had another machine or other addresses, name its journal with --journal."
+        )
     seconds = time.monotonic() - began_s
     if as_json:
         print_json(_summary(job, stopped, seconds), indent=2)
@@ -214,6 +245,7 @@ def _summary(job: Job, stopped: str, seconds: float) -> dict[str, Any]:
         "deleted": job.deleted,
         "verified": job.verified,
         "problems": [problem._asdict() for problem in job.problems],
+        "journal": job.journal,
         "warnings": job.warnings,
     }
 
@@ -228,6 +260,8 @@ def _print(job: Job, things: str, stopped: str, seconds: float) -> None:
     counts += [f"{job.deleted:,} deleted"] * job.deletes
     counts += [f"{job.verified:,} verified", f"{len(job.problems):,} not the same"]
     click.echo(f"{things.capitalize()}: {', '.join(counts)}, in {seconds:.1f} s.")
+    if job.journal:
+        click.echo(f"The journal is {job.journal}.", err=True)
     for warning in job.warnings:
         click.echo(warning, err=True)
     if stopped:

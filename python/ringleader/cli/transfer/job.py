@@ -10,7 +10,7 @@ from ringleader.errors import RefusedError
 
 MISSING: Final = "it is missing in the target"
 DIFFERENT: Final = "its value differs"
-ONLY_IN_TARGET: Final = "it is only in the target: --resume --delete removes it"
+ONLY_IN_TARGET: Final = "it is only in the target: --resume --delete removes it if it was copied"
 
 
 class Problem(NamedTuple):
@@ -32,6 +32,8 @@ class Job:
         show: gets the progress of a step: how much is done, of how much, and the step's name.
         say: gets a sentence that the user must see at once.
         sequence_gap_max: the most children that are created to advance one sequence number.
+        forces: what somebody else has written to the target is replaced too.
+        journal: the path of the journal. `journal_file` sets it if the user has named none.
         has_begun: the checks have passed, so an error is no longer a refusal.
         verified: the keys or znodes that were found to be the same on both sides.
     """
@@ -42,12 +44,21 @@ class Job:
     show: Callable[[float, float, str], None]
     say: Callable[[str], None]
     sequence_gap_max: int
+    forces: bool = False
+    journal: str = ""
     has_begun: bool = False
     copied: int = 0
     deleted: int = 0
     verified: int = 0
     problems: list[Problem] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+
+    @property
+    def deleting(self) -> str:
+        """A sentence on what happens to the keys or znodes that the source lacks."""
+        return (
+            "They are deleted." if self.forces else "Only unchanged copies among them are deleted."
+        )
 
     def check_target(self, is_source_empty: bool, content: str, elsewhere: str) -> None:
         """Refuse a transfer that would destroy data by mistake.
@@ -59,30 +70,13 @@ class Job:
         if content and not (self.resumes or self.only_checks):
             raise RefusedError(
                 f"the target is not empty: {content}. If an earlier run has copied that, give "
-                "--resume, which overwrites whatever differs from the source. If it belongs to "
-                f"another application, {elsewhere}"
+                f"--resume. If it belongs to another application, {elsewhere}"
             )
-        if content and self.deletes and is_source_empty:
+        if content and self.resumes and is_source_empty:
             raise RefusedError(
-                "the source is empty, so --delete would empty the target. If the source has "
+                "the source is empty, but the target is not. If the source has "
                 "lost no data, empty the target yourself"
             )
-
-
-def check_is_copy(place: str, others: int, total: int, naming: str) -> None:
-    """Refuse to resume in a part of the target that the user has not named, unless it looks like an
-    earlier copy. A transfer stores no state, so the evidence is that the source has most names.
-
-    Args:
-        others: how many of the `total` keys or znodes there the source lacks.
-        naming: tells how to name that part.
-    """
-    if others and 2 * others >= total:
-        raise RefusedError(
-            f"{place} of the target may belong to another application, because the source lacks "
-            f"{others:,} of the {total:,} names in it. If it is an earlier copy, first transfer it "
-            f"alone: {naming}"
-        )
 
 
 def shown(name: bytes) -> str:

@@ -8,26 +8,29 @@ databases are copied before any is compared, because a later one may make the ta
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import closing
+import sqlite3
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import ExitStack, closing
 from typing import Final
 
 from hiredis import ReplyError
 
 from ringleader.cli.transfer import redis_plan
 from ringleader.cli.transfer.endpoints import Endpoint
-from ringleader.cli.transfer.job import (
-    DIFFERENT,
-    MISSING,
-    ONLY_IN_TARGET,
-    Job,
-    Problem,
-    check_is_copy,
-    shown,
-)
+from ringleader.cli.transfer.job import DIFFERENT, MISSING, ONLY_IN_TARGET, Job, Problem, shown
+from ringleader.cli.transfer.journal import ABSENT, Fingerprint, Journal, journal_file
 from ringleader.cli.transfer.redis_client import Client, for_each, has_error
 from ringleader.cli.transfer.redis_plan import Pair, Sides
-from ringleader.cli.transfer.redis_values import NEVER, Records, Unreadable, read, writing
+from ringleader.cli.transfer.redis_values import (
+    NEVER,
+    Records,
+    Unreadable,
+    fingerprint_of,
+    milliseconds,
+    read,
+    writing,
+)
 from ringleader.errors import RefusedError
 from ringleader.limits import (
     TRANSFER_BATCH_BYTES,
@@ -43,13 +46,17 @@ _UNKNOWN_BYTES: Final = TRANSFER_BATCH_BYTES // 64
 async def transfer(source: Endpoint, target: Endpoint, job: Job) -> None:
     """Do a job, and record its results in it."""
     sides = Sides(Client("source", source), Client("target", target))
-    with closing(sides.source), closing(sides.target):
+    with closing(sides.source), closing(sides.target), ExitStack() as stack:
         for client in sides:
             await client.open()
         named = [it.database for it in (source, target) if it.database is not None]
-        databases = [_Database(sides, it, job) for it in await redis_plan.plan(sides, named, job)]
+        pairs = await redis_plan.plan(sides, named, job)
+        master = sides.source.server.master_host  # a copy from a replica is resumed from there
+        hosts = [master] if master else source.hosts
+        file = stack.enter_context(journal_file(job, hosts, target.hosts))
+        databases = [_Database(sides, it, job, file) for it in pairs]
         for database in databases:
-            await database.prepare(is_named=bool(named))
+            await database.prepare()
         job.has_begun = True
         for database in databases:  # first, because that makes room
             await database.delete()
@@ -68,13 +75,13 @@ class _Database:
     then asks its coordinator for each read.
     """
 
-    def __init__(self, sides: Sides, pair: Pair, job: Job) -> None:
+    def __init__(self, sides: Sides, pair: Pair, job: Job, file: sqlite3.Connection) -> None:
         self._source, self._target = self._sides = sides
         self._pair, self._number, self._job = pair, pair.source, job
         self._was_empty = was_empty = not pair.target_keys
         #: The keys that only the target had at the start.
         self._others: set[bytes] = set()
-        #: The error that the target gave for each key that it did not take.
+        #: Why a key was not written or deleted: a conflict, or the target's error.
         self._refused: dict[bytes, str] = {}
         self._problems: dict[bytes, str] = {}
         #: The keys that were written with an expiry, or None if the target had keys before.
@@ -84,34 +91,38 @@ class _Database:
         #: An expiry that is computed from a time to live is not exact.
         is_exact = all(client.server.has_expire_time for client in sides)
         self._slack_ms = 0 if is_exact else TRANSFER_CLOCK_MS_MAX
+        self._journal = Journal(file, f"{pair.source} {pair.target}", self._slack_ms)
 
-    async def prepare(self, *, is_named: bool) -> None:
-        """Find the keys that only the target has, if they decide anything. Change nothing."""
-        if self._was_empty or not self._job.resumes or (is_named and not self._job.deletes):
+    async def prepare(self) -> None:
+        """Bring the journal up to date, and find the keys to delete. Change neither side."""
+        if not self._job.resumes:  # the target is empty, and the user starts anew
+            self._journal.clear()
             return
         await self._select()
-        await self._scan("looking for other keys", self._note_others, of_target=True)
-        await self._confirm_source()
-        if not is_named:
-            place, naming = f"database {self._pair.target}", f"end the URL with /{self._number}"
-            total = max(self._pair.target_keys, len(self._others))
-            check_is_copy(place, len(self._others), total, naming)
+        async for found in self._fingerprints(self._journal.unconfirmed()):
+            self._journal.resolve(found)
+        if self._job.deletes and not self._was_empty:
+            await self._scan("looking for other keys", self._note_others, of_target=True)
+            await self._confirm_source()
 
     async def delete(self) -> None:
-        """Delete the keys that `prepare` has found, if the job asks for that."""
-        keys, self._others = [*self._others], set()
-        if not (keys and self._job.deletes):
+        """Delete the keys that `prepare` has found, except for conflicts."""
+        keys, self._others, done = [*self._others], set(), 0
+        if not keys:
             return
         await self._select()
         self._job.say(
-            f"Deleting {len(keys):,} of the {self._pair.target_keys:,} keys in database "
-            f"{self._pair.target} of the target, because the source lacks them."
+            f"The source lacks {len(keys):,} of the {self._pair.target_keys:,} keys in database "
+            f"{self._pair.target} of the target. {self._job.deleting}"
         )
-        for at in range(0, len(keys), TRANSFER_BATCH_KEYS):
-            some = keys[at : at + TRANSFER_BATCH_KEYS]
-            replies = await self._target.ask(for_each((b"DEL",), some), len(some))
+        async for found in self._fingerprints(keys):
+            new = dict.fromkeys(await self._replaceable(found), ABSENT)
+            self._journal.begin(found, new)
+            replies = await self._target.ask(for_each((b"DEL",), [*new]), len(new))
+            self._journal.confirm(new | {key: found[key] for key in self._failed([*new], replies)})
             self._job.deleted += replies.count(1)
-            self._job.show(at, len(keys), f"database {self._number}: deleting")
+            done += len(found)
+            self._job.show(done, len(keys), f"database {self._number}: deleting")
 
     async def copy(self) -> None:
         """Write the keys that the target lacks, or in which it differs."""
@@ -201,25 +212,50 @@ class _Database:
 
     async def _copy(self, keys: list[bytes]) -> None:
         for batch in await _batches(self._source, keys):
-            records = await read(self._source, batch)
-            if not self._was_empty:
-                found = await read(self._target, batch)
-                records = {key: records[key] for key in self._differences(records, found)}
-            await self._write(records)
+            records, old = await read(self._source, batch), {}
+            if self._job.resumes:
+                found = {} if self._was_empty else await read(self._target, batch)
+                old = _hashed(found, self._differences(records, found))
+                records = {key: records[key] for key in await self._replaceable(old)}
+            await self._write(records, old)
 
-    async def _write(self, records: Records) -> None:
+    async def _write(self, records: Records, old: dict[bytes, Fingerprint]) -> None:
         """Write keys. One that the target refuses in part is deleted."""
         if self._expiring is not None:
             self._expiring.update([key for key, it in records.items() if it[1] != NEVER])
         commands, owners = writing(records, self._target.server)
-        replies = await self._target.ask(b"".join(commands), len(commands))
+        self._journal.begin(old, new := _hashed(records, set(owners)))
+        refused = self._failed(owners, await self._target.ask(b"".join(commands), len(commands)))
+        await self._target.run([(b"DEL", key) for key in refused])
+        self._journal.confirm({key: it for key, it in new.items() if key not in refused})
+        self._job.copied += len(new) - len(refused)
+
+    def _failed(self, keys: list[bytes], replies: list[object]) -> dict[bytes, str]:
+        """Note and return the first error that the target gave for each key."""
         refused: dict[bytes, str] = {}
-        for key, reply in zip(owners, replies, strict=True) if has_error(replies) else ():
+        for key, reply in zip(keys, replies, strict=True) if has_error(replies) else ():
             if isinstance(reply, ReplyError):
                 refused.setdefault(key, f"{self._target.name} answers: {reply}")
-        await self._target.run([(b"DEL", key) for key in refused])
         self._refused |= refused
-        self._job.copied += len(set(owners)) - len(refused)
+        return refused
+
+    # --- conflicts ------------------------------------------------------------------------------
+
+    async def _fingerprints(self, keys: list[bytes]) -> AsyncIterator[dict[bytes, Fingerprint]]:
+        """Read keys of the target in batches."""
+        for at in range(0, len(keys), TRANSFER_BATCH_KEYS):
+            for batch in await _batches(self._target, keys[at : at + TRANSFER_BATCH_KEYS]):
+                yield _hashed(await read(self._target, batch), batch)
+
+    async def _replaceable(self, found: dict[bytes, Fingerprint]) -> list[bytes]:
+        """Return the keys that may be written or deleted, and note why the others may not."""
+        if self._job.forces or not found:
+            return [*found]
+        (now,) = await self._target.run([(b"TIME",)])
+        now_ms = time.time_ns() // 10**6 if isinstance(now, ReplyError) else milliseconds(now)
+        reasons = {key: self._journal.conflict(key, it, now_ms) for key, it in found.items()}
+        self._refused |= {key: reason for key, reason in reasons.items() if reason}
+        return [key for key, reason in reasons.items() if not reason]
 
     # --- comparing ------------------------------------------------------------------------------
 
@@ -266,12 +302,16 @@ class _Database:
     async def _list_others(self, keys: list[bytes]) -> None:
         others = await _by_existence(self._source, keys, 0)
         for key in await _by_existence(self._target, others, 1):  # it may have expired meanwhile
-            self._problems[key] = ONLY_IN_TARGET
+            self._problems[key] = self._refused.get(key, ONLY_IN_TARGET)
 
     async def _list_missing(self, keys: list[bytes]) -> None:
         missing = await _by_existence(self._target, keys, 0)
         for key in await _by_existence(self._source, missing, 1):
             self._problems[key] = MISSING
+
+
+def _hashed(records: Records, keys: Iterable[bytes]) -> dict[bytes, Fingerprint]:
+    return {key: fingerprint_of(*records[key]) if key in records else ABSENT for key in keys}
 
 
 async def _by_existence(client: Client, keys: list[bytes], wanted: int) -> list[bytes]:

@@ -27,6 +27,7 @@ class Server:
         is_ours: whether it is a node of ringleader. Each of those answers for the whole cluster.
         run_id: changes when a Redis restarts. It is "" if the user may not run INFO.
         master: if the server is a replica, the words for its master, and otherwise "".
+        master_host: the address of that master, if the server tells it.
         databases: the databases that have keys, or None if the server does not tell.
         has_expire_time, has_field_expiries: whether it knows PEXPIRETIME, and HPTTL.
     """
@@ -35,6 +36,7 @@ class Server:
     is_ours: bool
     run_id: str
     master: str
+    master_host: tuple[str, int] | None
     databases: frozenset[int] | None
     has_expire_time: bool
     has_field_expiries: bool
@@ -57,6 +59,7 @@ def examined(replies: list[Any]) -> Server:
     mode = about.get("mode") or info.get("redis_mode") or info.get("server_mode")
     role = about.get("role") or info.get("role")
     obstacle = master = ""
+    master_host = None
     if is_ours:
         # Only on that port does SCAN ignore an invalid option. Released nodes show no other sign.
         if isinstance(scan, list):
@@ -72,14 +75,16 @@ def examined(replies: list[Any]) -> Server:
         )
     elif role != "master":
         master = "its master"
-        if "master_host" in info:
-            master += f" at {info['master_host']}:{info.get('master_port')}"
+        if "master_host" in info and (port := info.get("master_port", "")).isdecimal():
+            master_host = info["master_host"], int(port)
+            master += f" at {info['master_host']}:{port}"
     numbers = frozenset(int(key[2:]) for key in info if key[:2] == "db" and key[2:].isdecimal())
     return Server(
         obstacle,
         is_ours,
         info.get("run_id", ""),
         master,
+        master_host,
         numbers if "# Keyspace" in info and not is_ours else None,
         *("wrong number of arguments" in str(reply) for reply in (expire_time, field_expiries)),
     )

@@ -15,6 +15,7 @@ from hiredis import ReplyError
 
 from ringleader.cli.cluster.resp import Command, packed
 from ringleader.cli.transfer.job import shown
+from ringleader.cli.transfer.journal import Fingerprint, fingerprint
 from ringleader.cli.transfer.redis_client import Client, for_each, has_error
 from ringleader.cli.transfer.redis_server import Server
 from ringleader.limits import TRANSFER_BATCH_BYTES, TRANSFER_PAGE_ITEMS
@@ -23,6 +24,8 @@ from ringleader.limits import TRANSFER_BATCH_BYTES, TRANSFER_PAGE_ITEMS
 NEVER: Final = -1
 _GONE: Final = -2
 _PAGE: Final = b"%d" % TRANSFER_PAGE_ITEMS
+#: The fields of a stream's entry that is written only to be deleted.
+_PLACEHOLDER: Final = [b"", b""]
 
 _T = TypeVar("_T")
 #: Yields commands, gets their replies, and returns what it has read.
@@ -239,6 +242,43 @@ def _text(entry_id: _Id) -> bytes:
     return b"%d-%d" % entry_id
 
 
+# --- hashing -----------------------------------------------------------------------------------
+
+
+def fingerprint_of(value: Value, expiry: int) -> Fingerprint:
+    """Hash all that a comparison looks at. Journals store the result, so it must not change."""
+    if isinstance(value, bytes):
+        return fingerprint([b"string " + value], expiry)
+    if isinstance(value, Stream):
+        return fingerprint(_stream_parts(value), expiry, b"%r" % [*value.entries, value.last_id])
+    if isinstance(value, Unreadable):
+        return fingerprint([b"unreadable"], expiry)
+    if isinstance(value, SortedSet):  # the addition turns -0 into 0, as some servers do
+        parts = (b"zset %r %b" % (score + 0.0, member) for member, score in value.items())
+    elif isinstance(value, dict):
+        fields: dict[bytes, Any] = value
+        parts = (b"hash %d %b%b" % (len(name), name, it) for name, it in fields.items())
+    elif isinstance(value, list):
+        parts = (b"list %d %b" % it for it in enumerate(value))
+    else:
+        parts = (b"set " + member for member in value)
+    return fingerprint(parts, expiry)
+
+
+def _stream_parts(stream: Stream) -> Iterator[bytes]:
+    """Leave out the entries and the group that `_writing_stream` creates only for a moment."""
+    yield b"stream"
+    for at, fields in stream.entries.items():
+        if fields != _PLACEHOLDER:
+            yield packed((b"entry", _text(at), *fields))
+    for name, group in stream.groups.items():
+        if name or group.last_id != (0, 0):
+            yield packed((b"group", name, _text(group.last_id)))
+        yield from (packed((b"consumer", name, it)) for it in group.consumers)
+        for at, it in group.pending.items():
+            yield packed((b"pending", name, _text(at), it.consumer, b"%d" % it.deliveries))
+
+
 # --- writing -----------------------------------------------------------------------------------
 
 
@@ -313,7 +353,7 @@ def _writing_stream(key: bytes, stream: Stream) -> Iterator[Command]:
         yield b"XGROUP", b"CREATE", key, b"", b"0", b"MKSTREAM"
         yield b"XGROUP", b"DESTROY", key, b""
     for at in sorted([*stream.entries, *deleted]):
-        yield b"XADD", key, _text(at), *stream.entries.get(at, (b"", b""))
+        yield b"XADD", key, _text(at), *stream.entries.get(at, _PLACEHOLDER)
     for name, group in stream.groups.items():
         yield b"XGROUP", b"CREATE", key, name, _text(group.last_id)
         for consumer in group.consumers:

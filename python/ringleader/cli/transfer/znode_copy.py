@@ -10,21 +10,20 @@ own, so a side that has lost data ends the transfer.
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
 from ringleader.cli.transfer.endpoints import Endpoint
-from ringleader.cli.transfer.job import (
-    DIFFERENT,
-    MISSING,
-    ONLY_IN_TARGET,
-    Job,
-    Problem,
-    check_is_copy,
-    shown,
+from ringleader.cli.transfer.job import DIFFERENT, MISSING, ONLY_IN_TARGET, Job, Problem, shown
+from ringleader.cli.transfer.journal import (
+    ABSENT,
+    NOT_WRITTEN,
+    Fingerprint,
+    Journal,
+    fingerprint,
+    journal_file,
 )
 from ringleader.errors import CellError, LimitError, RefusedError, RingleaderError
 from ringleader.limits import (
@@ -68,6 +67,7 @@ class _Znode:
 
     Attributes:
         sequence: the number that its next sequential child gets.
+        version, acl_version: a write names one of them, so it fails after any other write.
         trouble: why it cannot be copied, or "". Its children are then unknown.
     """
 
@@ -75,6 +75,8 @@ class _Znode:
     acl: frozenset[acl.Entry] = _OPEN
     sequence: int = 0
     is_ephemeral: bool = False
+    version: int = -1
+    acl_version: int = -1
     trouble: str = ""
 
 
@@ -158,7 +160,7 @@ def _parsed(data: jute.Reader, rights: jute.Reader) -> _Znode:
     entries = [(rights.int32(), rights.string(), rights.string()) for _ in range(rights.int32())]
     # `cversion` counts the creations and the deletions of children, and a sequence only the former.
     sequence = (stat.cversion + stat.children) % 2**32 // 2
-    return _Znode(value, frozenset(entries), sequence, stat.owner != 0)
+    return _Znode(value, frozenset(entries), sequence, stat.owner != 0, stat.version, stat.aversion)
 
 
 def _credential(endpoint: Endpoint) -> bytes:
@@ -198,19 +200,23 @@ def transfer(source: Endpoint, target: Endpoint, job: Job) -> None:
             _Side("the source", reading, roots[0], job),
             _Side("the target", writing, roots[1], job),
         )
-        _Copy(*sides, own or also, job).transfer(is_named=roots != (b"/", b"/"))
+        file = stack.enter_context(journal_file(job, source.hosts, target.hosts))
+        journal = Journal(file, repr(roots))
+        _Copy(*sides, own or also, job, journal).transfer(is_named=roots != (b"/", b"/"))
 
 
 class _Copy:
     """The transfer of one tree. `owner` is the credential to which new znodes belong at first."""
 
-    def __init__(self, source: _Side, target: _Side, owner: bytes, job: Job) -> None:
-        self._source, self._target, self._job = source, target, job
+    def __init__(
+        self, source: _Side, target: _Side, owner: bytes, job: Job, journal: Journal
+    ) -> None:
+        self._source, self._target, self._job, self._journal = source, target, job, journal
         identity = acl.digest(owner).removeprefix(b"digest:")
         if owner.startswith(b"super:"):  # it needs no rights, so its hash stays out of the log
             identity = b"super:*"
         self._first_acl = acl.encode([(_ALL_RIGHTS, b"digest", identity)] if owner else _OPEN)
-        #: Why a write to a znode has failed.
+        #: Why a write to a znode has failed, or was not tried.
         self._refused: dict[bytes, str] = {}
         #: The top-level znodes of the target that are listed, but never deleted.
         self._spared: set[bytes] = set()
@@ -224,26 +230,34 @@ class _Copy:
         content = f"{shown(self._target.path(b''))} has data or children"
         job.check_target(_is_empty(wanted), "" if _is_empty(found) else content, _ELSEWHERE)
         if not (is_named or _is_empty(wanted)):
-            self._spare_other_applications(wanted, found)
+            self._spared = {*map(_top, _only_in_target(wanted, found))} - wanted.keys()
         job.has_begun = True
         if not job.only_checks:
+            if not job.resumes:  # the target is empty, and the user starts anew
+                self._journal.clear()
+            root = _fingerprint(found.get(b""))
+            if _is_empty(found) and self._journal.conflict(b"", root) == NOT_WRITTEN:
+                self._journal.confirm({b"": root})  # an empty root is there to be filled
+            self._resolve(found)
             if job.deletes:
                 self._delete(wanted, found)
             self._write(wanted, found)
-            self._advance_sequences(wanted, self._target.read())
+            self._resolve(found := self._target.read())
+            self._advance_sequences(wanted, found)
             wanted, found = self._source.read(), self._target.read()
             self._set_acls(wanted, found)
         self._verify(wanted, found)
 
-    def _spare_other_applications(self, wanted: _Tree, found: _Tree) -> None:
-        """Leave the top-level znodes that the source lacks alone, and refuse to resume in one that
-        does not look like an earlier copy."""
-        totals = Counter(map(_top, found))
-        for top, count in Counter(map(_top, _only_in_target(wanted, found))).items():
-            if top not in wanted:
-                self._spared.add(top)
-            elif self._job.resumes:
-                check_is_copy(shown(top), count, totals[top], f"end the URL with {shown(top)}")
+    def _resolve(self, found: _Tree) -> None:
+        """Record the outcome of earlier writes in the journal."""
+        self._journal.resolve(_hashed(found, self._journal.unconfirmed()))
+
+    def _may_replace(self, path: bytes, old: _Znode | None) -> bool:
+        """Return whether a znode may be written or deleted. If not, note why."""
+        if self._job.forces or not (reason := self._journal.conflict(path, _fingerprint(old))):
+            return True
+        self._refused[path] = old.trouble or reason if old else reason
+        return False
 
     def _others(self, wanted: _Tree, found: _Tree) -> list[bytes]:
         """Return the znodes that the target should not have, with parents first."""
@@ -260,10 +274,15 @@ class _Copy:
     def _delete(self, wanted: _Tree, found: _Tree) -> None:
         if others := self._others(wanted, found)[::-1]:
             self._job.say(
-                f"Deleting {len(others):,} of the {len(found):,} znodes in "
-                f"{shown(self._target.path(b''))} of the target, because the source lacks them."
+                f"The source lacks {len(others):,} of the {len(found):,} znodes in "
+                f"{shown(self._target.path(b''))} of the target. {self._job.deleting}"
             )
-        writes = {at: Call(Op.DELETE, self._target.path(at), ANY_VERSION) for at in others}
+        writes = {
+            at: Call(Op.DELETE, self._target.path(at), INT.pack(found[at].version))
+            for at in others
+            if self._may_replace(at, found[at])
+        }
+        self._journal.begin(_hashed(found, writes), dict.fromkeys(writes, ABSENT))
         self._job.deleted += self._send(writes, "deleting", Code.NO_NODE)
 
     def _write(self, wanted: _Tree, found: _Tree) -> None:
@@ -274,12 +293,14 @@ class _Copy:
             old, where = found.get(path), target.path(path)
             if node.trouble or node.is_ephemeral or (old and old.data == node.data):
                 continue
+            if not self._may_replace(path, old):
+                continue
             try:
                 if len(where) > CELL_PATH_BYTES_MAX:
                     raise LimitError(f"a path may have at most {CELL_PATH_BYTES_MAX} bytes")
                 data = jute.buffer(None) if node.data is None else calls.data_field(node.data)
                 if old:
-                    call = Call(Op.SET_DATA, where, data + ANY_VERSION)
+                    call = Call(Op.SET_DATA, where, data + INT.pack(old.version))
                 else:
                     first_acl = jute.OPEN_ACL if node.acl == _OPEN else self._first_acl
                     call = Call(Op.CREATE, where, data + first_acl + INT.pack(0))
@@ -288,6 +309,9 @@ class _Copy:
                 writes[path] = call
             except LimitError as error:
                 self._refused[path] = str(error)
+        created = _Znode(acl_version=0)
+        new = {at: replace(found.get(at, created), data=wanted[at].data) for at in writes}
+        self._journal.begin(_hashed(found, writes), _hashed(new, writes))
         self._job.copied += self._send(writes, "copying", Code.NODE_EXISTS)
 
     def _advance_sequences(self, wanted: _Tree, found: _Tree) -> None:
@@ -326,10 +350,15 @@ class _Copy:
         writes = {}
         for path, node in wanted.items():
             old = found.get(path)
-            if old and old.acl != node.acl and not (_left_out(node) or _hides_acl(node)):
-                fields = acl.encode(sorted(node.acl)) + ANY_VERSION
+            if not old or old.acl == node.acl or _left_out(node) or _hides_acl(node):
+                continue
+            if self._may_replace(path, old):
+                fields = acl.encode(sorted(node.acl)) + INT.pack(old.acl_version)
                 writes[path] = Call(Op.SET_ACL, self._target.path(path), fields)
+        new = {at: replace(found[at], acl_version=found[at].acl_version + 1) for at in writes}
+        self._journal.begin(_hashed(found, writes), _hashed(new, writes))
         self._send(writes, "setting ACLs")
+        self._journal.confirm(_hashed(new, (at for at in writes if writes[at].code == Code.OK)))
         for path, call in writes.items():
             if call.code == Code.OK:
                 found[path].acl = wanted[path].acl
@@ -407,6 +436,18 @@ class _Copy:
             self._job.warnings.append(
                 f"The lock-delays of {len(names):,} locks, such as {names[0]}, are not copied."
             )
+
+
+def _fingerprint(node: _Znode | None) -> Fingerprint:
+    """The version stands for the ACL, because a server shows that differently to each user."""
+    if node is None:
+        return ABSENT
+    head = b"%d %d %d " % (node.acl_version, node.is_ephemeral, node.data is None)
+    return fingerprint([head + (node.data or b"")])
+
+
+def _hashed(tree: _Tree, paths: Iterable[bytes]) -> dict[bytes, Fingerprint]:
+    return {path: _fingerprint(tree.get(path)) for path in paths}
 
 
 def _top(path: bytes) -> bytes:
