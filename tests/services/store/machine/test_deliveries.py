@@ -51,7 +51,8 @@ def test_every_pop_replies_as_usual_and_is_undone(count):
     for pop in map(str.split, pops):
         usual = run(store.trial_copy(), *pop)
         assert run(store, "POP.DELIVER", A, *pop) == usual
-        assert contents(store := restored(store)) != before
+        store = restored(store)
+        assert contents(store) != before
         assert [run(store, "POP.SETTLE", "", A) for _ in range(2)] == [1, 0]
         assert contents(store) == before, pop
 
