@@ -99,18 +99,7 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 @click.option(
     "--machine",
     type=click.Choice(
-        (
-            "map",
-            "store",
-            "cell",
-            "objects",
-            "cluster",
-            "queues",
-            "redelivery",
-            "drafts",
-            "transactions",
-            "members",
-        )
+        ("map", "store", "cell", "objects", "cluster", "queues", "transactions", "members")
     ),
     default="map",
     show_default=True,
@@ -255,7 +244,7 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    is_cluster = machine in ("cluster", "queues", "redelivery", "drafts", "transactions", "members")
+    is_cluster = machine in ("cluster", "queues", "transactions", "members")
     states = () if is_cluster else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
@@ -313,14 +302,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
         return ClusterScenario
-    if machine == "drafts":
-        from ringleader.sim.scenarios.queues.scenario import DraftScenario
+    if machine == "queues":
+        from ringleader.sim.scenarios.queues.scenario import QueueScenario
 
-        return DraftScenario
-    if machine in ("queues", "redelivery"):
-        from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
-
-        return QueueScenario if machine == "queues" else RedeliveryScenario
+        return QueueScenario
     if machine == "transactions":
         from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
 

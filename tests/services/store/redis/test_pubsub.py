@@ -229,3 +229,77 @@ def test_an_older_level_refuses_pub_sub() -> None:
     router.level = Level(4)
     for line in ("PUBLISH c m", "SUBSCRIBE c"):
         assert "cluster upgrade" in Talk(router).line(line)
+
+
+class Link:
+    """Connects a sending node to a receiving one, which has a subscriber of the channel c."""
+
+    names = ("far",)
+
+    def __init__(self) -> None:
+        self.near, self.far = Talk().state.pubsub, Talk()
+        self.subscriber = subscriber_of(self.far)
+        self.near.links = self
+        self.queued = self.started = 0
+        self.sent: list[bytes] = []
+
+    def incarnation(self, peer_name: str) -> int:
+        return self.started
+
+    def queued_bytes(self, peer_name: str, prefix: bytes) -> int:
+        return self.queued
+
+    def send_data(self, peer_name: str, data: bytes) -> bool:
+        self.sent.append(data)
+        self.far.state.pubsub.receive("near", data)
+        return True
+
+
+def test_messages_between_nodes_have_the_published_format() -> None:
+    link = Link()
+    link.near.announce()
+    link.near.publish(b"c", b"m")
+    link.near.announce()
+    assert link.sent == [b"p" + bytes(8), b"p\1\0\0\0\0\0\0\0\1\0\0\0cm"]
+    assert messages(link.subscriber) == [b"m"]
+    assert not link.subscriber.session.closing
+
+
+@pytest.mark.parametrize("is_last", [False, True])
+def test_a_dropped_message_closes_the_subscribers_that_missed_it(is_last: bool) -> None:
+    link = Link()
+    link.queued = limits.PUBSUB_PEER_BYTES_MAX
+    link.near.publish(b"c", b"lost")
+    link.queued = 0
+    if is_last:
+        link.near.announce()
+    else:
+        link.near.publish(b"c", b"next")
+    assert link.subscriber.session.is_finished
+    again = subscriber_of(link.far)
+    link.near.publish(b"c", b"m")
+    assert messages(again) == [b"m"]
+
+
+def test_messages_that_are_sent_again_are_skipped_unless_their_node_has_restarted() -> None:
+    link = Link()
+    receiver = link.far.state.pubsub
+    receiver.links = link
+    for text in (b"1", b"2"):
+        link.near.publish(b"c", text)
+    for data in link.sent:
+        receiver.receive("near", data)
+    assert messages(link.subscriber) == [b"1", b"2"]
+    assert not link.subscriber.session.closing
+    link.started += 1
+    receiver.receive("near", link.sent[0])
+    assert link.subscriber.session.is_finished
+
+
+def test_malformed_data_from_a_node_is_ignored() -> None:
+    rng, node = random.Random(1), Talk()
+    for _ in range(3000):
+        if not node.state.pubsub.subscribers:
+            subscriber_of(node)
+        data = bytes(rng.choices(b"\0\0\0\0\1\xffc", k=rng.randrange(18)))
+        node.state.pubsub.receive("near", b"p" + data)

@@ -52,8 +52,7 @@ _LISTED: Final = {
     "connection admin dangerous": "client|kill client|list client|no-evict",
     "transaction fast": "discard multi unwatch watch",
     "transaction": "exec",
-    "scripting": "eval eval_ro evalsha evalsha_ro script|exists script|flush script|kill "
-    "script|load",
+    "scripting": "eval eval_ro evalsha evalsha_ro script|exists script|flush script|load",
     "pubsub fast": "publish",
     "pubsub": "psubscribe punsubscribe subscribe unsubscribe pubsub|channels pubsub|numpat "
     "pubsub|numsub",

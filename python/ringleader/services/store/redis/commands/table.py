@@ -7,7 +7,6 @@ from typing import Final
 from ringleader.services.store.redis.commands import (
     acl,
     blocking,
-    client,
     cluster,
     conditional,
     connection,
@@ -27,7 +26,6 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
     [
         *gates.COMMANDS,  # first, so that a command with a handler of its own keeps that
         *connection.COMMANDS,
-        *client.COMMANDS,
         *acl.COMMANDS,
         *server.COMMANDS,
         *cluster.COMMANDS,
