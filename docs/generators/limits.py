@@ -123,6 +123,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "{CLIENT_PARTIAL_BYTES_PER_SECOND}",
             "the time for which a client reads none of its replies": "{CLIENT_STALLED_SECONDS}",
             "the silence before TCP probes a client's machine": "{CLIENT_KEEPALIVE_SECONDS}",
+            "commands that wait behind unread replies": "an eighth of `limits.clients_bytes_max`",
             "the unread messages of a subscriber": "{PUBSUB_UNREAD_BYTES_MAX}",
         },
     ),

@@ -456,7 +456,7 @@ class TestLimits:
 
         run_here(main())
 
-    def test_a_client_that_does_not_read_is_not_read(self, run: Callable[[Any], Any]) -> None:
+    def test_a_client_that_does_not_read_is_not_served(self, run: Callable[[Any], Any]) -> None:
         """Its commands wait, other clients' do not, and memory stays bounded."""
 
         async def main() -> None:
@@ -471,9 +471,7 @@ class TestLimits:
                     return [
                         connection
                         for connection in server.connections.values()
-                        if connection.session is not None
-                        and connection.session.blocked_output
-                        and connection.session.is_full
+                        if connection.session is not None and connection.session.blocked_output
                     ]
 
                 await until(lambda: bool(stuck()))
@@ -489,6 +487,31 @@ class TestLimits:
                     expected -= len(data)
                 await sending
                 assert not stuck()
+
+        run(main())
+
+    def test_a_pipeline_may_be_written_before_it_is_read(self, run):
+        """The commands and the replies each exceed what the sockets hold."""
+
+        async def main():
+            async with serving(FakeRouter()) as server, wire(server) as client:
+                words = [b"%030000d" % number for number in range(1000)]
+                pipeline = b"".join(encoded("ECHO", word) for word in words)
+                await asyncio.wait_for(client.send(pipeline), 20)
+                for word in words:
+                    expected = b"$30000\r\n" + word + b"\r\n"
+                    assert await client.reader.readexactly(len(expected)) == expected
+
+        run(main())
+
+    def test_a_pipeline_beyond_the_budget_is_closed_at_once(self, run):
+        async def main():
+            settings = {"clients_bytes_max": 2**23, "sweep_s": 600.0}
+            async with serving(FakeRouter(), **settings) as server, wire(server) as client:
+                with contextlib.suppress(ConnectionError):
+                    await asyncio.wait_for(client.send(encoded("ECHO", bytes(30_000)) * 2000), 20)
+                await until(lambda: not server.connections)
+                assert server.state.memory_evicted_connections == 1
 
         run(main())
 

@@ -165,6 +165,8 @@ class RedisConnection:
                 session.hold(data)
             else:
                 session.receive(data, {} if is_get else None)
+            if session.blocked_output:
+                self._note_unread(session)
             if is_get:
                 self._last_get_waited = not session.has_output()
             may_wait = not (is_timed or session.is_full or session.closing) and session.has_output()
@@ -172,6 +174,18 @@ class RedisConnection:
                 self._update_transport(session)
         except Exception as error:
             self._fail(error)
+
+    def _note_unread(self, session: RedisSession) -> None:
+        """Handle input from a client that reads no replies, and close it if there is too much."""
+        self._stalled_bytes = -1  # it is not stuck, but still writing
+        if session.buffered_bytes > self._state.clients_bytes_max // 8:
+            self._state.memory_evicted_connections += 1
+            self._server.log_info(
+                "closed a client that sent over an eighth of limits.clients_bytes_max without "
+                "reading its replies; send shorter pipelines, or raise the limit",
+                address=session.address,
+            )
+            self.abort()
 
     def _receive_deferred(self, leases: Leases | None) -> None:
         """Execute the input that was left for the `WriteBatch`, if there is any."""

@@ -5,8 +5,8 @@ while the turn has time for this client (`turn.py`). Then they are buffered, rea
 client queues for the next turn. `RedisServer.flush` writes the deferred replies of all connections
 together.
 
-Reading pauses while the client waits for its turn, has too many unanswered commands, or has a full
-socket. A connection is closed if its unread replies wait too long, if a command or the password
+Reading pauses while the client waits for its turn, or has too many unanswered commands. A
+connection is closed if its unread replies wait too long, if a command or the password
 does not arrive in time, and after the reply to a protocol error.
 
 The memory of all connections together is bounded too (`memory_limiter.py`). Clients that have not

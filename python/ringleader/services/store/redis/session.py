@@ -16,7 +16,8 @@ Rules:
    UNWATCH wait for the results of earlier WATCHes. In a database that is not open, commands wait
    for the cluster map (`databases.py`).
 3. Commands that cannot begin wait in `_backlog`, in order. Later input stays in the parser. While
-   either has any, or too much is unanswered or unwritten, `is_full` pauses reading.
+   either has any, or too much is unanswered, `is_full` pauses reading. But reading goes on while
+   the client reads no replies, because it may write a whole pipeline first.
 4. The size of a reply is not known in advance. So the limit of reads in flight starts low, grows
    while replies are short, and shrinks when they are long. This bounds the memory for unread
    replies, here and on the nodes that answer.
@@ -552,7 +553,8 @@ class RedisSession:
         """Return the memory of this client's commands that is freed once they are answered, even if
         the client neither sends nor reads anything more."""
         size = self._unanswered_bytes + self._backlog_bytes
-        return size + self._parser.count_buffered() if self._parser.more else size
+        is_working = self._parser.more and not self.blocked_output
+        return size + self._parser.count_buffered() if is_working else size
 
     @property
     def waiting_bytes(self) -> int:
@@ -560,7 +562,7 @@ class RedisSession:
         size = self._out_bytes + self.long_reply_bytes + self.pushed_bytes
         if self.subscriber is not None:
             size += self.subscriber.held_bytes
-        if not self._parser.more:
+        if self.blocked_output or not self._parser.more:
             size += self._parser.count_buffered()
         if self.transaction is not None:
             size += self.transaction.held_bytes
@@ -1244,6 +1246,9 @@ class RedisSession:
             self.closing = True
         if self.blocker is not None:  # only reading shows that a client has gone
             self.is_full = self.is_throttled or self.buffered_bytes > BLOCKING_INPUT_BYTES_MAX
+            return
+        if self.blocked_output and self.is_authenticated:  # it may read only when it has sent all
+            self.is_full = False
             return
         pending_count = len(self._pending)
         limit = self.state.unanswered_max
