@@ -10,6 +10,7 @@ cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport INT64_MAX, SIZE_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdlib cimport malloc
 from libc.string cimport memcmp, memcpy
 
 cimport csrc.keyspace as c
@@ -452,6 +453,16 @@ cdef class Keyspace(Table):
         made._space = self._space
         made._space.slots = NULL
         c.rl_table_copy(self._space.table)
+        return made
+
+    def counted_copy(self):
+        """A copy whose `count_in_slot` is as quick as this one's.  O(slots)."""
+        cdef Keyspace made = self.copy()
+        cdef size_t size = c.RL_REDIS_SLOTS * sizeof(uint32_t)
+        if self._space.slots != NULL:
+            made._space.slots = <uint32_t *>malloc(size)
+            if made._space.slots != NULL:
+                memcpy(made._space.slots, self._space.slots, size)
         return made
 
     def clear(self):

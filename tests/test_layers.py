@@ -157,7 +157,7 @@ OUTSIDE: dict[str, set[str]] = {
     "runtime.peers": {"cryptography", "msgspec", "structlog"},
     "services": {"msgspec"},
     "services.store.lua": {"lupa"},
-    "services.store.redis": {"hiredis"},
+    "services.store.redis": {"hiredis", "msgspec"},
     "node": {"msgspec"},
     "replicated": {"msgspec"},
     "replicated.fixtures": {"pytest"},

@@ -2,7 +2,9 @@
 
 A client's program, in drivers/, writes a new token at each interval, or as soon as the last write
 has ended. It appends each acknowledged token to the file `acknowledged`, with the Unix time. A
-queue's token is a job, and the worker appends it to the file `ran` in the same way.
+queue's token is a job, and the worker appends it to the file `ran` in the same way. The store's
+other clients increment their token, which shows a repeat. Each error that reaches a program gets a
+line in `errors`.
 """
 
 from __future__ import annotations
@@ -35,8 +37,7 @@ class Client:
             frameworks' programs, and {python} is the interpreter that has ringleader.
         db: the database that the manual gives it, or None if it is no client of the store.
         has_counterpart: whether it also runs against Redis.
-        pops_jobs: whether a job leaves the store before its worker has it. The job is then gone if
-            the worker's connection breaks, so each fault may cost one job.
+        pops_jobs: whether its worker takes a job with a pop, so that it needs `redeliver on`.
         needs: the programs and files that it needs, as tests/support/needs.py names them.
     """
 
@@ -66,6 +67,7 @@ CLIENTS = {
         "{scripts}/python -m drive rq",
         3,
         worker=f"{{scripts}}/{manual.worker('rq')}",
+        pops_jobs=True,
     ),
     "django": Client("django-redis", "{scripts}/python -m drive django", 4),
     "bullmq": Client(
@@ -122,11 +124,10 @@ class Application:
         password: str,
     ) -> None:
         self.name, self.client, self.directory = name, CLIENTS[name], directory
-        self.restarts = 0
+        self.restarts, self.interval_seconds = 0, INTERVAL_SECONDS
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._variables = {
             manual.PASSWORD_VARIABLE: password,
-            "INTERVAL_SECONDS": str(INTERVAL_SECONDS),
             "OWN_HOST": hosts[0],
             "PYTHONPATH": f"{directory}:{DRIVERS}",
             "NODE_PATH": str(NODE_MODULES),
@@ -161,6 +162,7 @@ class Application:
 
     def start(self, namespace: int) -> None:
         self._namespace = namespace
+        self._variables["INTERVAL_SECONDS"] = str(self.interval_seconds)
         for role in ("proxy", "worker", "writer"):
             if command := getattr(self.client, role):
                 self._launch(role, command, namespace)
@@ -192,11 +194,15 @@ class Application:
         del self._processes["reader"]
         return log.read_text("utf-8")
 
-    def noted(self, file: str) -> dict[str, float]:
-        """Return the tokens in `acknowledged` or `ran`, each with the time of its first line."""
+    def lines(self, file: str) -> list[tuple[str, float]]:
+        """Return the token and the time of each line in `acknowledged`, `ran` or `errors`."""
         path = self.directory / file
         lines = path.read_text("utf-8").split("\n")[:-1] if path.exists() else []
-        return {token: float(when) for token, when in map(str.split, reversed(lines))}
+        return [(token, float(when)) for token, when in map(str.split, lines)]
+
+    def noted(self, file: str) -> dict[str, float]:
+        """Return the tokens in one of those files, each with the time of its first line."""
+        return dict(reversed(self.lines(file)))
 
     def progress(self) -> list[dict[str, float]]:
         """Return what the writer has done, and then what the worker has, if there is one."""

@@ -8,7 +8,7 @@ from pathlib import Path
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/howto/failover.md"
 #: What the page's examples take for granted.
-SERVICE, USER, PASSWORD_VARIABLE = "orders", "shop", "STORE_PASSWORD"
+CLUSTER, SERVICE, USER, PASSWORD_VARIABLE = "orders", "orders-eu", "shop", "STORE_PASSWORD"
 HOSTS = "10.0.1.1", "10.0.2.1", "10.0.3.1"
 PORT, HTTP_PORT, LOCKS_PORT, OBJECTS_PORT = 6379, 26379, 2181, 7601
 

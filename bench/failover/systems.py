@@ -11,6 +11,7 @@ import ssl
 import subprocess
 from collections.abc import Collection, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -74,6 +75,10 @@ class System(ExitStack):
         """Kill all servers of a datacenter."""
         raise NotImplementedError
 
+    def restart(self, dc: str) -> None:
+        """Stop all servers of a datacenter in order, start them, and wait until they serve."""
+        raise NotImplementedError
+
     def _primary(self, db: int) -> tuple[str, int]:
         """Return the address at which the majority serves a database."""
         raise NotImplementedError
@@ -83,6 +88,13 @@ class System(ExitStack):
         with self._connect(*self._primary(db)) as connection:
             assert connection.call("SELECT", db) == b"OK"
             return contents(connection)
+
+    def counts(self, db: int, client: str) -> list[int]:
+        """Return how often each of a client's increments has taken effect."""
+        with self._connect(*self._primary(db)) as connection:
+            assert connection.call("SELECT", db) == b"OK"
+            keys = connection.call("KEYS", f"*<{client}-*>")
+            return [int(it) for it in connection.call("MGET", *keys)] if keys else []
 
     def _connect(self, host: str, port: int) -> Connection:
         context = ssl.create_default_context(cafile=self._tls["ca"])
@@ -100,28 +112,37 @@ class System(ExitStack):
             return reply
 
 
+def _wait_until_ready(cluster: Cluster, dc: str) -> None:
+    def is_ready() -> bool:
+        code, text = pages.get(cluster, f"{dc}-1", "/ready")
+        if code != 200:
+            raise ConnectionError(text)
+        return True
+
+    wait_until(is_ready, f"{dc}-1 serves", step=0.25)
+
+
 class Ringleader(System):
     """A node in each datacenter, and beside it a member of a replicated class."""
+
+    #: Whether the queues' databases get `redeliver on`, as the manual asks.
+    redelivers = True
 
     def start(self) -> None:
         self._dbs = {db for name in self.clients if (db := CLIENTS[name].db)}
         self._clusters = [store := self._launch_store()]
         if "objects" in self.clients:
             self._clusters.append(self._launch_members())
-
-        def is_ready() -> bool:
-            code, text = pages.get(store, f"{WITNESS}-1", "/ready")
-            if code != 200:
-                raise ConnectionError(text)
-            return True
-
-        wait_until(is_ready, "the cluster serves", step=0.25)
+        _wait_until_ready(store, WITNESS)
         password = "--password-file", self._secret_file(manual.USER, self.password)
         store.admin(f"{WITNESS}-1", "user", manual.USER, *password, "--", *manual.rules())
         for db in self._dbs:  # the first write creates a database
             with self._connect(*self._primary(db)) as connection:
                 connection.call("SELECT", db)
                 wait_until(lambda: connection.call("SET", "created", 1) == b"OK", f"database {db}")
+        for client in map(CLIENTS.__getitem__, self.clients):
+            if client.pops_jobs and self.redelivers:
+                store.admin(f"{WITNESS}-1", "set", "--db", str(client.db), "redeliver", "on")
 
     def _secret_file(self, name: str, secret: str) -> str:
         (path := self.directory / f"{name}.secret").touch(0o600)
@@ -144,7 +165,7 @@ class Ringleader(System):
 
     def _launch_store(self) -> Cluster:
         store = self._cluster(
-            manual.SERVICE,
+            manual.CLUSTER,
             {"port": manual.PORT, "http_port": manual.HTTP_PORT, "locks_port": manual.LOCKS_PORT},
             password_file=self._secret_file("default", self._admin_password),
             tls={key: str(path) for key, path in self._tls.items()}
@@ -158,7 +179,8 @@ class Ringleader(System):
         secret_file = self._secret_file("members", secret := new_secret())
         self.files["token.txt"] = client_token(secret)
         members = self._cluster("members", {"port": manual.OBJECTS_PORT})
-        members.launch(options=["--class", "model:Orders", "--secret-file", secret_file])
+        self._member_options = ["--class", "model:Orders", "--secret-file", secret_file]
+        members.launch(options=self._member_options)
         return members
 
     def is_led_as_planned(self) -> bool:
@@ -167,14 +189,26 @@ class Ringleader(System):
         groups = [store["locks"], *store["databases"], *(each["shards"][0] for each in statuses)]
         return {group["leader"] for group in groups} == {f"{self.leaders[0]}-1"}
 
+    def client_list(self) -> str:
+        return str(self._call(self.wan.host(WITNESS, 0), manual.PORT, "CLIENT", "LIST").decode())
+
     def has_distant_clients(self) -> bool:
-        hosts = (self.wan.host(dc, 0) for dc in (NEAR, WITNESS))
-        listed = b"".join(self._call(host, manual.PORT, "CLIENT", "LIST") for host in hosts)
-        return any(int(db) for db in re.findall(rb" db=(\d+)", listed))
+        found = re.findall(r" laddr=(\S+):.* db=(\d+)", self.client_list())
+        return any(int(db) and host != self.wan.host(HOME, 0) for host, db in found)
 
     def kill(self, dc: str) -> None:
         for cluster in self._clusters:
             cluster.kill(f"{dc}-1")
+
+    def restart(self, dc: str) -> None:
+        for cluster in self._clusters:
+            assert cluster.stop(f"{dc}-1") == {f"{dc}-1": 0}
+        self.start_again(dc)
+
+    def start_again(self, dc: str) -> None:
+        for is_members, cluster in enumerate(self._clusters):
+            cluster.launch(f"{dc}-1", options=self._member_options if is_members else ())
+            _wait_until_ready(cluster, dc)
 
     def _primary(self, db: int) -> tuple[str, int]:
         return self.wan.host(WITNESS, 0), manual.PORT
@@ -193,7 +227,7 @@ class Redis(System):
     FIRST_PRIMARY = ("min-replicas-to-write 1", "min-replicas-max-lag 1")
 
     def start(self) -> None:
-        self._processes: dict[str, list[subprocess.Popen[bytes]]] = {dc: [] for dc in DCS}
+        self._processes: dict[tuple[str, str, int], subprocess.Popen[bytes]] = {}
         self._start_sentinels()
         if "cluster" in self.clients:
             self._start_cluster()
@@ -216,10 +250,14 @@ class Redis(System):
             *lines,
         ]
         (folder / "redis.conf").write_text("\n".join(config) + "\n", encoding="utf-8")
+        self._run(dc, host, port, is_sentinel)
+
+    def _run(self, dc: str, host: str, port: int, is_sentinel: bool) -> None:
+        folder = self.directory / f"{host}-{port}"
         command = ["redis-server", "./redis.conf", *["--sentinel"] * is_sentinel]
         process = launch(command, folder / "log", {}, self.wan.namespace(dc))
         self.callback(kill, process)
-        self._processes[dc].append(process)
+        self._processes[dc, host, port] = process
         wait_until(lambda: self._call(host, port, "PING"), f"Redis listens: {folder}/log")
 
     def _start_sentinels(self) -> None:
@@ -290,8 +328,38 @@ class Redis(System):
         return all(self._primary(CLIENTS[name].db or 0)[0] in planned for name in self.clients)
 
     def kill(self, dc: str) -> None:
-        for process in self._processes[dc]:
-            kill(process)
+        for key, process in self._processes.items():
+            if key[0] == dc:
+                kill(process)
+
+    def restart(self, dc: str) -> None:
+        for key in [key for key in self._processes if key[0] == dc]:
+            self._hand_over(*key[1:])
+            (process := self._processes[key]).terminate()
+            process.wait(60)
+            self._run(*key, is_sentinel="--sentinel" in process.args)
+        self._wait_for_replicas(*self._primary(1), 2)
+        if "cluster" in self.clients:
+            self._wait_for_replicas(*self._primary(0), 1)
+
+    def _hand_over(self, host: str, port: int) -> None:
+        """Fail over from a server if it is a primary. Its writes pause, so that none is lost."""
+        if (host, port) == self._primary(1):
+            sentinels = [(self.wan.host(dc, 0), manual.PORT) for dc in DCS]
+            self._call(host, port, "CLIENT", "PAUSE", 60_000, "WRITE")
+            failover = partial(self._call, *sentinels[1], "SENTINEL", "FAILOVER", manual.SERVICE)
+            wait_until(failover, "a sentinel begins the failover")
+            asked = "SENTINEL", "GET-MASTER-ADDR-BY-NAME", manual.SERVICE
+            wait_until(
+                lambda: all(self._call(*it, *asked)[0].decode() != host for it in sentinels),
+                "all sentinels name the successor",
+            )
+            with (self.directory / f"{host}-{port}/redis.conf").open("a", encoding="utf-8") as file:
+                print("replicaof", *self._primary(1), "\nmin-replicas-to-write 0", file=file)
+        elif "cluster" in self.clients and (host, port) == self._primary(0):
+            replica = self._call(host, port, "ROLE")[2][0][0].decode()
+            self._call(replica, port, "CLUSTER", "FAILOVER")
+            wait_until(lambda: self._primary(0)[0] == replica, "the replica has taken over")
 
     def _primary(self, db: int) -> tuple[str, int]:
         if db:

@@ -8,7 +8,7 @@ from statistics import median
 
 from bench.failover.clients import CLIENTS, INTERVAL_SECONDS
 from bench.failover.systems import TIMEOUT_MS
-from bench.failover.trial import FAULT_SECONDS_MAX, FAULTS, Outcome
+from bench.failover.trial import FAULT_SECONDS_MAX, FAULTS, ROLLING, Outcome
 from bench.page.blocks import paragraphs, table
 
 OURS, PEER = "ringleader", "redis"
@@ -22,7 +22,16 @@ def _pause(outcomes: Sequence[Outcome]) -> float:
     return inf if inf in pauses else round(median(pauses), 1)
 
 
+def _disturbances(outcomes: Sequence[Outcome]) -> str:
+    """Return the errors, the repeats and the losses. A worker that exits counts as an error."""
+    rows = [(it.errors + it.restarts, it.repeats, it.lost) for it in outcomes]
+    return ", ".join(str(sum(column)) for column in zip(*rows, strict=True))
+
+
 def _cell(results: Results, fault: str, client: str) -> str:
+    if fault == ROLLING:
+        found = (results.get((system, fault, client)) for system in (OURS, PEER))
+        return " / ".join(_disturbances(some) for some in found if some)
     pauses = [
         _pause(some) for system in (OURS, PEER) if (some := results.get((system, fault, client)))
     ]
@@ -49,15 +58,18 @@ def failures(results: Results) -> list[str]:
         for each in outcomes if system == OURS else ():
             if each.pause_seconds is None:
                 found.append(f"{_named(fault, client)} did not work again.")
-            if each.lost > CLIENTS[client].pops_jobs:
+            if each.lost:
                 found.append(f"{_named(fault, client)} lost {each.lost} acknowledged writes.")
+            if fault == ROLLING and (each.errors or each.restarts or each.repeats):
+                counts = f"{each.errors + each.restarts} errors and {each.repeats} repeats"
+                found.append(f"{_named(fault, client)} had {counts}.")
     return found
 
 
 def _beside_redis(results: Results) -> str:
     earlier, equal, later = 0, 0, []
     for (system, fault, client), outcomes in results.items():
-        if system == OURS and (theirs := results.get((PEER, fault, client))):
+        if system == OURS and fault != ROLLING and (theirs := results.get((PEER, fault, client))):
             own, other = _pause(outcomes), _pause(theirs)
             if own == other or round(abs(own - other), 1) <= INTERVAL_SECONDS:
                 equal += 1

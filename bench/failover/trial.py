@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -20,13 +22,17 @@ from bench.failover.systems import DCS, HOME, NEAR, SYSTEMS, WITNESS, System
 #: The clients' machine. It is in HOME, but has a network of its own, so that it outlives its node.
 MACHINE = "clients"
 ROUND_TRIP_MS = 10
+_TOKEN = re.compile(r"<\w+-\d+>")
 #: A client works if it has completed so many writes or jobs in the last RECENT_SECONDS. On a busy
 #: machine, a worker of RQ needs seconds for one job.
 RECENT_COUNT_MIN, RECENT_SECONDS = 2, 5.0
 #: A fault lasts until all clients work, but within these limits.
 FAULT_SECONDS_MIN, FAULT_SECONDS_MAX = 8.0, 25.0
-#: How long a worker gets to run the jobs that it had taken when the store was read back.
-DRAIN_SECONDS = 3.0
+#: How long a worker gets to run the jobs that it had taken when the store was read back, and those
+#: that have yet to be redelivered.
+DRAIN_SECONDS = 15.0
+#: The time between two restarts, in which clients move back to their datacenter.
+RESTART_PAUSE_SECONDS = 18.0
 
 
 @dataclass(frozen=True)
@@ -42,12 +48,20 @@ def _break_link(system: System) -> None:
     system.wan.cut(NEAR, HOME, MACHINE)
 
 
+def _restart_all(system: System) -> None:
+    for dc in DCS:
+        system.restart(dc)
+        time.sleep(RESTART_PAUSE_SECONDS * (dc != DCS[-1]))
+
+
+ROLLING = "rolling"
 FAULTS = {
     "killed": Fault("Killed", lambda system: system.kill(HOME)),
     "silent": Fault("Silent", lambda system: system.wan.cut(HOME)),
     "cut-off": Fault("Cut off", lambda system: system.wan.cut(HOME, NEAR, WITNESS)),
     "follower-link": Fault("Link to a follower", _break_link),
     "leader-link": Fault("Link to the leader", _break_link, leaders=(NEAR, HOME)),
+    ROLLING: Fault("Rolling restart", _restart_all),
 }
 
 
@@ -59,12 +73,16 @@ class Outcome:
         pause_seconds: its longest pause, or None if it did not work again.
         lost: the acknowledged tokens that the majority does not have, and that no worker has run.
         restarts: how often its worker exited, and was started again.
+        errors: the errors that reached its programs.
+        repeats: the writes that took effect once more, and the jobs that ran once more.
     """
 
     pause_seconds: float | None
     acknowledged: int
     lost: int
     restarts: int = 0
+    errors: int = 0
+    repeats: int = 0
 
 
 def longest_pause(times: Iterable[float], since: float, until: float) -> float:
@@ -84,11 +102,20 @@ def outcome(
 ) -> Outcome:
     """Judge what a writer and its worker have noted. A write that was lost is no progress."""
     acknowledged, *ran = progress
-    kept = set(re.findall(r"<\w+-\d+>", contents)).union(*ran)
+    kept = set(_TOKEN.findall(contents)).union(*ran)
     done = [{token: when for token, when in acknowledged.items() if token in kept}, *ran]
     pause = max(longest_pause(each.values(), struck, ended) for each in done)
     lost = len(acknowledged.keys() - kept)
     return Outcome(pause if _works(done, ended) else None, len(acknowledged), lost)
+
+
+def _counts(application: Application, system: System, contents: str) -> Iterable[int]:
+    """Return how often each of a client's writes has taken effect, or each of its jobs has run."""
+    if application.client.worker:
+        return Counter(token for token, _ in application.lines("ran")).values()
+    if application.client.db is None:
+        return Counter(_TOKEN.findall(contents)).values()
+    return system.counts(application.client.db, application.name)
 
 
 class Disturbed(Exception):
@@ -128,6 +155,8 @@ def run(
         return system.is_led_as_planned()
 
     with ExitStack() as stack:
+        # A node dies with the thread that has started it.
+        thread = stack.enter_context(ThreadPoolExecutor(1))
         wan = stack.enter_context(Wan([*DCS, MACHINE]))
         for pair in combinations(wan.dcs, 2):
             wan.round_trip(*pair, 0 if pair == (HOME, MACHINE) else ROUND_TRIP_MS)
@@ -148,9 +177,14 @@ def run(
             raise Disturbed
         for each in applications:
             each.restarts = 0
-        fault.strike(system)
+        began = time.time()
+        strike = thread.submit(fault.strike, system)
+        while wait([strike], 0.1).not_done:
+            for each in applications:
+                each.keep_worker()
+        strike.result()
         struck = time.time()
-        (directory / "struck").write_text(f"{struck}\n", encoding="ascii")
+        (directory / "struck").write_text(f"{began}\n", encoding="ascii")
         while (ended := time.time()) < struck + seconds_max:
             if ended > struck + FAULT_SECONDS_MIN and not idle(ended):
                 break
@@ -165,9 +199,13 @@ def run(
             db = each.client.db
             contents = each.read_back(wan.namespace(WITNESS)) if db is None else system.contents(db)
             until = time.monotonic() + DRAIN_SECONDS * bool(each.client.worker)
-            while (judged := outcome(each.progress(), contents, struck, ended)).lost:
+            while (judged := outcome(each.progress(), contents, began, ended)).lost:
                 if time.monotonic() >= until:
                     break
                 time.sleep(0.1)
-            outcomes[each.name] = replace(judged, restarts=each.restarts)
+            errors = sum(began < when < ended for _, when in each.lines("errors"))
+            repeats = sum(count - 1 for count in _counts(each, system, contents))
+            outcomes[each.name] = replace(
+                judged, restarts=each.restarts, errors=errors, repeats=repeats
+            )
         return outcomes

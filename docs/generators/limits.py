@@ -86,20 +86,19 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
     "### Scripts": (
         "A script that exceeds a limit is stopped, and has changed nothing. `pcall` cannot catch "
         "that. Only the last three rows are ordinary errors: longer values can still be passed to "
-        "Redis and returned.",
+        "Redis and returned. Its CPU time is the setting `limits.script_ms_max`.",
         {
             "its text": "{LUA_TEXT_BYTES_MAX}",
-            "its CPU time in one shard": "{SCRIPT_SECONDS_MAX}, of which {LUA_SECONDS_MAX} in Lua",
             "its memory": "{LUA_MEMORY_BYTES_MAX}",
-            "its writes, messages and reply": "{BATCH_COMMANDS_MAX} commands, or "
+            "its writes, and again the data that it adds": "{SCRIPT_BYTES_MAX}",
+            "its writes in a transaction across shards": "{BATCH_COMMANDS_MAX} commands, or "
             "{TRANSACTION_BYTES_MAX}",
-            "the data that it adds": "{COMMAND_BYTES_MAX}",
+            "the reply to one of its calls": "{LUA_REPLY_ITEMS_MAX} elements",
             "its calls of `PUBLISH`": "{SCRIPT_MESSAGES_MAX}",
             "its reply": "{LUA_REPLY_BYTES_MAX}, {LUA_REPLY_ITEMS_MAX} elements, 14 levels, or "
             "{LUA_REPLY_MAPPED_ITEMS_MAX} elements in maps and sets",
-            "its work between two calls of Redis": "{LUA_INSTRUCTIONS_MAX} instructions",
-            "its work [without a pause](commands.md#lua)": "{LUA_STRETCH_INSTRUCTIONS_MAX} "
-            "instructions, {LUA_STRETCH_SECONDS_MAX} of CPU, or {LUA_STRETCH_BYTES_MAX} of memory",
+            "its work [without a pause](commands.md#lua)": "{LUA_STRETCH_SECONDS_MAX} of CPU, "
+            "or {LUA_STRETCH_BYTES_MAX} of memory",
             "a pattern": "{LUA_PATTERN_BYTES_MAX}",
             "a string in `rep`, `format`, `upper`, `lower`, `reverse` and the pattern "
             "functions": "{LUA_STRING_BYTES_MAX}",

@@ -28,7 +28,7 @@ def _status() -> LocalNodeStatus:
     """A status in which nothing is absent, so that every metric has a sample."""
     status = {
         **_ones("disk_low disk_free_bytes disk_size_bytes refuses_writes"),
-        **_ones("certificate_left_s access_denied"),
+        **_ones("certificate_left_s access_denied scripts_stopped"),
         "name": "a",
         "refused": {"reason": 1},
         "shards": [

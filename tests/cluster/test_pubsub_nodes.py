@@ -8,7 +8,7 @@ import pytest
 from cluster.processes import Cluster, wait_until
 
 
-def test_messages_reach_all_nodes_in_order_until_a_link_changes(tmp_path: Path) -> None:
+def test_messages_reach_all_nodes_in_order_also_across_a_crash(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"shards": 1, "limits": {"client_idle_s_max": 1}}) as cluster:
         cluster.start()
         cluster.healthy("eu-1")
@@ -19,23 +19,34 @@ def test_messages_reach_all_nodes_in_order_until_a_link_changes(tmp_path: Path) 
                 idle.reply()
             sent = [b"%d" % number for number in range(2000)]
             with cluster.connect("eu-1") as publisher:
+                assert publisher.call("PUBSUB", "NUMPAT") == 1
                 publisher.send(*(("PUBLISH", "c", message) for message in sent))
-                assert [publisher.reply() for _ in sent] == [1] * len(sent)
+                assert [publisher.reply() for _ in sent] == [2] * len(sent)
                 publisher.send(["MULTI"], ["SET", "k", "v"], ["PUBLISH", "c", "k"], ["EXEC"])
                 for subscriber in (near, far):
                     assert [subscriber.reply()[-1] for _ in range(2001)] == [*sent, b"k"]
             assert cluster.call("eu-2", "GET", "k") == b"v"
             cluster.kill("eu-3")
-            for subscriber in (near, far):
-                with pytest.raises(ConnectionError):
-                    subscriber.reply()
-        with cluster.connect("eu-1") as near:
-            near.call("SUBSCRIBE", "c")
             cluster.start("eu-3")
-            with pytest.raises(ConnectionError):
-                near.reply()
+            cluster.healthy("eu-1")
+            assert cluster.call("eu-3", "PUBLISH", "c", "m") == 2
+            assert near.reply()[-1] == far.reply()[-1] == b"m"
+
+
+def test_a_subscriber_is_closed_if_it_has_missed_a_message(tmp_path: Path) -> None:
+    with Cluster(tmp_path, settings={"shards": 1}) as cluster:
+        cluster.start()
         cluster.healthy("eu-1")
-        with cluster.connect("eu-1") as near:
-            near.call("SUBSCRIBE", "c")
-            assert wait_until(lambda: cluster.call("eu-3", "PUBLISH", "c", "m") == 0, "eu-3 serves")
-            assert near.reply() == [b"message", b"c", b"m"]
+        with cluster.connect("eu-3") as missed, cluster.connect("eu-3") as other:
+            for subscriber, channel in ((missed, "c"), (other, "d")):
+                subscriber.call("READONLY")  # or a node that finds itself cut off would close it
+                subscriber.call("SUBSCRIBE", channel)
+            wait_until(lambda: cluster.call("eu-1", "PUBSUB", "NUMSUB", "c")[1], "it is counted")
+            cluster.pause("eu-3")
+            wait_until(lambda: not cluster.call("eu-1", "PUBSUB", "NUMSUB", "c")[1], "it has gone")
+            wait_until(lambda: cluster.call("eu-1", "PUBLISH", "c", "lost") == 0, "it is published")
+            cluster.resume("eu-3")
+            with pytest.raises(ConnectionError):
+                missed.reply()
+            wait_until(lambda: cluster.call("eu-1", "PUBLISH", "d", "m"), "it is counted again")
+            assert other.reply() == [b"message", b"d", b"m"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import time
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,8 @@ ENDLESS = (
 
 def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> None:
     # A busy machine may withhold the CPU for the default timeout, so turns are judged by CPU time.
-    with Cluster(tmp_path, settings={"shards": 1, "timing": {"election_ms": 500}}) as cluster:
+    settings = {"shards": 1, "timing": {"election_ms": 500}, "limits": {"script_ms_max": 500}}
+    with Cluster(tmp_path, settings=settings) as cluster:
         cluster.start()
         cluster.healthy("eu-1")
         names = ["eu-1", "eu-2", "eu-3"]
@@ -62,3 +64,36 @@ def test_endless_scripts_change_nothing_and_cost_no_leader(tmp_path: Path) -> No
         cluster.start()
         cluster.healthy("eu-1")
         assert incr(client=redis.Redis(port=cluster.nodes["eu-2"].port, db=1)) == 7
+
+
+def test_a_script_outlasts_timeouts_and_its_client_until_it_is_killed(tmp_path: Path) -> None:
+    settings = {"shards": 1, "timing": {"election_ms": 1000}, "limits": {"patience_ms": 2000}}
+    with Cluster(tmp_path, settings=settings) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        cluster.call("eu-1", "SET", "n", 1, db=1)
+
+        def preferred_leader() -> str | None:
+            found = database(cluster, "eu-1", 1)
+            return found["leader"] if found["leader"] == found["replicas"][0] else None
+
+        leader = wait_until(preferred_leader, "the preferred node leads")
+        one, other = (name for name in cluster.nodes if name != leader)
+        with cluster.connect(one, db=1) as endless, cluster.connect(other, db=1) as writer:
+            endless.send(("EVAL", "redis.call('set', 'n', 7) while true do end", 0))
+            time.sleep(1)
+            writer.send(("INCR", "m"))
+            time.sleep(4)
+            assert cluster.call(other, "GET", "n", db=1) == b"1"
+            assert cluster.call(other, "INCR", "elsewhere") == 1
+            assert redis.Redis(port=cluster.nodes[other].port).script_kill()
+            assert "killed by user" in str(endless.reply())
+            assert writer.reply() == 1
+            writer.send(("EVAL", "for i = 1, 70000 do redis.call('incr', 'n') end", 0))
+            time.sleep(0.3)
+        seen = {b"1"}
+        wait_until(
+            lambda: seen.add(cluster.call(one, "GET", "n", db=1)) or len(seen) > 1, "it ends", 90
+        )
+        assert (seen, status(cluster, leader)["scripts_stopped"]) == ({b"1", b"70001"}, 1)
+        assert "script stopped" in cluster.nodes[leader].log.read_text("utf-8")

@@ -1,7 +1,7 @@
 """Celery, RQ and Channels subscribe, and must go on working after their subscribers are closed.
 
 test_subscribers.py runs this script. It prints a line whenever they all listen, and the test
-answers with a line once it has broken or restored a link between nodes.
+answers with a line once it has closed them.
 """
 
 import asyncio

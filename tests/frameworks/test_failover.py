@@ -15,15 +15,19 @@ from support.needs import give_up
 
 sys.path.append(str(ROOT))
 
-from bench.failover import clients, manual, table, trial
+from bench.failover import clients, manual, redelivery, table, trial
 from bench.failover.trial import FAULTS, Outcome
 
 
-def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str, Outcome]:
+def require(names) -> None:
     if reason := wan.missing():
         pytest.skip(reason)
     if reason := clients.missing(names):
         give_up(reason)
+
+
+def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str, Outcome]:
+    require(names)
     # No speed is asserted, so a busy machine gets much more time than the benchmark gives.
     seconds_max = 90 if system == table.OURS else 10
     return trial.run(directory, system, FAULTS[fault], names, seconds_max=seconds_max)
@@ -33,6 +37,16 @@ def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str,
 def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str) -> None:
     outcomes = run(tmp_path, table.OURS, fault, list(clients.CLIENTS))
     assert table.failures({(table.OURS, fault, name): [it] for name, it in outcomes.items()}) == []
+
+
+@pytest.mark.parametrize("part", ["short", "1", "2", "3", "4"])
+def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) -> None:
+    """The soak has its 100 faults in four parts, so that none reaches the time limit of a test."""
+    faults, names = (2, ("celery", "sidekiq")) if part == "short" else (25, redelivery.QUEUES)
+    require(names)
+    for jobs in redelivery.run(tmp_path, faults, names).values():
+        assert jobs.acknowledged > jobs.held
+        assert jobs.lost == 0
 
 
 @pytest.mark.needs("redis-server")
@@ -90,5 +104,15 @@ def test_the_table_shows_where_ringleader_falls_short() -> None:
     assert "two election timeouts for redis-py (link to the leader), Sidekiq" in text
     assert table.failures(results) == [
         "redis-py (killed) lost 1 acknowledged writes.",
+        "Sidekiq (killed) lost 1 acknowledged writes.",
         "Sidekiq (link to the leader) did not work again.",
     ]
+
+
+def test_a_rolling_restart_shows_errors_repeats_and_losses() -> None:
+    results = {
+        ("ringleader", "rolling", "rq"): [Outcome(1.0, 10, 0, restarts=1, errors=1, repeats=3)],
+        ("redis", "rolling", "rq"): [Outcome(1.0, 10, 4)],
+    }
+    assert "| RQ | 2, 3, 0 / 0, 0, 4 | 0 / 4 |" in table.text(results)
+    assert table.failures(results) == ["RQ (rolling restart) had 2 errors and 3 repeats."]

@@ -38,6 +38,7 @@ from ringleader.services.objects.hosting import backup_gateway
 from ringleader.services.objects.hosting import backups as object_backups
 from ringleader.services.objects.hosting import frames as object_frames
 from ringleader.services.objects.hosting import messages as object_messages
+from ringleader.services.store.redis import broadcast, presence
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "wire.json"
 
@@ -85,6 +86,8 @@ MSGPACK: dict[str, Any] = {
     "object alarm that was put off": object_rows.RetriedAlarm,
     "object outline": object_models.Outline,
     "object snapshot header": object_snapshots.Header,
+    "store presence": presence.Update,
+    "store message summary": broadcast.Summary,
     "lock listing": console_locks.Message,
 }
 #: The outermost types that are encoded as JSON.

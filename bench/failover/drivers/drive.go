@@ -21,16 +21,17 @@ func main() {
 	authority.AppendCertsFromPEM(must(os.ReadFile("ca.pem")))
 	pool := newPool(&tls.Config{RootCAs: authority})
 	interval := must(time.ParseDuration(os.Getenv("INTERVAL_SECONDS") + "s"))
-	acknowledged := must(os.Create("acknowledged"))
+	acknowledged, errors := must(os.Create("acknowledged")), must(os.Create("errors"))
 	for number := 0; ; number++ {
 		due, token := time.Now().Add(interval), fmt.Sprintf("<redigo-%d>", number)
 		connection := pool.Get()
-		_, err := connection.Do("SET", token, 1)
+		_, err := connection.Do("INCR", token)
 		connection.Close()
 		if now := float64(time.Now().UnixMicro()) / 1e6; err == nil {
 			fmt.Fprintf(acknowledged, "%s %f\n", token, now)
 		} else {
 			fmt.Printf("%f %s %v\n", now, token, err)
+			fmt.Fprintf(errors, "%s %f\n", token, now)
 		}
 		time.Sleep(time.Until(due))
 	}

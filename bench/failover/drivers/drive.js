@@ -4,7 +4,10 @@ const { Queue, Worker } = require("bullmq");
 const options = require(`${process.cwd()}/options.js`);
 
 const note = (file, token) => fs.appendFileSync(file, `${token} ${Date.now() / 1000}\n`);
-const report = (error) => console.log(Date.now() / 1000, error.message);
+const report = (error) => {
+  console.log(Date.now() / 1000, error.message);
+  note("errors", "-");
+};
 
 async function produce() {
   const queue = new Queue("jobs", options).on("error", report);

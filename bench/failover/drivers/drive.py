@@ -29,20 +29,20 @@ def job(token: str) -> None:
 def plain() -> Write:
     from plain_client import client
 
-    return lambda token: client.set(token, 1)
+    return lambda token: client.incr(token)
 
 
 def aio() -> Write:
     from asyncio_client import client
 
     loop = asyncio.new_event_loop()
-    return lambda token: loop.run_until_complete(client.set(token, 1))
+    return lambda token: loop.run_until_complete(client.incr(token))
 
 
 def cluster() -> Write:
     from cluster_client import client
 
-    return lambda token: client.set(f"{{one shard}}{token}", 1)
+    return lambda token: client.incr(f"{{one shard}}{token}")
 
 
 def haproxy() -> Write:
@@ -50,7 +50,7 @@ def haproxy() -> Write:
     from store import PASSWORD, USER
 
     client = Redis("127.0.0.1", db=1, username=USER, password=PASSWORD, socket_timeout=None)
-    return lambda token: client.set(token, 1)
+    return lambda token: client.incr(token)
 
 
 def celery() -> Write:
@@ -69,7 +69,7 @@ def django() -> Write:
     os.environ["DJANGO_SETTINGS_MODULE"] = "settings"
     from django.core.cache import cache
 
-    return lambda token: cache.set(token, 1)
+    return lambda token: cache.incr(token, ignore_key_check=True)
 
 
 def kazoo() -> Write:
@@ -122,6 +122,7 @@ def write_for_ever(name: str) -> None:
             write(token)
         except Exception as error:
             print(time.time(), token, type(error).__name__, error, flush=True)
+            note("errors", token)
         else:
             note("acknowledged", token)
         time.sleep(max(0.0, began + interval - time.monotonic()))

@@ -5,6 +5,8 @@ def note(file, token)
   File.write(file, "#{token} #{Time.now.to_f}\n", mode: "a")
 end
 
+Sidekiq.configure_server { |config| config.error_handlers << proc { note("errors", "-") } }
+
 class Job
   include Sidekiq::Job
 
@@ -22,6 +24,7 @@ if $PROGRAM_NAME == __FILE__
       note("acknowledged", token)
     rescue StandardError => error
       puts "#{Time.now.to_f} #{token} #{error.inspect}"
+      note("errors", token)
     end
     sleep [due - Time.now, 0].max
   end

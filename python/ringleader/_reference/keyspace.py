@@ -330,6 +330,10 @@ class Keyspace(Table):
     def count_of(self, keys: list[bytes], hide_ms: int = -1) -> int:
         return sum(self._shows(key, hide_ms) for key in keys)
 
+    def counted_copy(self) -> Keyspace:
+        made: Keyspace = self.copy()
+        return made
+
     def count_in_slot(self, slot: int, skipped: int) -> int:
         keys = self._values.keys() - self._by_number()[:skipped]
         return sum(redis_slot(key) == slot for key in keys)

@@ -99,7 +99,18 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
 @click.option(
     "--machine",
     type=click.Choice(
-        ("map", "store", "cell", "objects", "cluster", "queues", "transactions", "members")
+        (
+            "map",
+            "store",
+            "cell",
+            "objects",
+            "cluster",
+            "queues",
+            "redelivery",
+            "drafts",
+            "transactions",
+            "members",
+        )
     ),
     default="map",
     show_default=True,
@@ -244,7 +255,7 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    is_cluster = machine in ("cluster", "queues", "transactions", "members")
+    is_cluster = machine in ("cluster", "queues", "redelivery", "drafts", "transactions", "members")
     states = () if is_cluster else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
@@ -302,10 +313,14 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
         return ClusterScenario
-    if machine == "queues":
-        from ringleader.sim.scenarios.queues.scenario import QueueScenario
+    if machine == "drafts":
+        from ringleader.sim.scenarios.queues.scenario import DraftScenario
 
-        return QueueScenario
+        return DraftScenario
+    if machine in ("queues", "redelivery"):
+        from ringleader.sim.scenarios.queues.scenario import QueueScenario, RedeliveryScenario
+
+        return QueueScenario if machine == "queues" else RedeliveryScenario
     if machine == "transactions":
         from ringleader.sim.scenarios.transactions.scenario import TransactionScenario
 

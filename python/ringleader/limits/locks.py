@@ -82,3 +82,7 @@ CELL_ADVANCE_LEVEL: Final = 7
 CELL_CHECKPOINT_LEVEL: Final = 5
 CELL_CHECKPOINT_S: Final = 0.2
 CELL_CHECKPOINT_ITEMS: Final = 4_000
+#: A stopping node waits for so many steps until a client pauses for a whole one, and for as many
+#: again until the client's started requests are answered.
+CELL_DRAIN_STEPS: Final = 40
+CELL_DRAIN_STEP_S: Final = 0.025

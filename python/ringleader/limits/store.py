@@ -96,6 +96,14 @@ BLOCKING_KEY_OVERHEAD_BYTES: Final = 2**9
 BLOCKING_STEP_ITEMS: Final = 2**8
 #: A blocked connection is read until it has sent this much more, so that its end is noticed.
 BLOCKING_INPUT_BYTES_MAX: Final = 2**16
+#: With `redeliver on`, an element returns to its queue if its delivery is not confirmed in this
+#: time.
+REDELIVERY_MS: Final = 10_000
+#: A node confirms a delivery no sooner than CONFIRM_AFTER_S after the reply, and for a client that
+#: has left no later than CONFIRM_CLOSED_S_MAX. It sends its confirmations every CONFIRM_PERIOD_S.
+CONFIRM_AFTER_S: Final = 0.5
+CONFIRM_CLOSED_S_MAX: Final = 2.0
+CONFIRM_PERIOD_S: Final = 0.1
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**16
 TRANSACTION_BYTES_MAX: Final = 2**25
@@ -131,6 +139,25 @@ SENTINEL_DOWN_S_MIN: Final = 1.0
 SENTINEL_CONNECT_S_MAX: Final = 3.0
 #: The hosts of which a node remembers that they use Sentinel.
 SENTINEL_HOSTS_MAX: Final = 2**14
+#: A stopping node accepts connections for this long after the last sentinel has ceased to name it.
+SENTINEL_STOP_S: Final = 0.2
+#: Clients move back to their datacenter when it has served for this time, and within so many
+#: further seconds. That number is a prime, because it divides the connections by their ids.
+FAILBACK_DELAY_S: Final = 5.0
+FAILBACK_SPREAD_S: Final = 11
+#: The last reply of a connection waits this long for more of a pipeline, in a stop and from another
+#: datacenter. If more does come from there, no reply waits for FAILBACK_RETRY_S.
+CLOSE_HOLD_S: Final = 0.05
+FAILBACK_HOLD_S: Final = 0.25
+FAILBACK_RETRY_S: Final = 30.0
+#: A client that goes on sending gets this time to read its last replies.
+CLOSE_LINGER_S: Final = 0.1
+#: A stopping node closes a connection that has been idle for CLOSE_IDLE_S, and all after
+#: CLOSE_WAIT_S_MAX, which outlasts one blocking pop of Sidekiq. It looks at them every
+#: CLOSE_POLL_S.
+CLOSE_IDLE_S: Final = 0.5
+CLOSE_WAIT_S_MAX: Final = 2.5
+CLOSE_POLL_S: Final = 0.02
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
 #: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes
@@ -253,6 +280,13 @@ PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
 PUBSUB_BACKLOG_BYTES_MAX: Final = 2**26
 #: While this much waits to be sent to a node, messages for it are dropped.
 PUBSUB_PEER_BYTES_MAX: Final = 2**24
+#: The channels of which a node remembers its last message. If more have lost a message on one link,
+#: the receiver closes all its subscribers.
+PUBSUB_SUMMARY_CHANNELS_MAX: Final = 2**12
+#: The counts of subscribers and clients that a node sends to another in one turn.
+PRESENCE_STEP_COUNTS: Final = 2**9
+#: PUBSUB and CLIENT LIST leave out a connected node that has not answered within this time.
+PRESENCE_QUERY_S_MAX: Final = 5.0
 #: Deliveries in one turn. The first one to each subscriber counts more, for its write.
 PUBSUB_TURN_WORK: Final = 2**12
 PUBSUB_WAKE_WORK: Final = 2**4
@@ -261,16 +295,12 @@ PUBSUB_WAKE_WORK: Final = 2**4
 #: The text of a script, which is compiled in one turn, and all texts that stay compiled.
 LUA_TEXT_BYTES_MAX: Final = 2**16
 LUA_COMPILED_BYTES_MAX: Final = 2**21
-#: The instructions of a script between two calls of Redis.
-LUA_INSTRUCTIONS_MAX: Final = 2 * 10**7
-#: What a script may use without a pause. One is due after about a quarter of the first two.
-LUA_STRETCH_INSTRUCTIONS_MAX: Final = 10**6
+#: The time after which a script's loops try to pause, and what it may use without a pause.
+LUA_STRETCH_SECONDS: Final = 0.0025
 LUA_STRETCH_SECONDS_MAX: Final = 0.01
 LUA_STRETCH_BYTES_MAX: Final = 2**24
-#: What a script may use in all. Each call counts as LUA_CALL_SECONDS more than Lua needed.
-LUA_SECONDS_MAX: Final = 1.0
-LUA_CALL_SECONDS: Final = 2e-6
-LUA_MEMORY_BYTES_MAX: Final = 2**26
+#: The memory of a script, with its garbage.
+LUA_MEMORY_BYTES_MAX: Final = 2**29
 #: A script offers its caller a pause after this time.
 LUA_PAUSE_SECONDS: Final = 0.002
 #: A pattern, and a string that a function of the string library goes through byte by byte.
@@ -290,8 +320,12 @@ LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4
-#: The CPU time of a script and its calls, during which the other writes of its shard wait.
-SCRIPT_SECONDS_MAX: Final = 2.0
+#: SCRIPT KILL spares the scripts that have used less CPU time.
+SCRIPT_KILL_SECONDS: Final = 0.1
+#: The encoded writes of a script, and again the data that it adds.
+SCRIPT_BYTES_MAX: Final = 2**29
+#: More writes than these, or than BATCH_BYTES, are logged in pieces. Reads wait for one piece.
+SCRIPT_PIECE_WRITES: Final = 2**12
 #: The messages that a script publishes, which are all sent in one turn.
 SCRIPT_MESSAGES_MAX: Final = 2**12
 #: The steps of one dry run for a script across shards, which all take place in one turn.

@@ -85,6 +85,8 @@ class Xid:
     AUTH: Final = -4
     #: Ours: an invalidation, and its confirmation.
     CACHE: Final = -64
+    #: Ours: the server stops, and has not executed the requests that it has not answered.
+    GO_AWAY: Final = -65
 
 
 class Event:

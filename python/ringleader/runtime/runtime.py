@@ -32,6 +32,7 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
+from ringleader.runtime.datadir.level import LONG_SCRIPTS
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.losses import LossMonitor
@@ -55,6 +56,7 @@ from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
+from ringleader.runtime.routing import busy_notices
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.routing.reachability import Reachability
 from ringleader.runtime.routing.router import Router
@@ -472,6 +474,8 @@ class Runtime:
                 continue
             replica.poll(expires=False)
             replica.time_out_commands(self.router.timeout_s)
+            if replica.is_busy and self.level.active >= LONG_SCRIPTS:
+                busy_notices.send(self.peers, self.name, replica.number)
             replica.report_reads()
             replica.bound_log(self.host.sizes)
             if replica.failed is not None:

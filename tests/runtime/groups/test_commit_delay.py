@@ -24,6 +24,7 @@ class Shard:
 
     def __init__(self, node, may_wait):
         self.node, self.may_wait = node, may_wait
+        self.is_busy = False
         self.commands = deque()
         self.inflight = self.sequence = self.wake_sequence = 0
 

@@ -20,6 +20,7 @@ class Shard:
     """Counts the calls that a `Proposer` makes. Its batches stay in flight."""
 
     may_wait = True
+    is_busy = False
 
     def __init__(self) -> None:
         self.queued = self.inflight = self.flushes = self.sequence = self.wake_sequence = 0
@@ -67,6 +68,23 @@ def test_a_shard_without_a_quorum_delays_the_others_only_briefly() -> None:
         assert overdue.is_set()
         proposer.flush()
         assert (stuck.inflight, other.inflight) == (1, 1)
+
+    asyncio.run(test())
+
+
+def test_the_turns_of_a_long_script_do_not_grow() -> None:
+    async def test() -> None:
+        turns: list[int] = []
+        proposer = Proposer(asyncio.get_running_loop(), lambda: 0.0, lambda: turns.append(1), print)
+        shard: Any = Shard()
+        shard.is_busy = True
+        steps: list[None] = []
+        shard.flush = lambda proposes: steps.append(proposer.add(shard))
+        for _ in range(50):
+            write(proposer, shard)
+        assert len(steps) < 2 * 50
+        await asyncio.sleep(0)
+        assert turns == [1]
 
     asyncio.run(test())
 

@@ -146,6 +146,8 @@ def set_() -> None:
                       as for the cluster; default follows the cluster again
       memory          the size at which writes that add data are refused, such
                       as 2GB, or none
+      redeliver       on: a popped element returns to its queue if its delivery
+                      is not confirmed, and so can arrive twice; or off
 
     With --db, the command waits until the database serves, and prints its URL last.
 

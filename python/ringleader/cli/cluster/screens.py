@@ -63,6 +63,7 @@ def _database_line(number: int, policy: DatabasePolicy) -> str:
         "replicas": _replicas(policy.replicas or 0),
         "leaders": ",".join(policy.leaders or ()),
         "memory": policy.memory_bytes and format_bytes(policy.memory_bytes),
+        "redeliver": policy.redeliver and "on",
     }
     return f"database {number}: {line}" if (line := _settings(values)) else ""
 

@@ -68,6 +68,13 @@ def _memory(key: str, text: str) -> int:
     return 0 if text == "none" else parse_bytes(key, text)
 
 
+def _switch(key: str, text: str) -> bool:
+    """Parse "on" or "off"."""
+    if text not in ("on", "off"):
+        raise SettingError(f"{key} {text!r}: use on or off")
+    return text == "on"
+
+
 def _or_default(read: Callable[[str, str], Any]) -> Callable[[str, str], Any]:
     """Extend the parser of a value, so that it returns None for the word `DEFAULT`."""
     return lambda key, text: None if text == DEFAULT else read(key, text)
@@ -101,6 +108,7 @@ _DATABASE: Final[_Keys] = {
     "replicas": ("replicas", _or_default(_replicas)),
     "leaders": ("leaders", _or_default(_datacenters)),
     "memory": ("memory_bytes", _or_default(_memory)),
+    "redeliver": ("redeliver", _or_default(_switch)),
 }
 _NODE: Final[_Keys] = {
     "weight": ("weight", _real),
@@ -125,7 +133,7 @@ def parse_request(words: Sequence[str]) -> SetNode | SetPolicy:
     # A node may have the name of a setting, and a datacenter may be called "dc".
     has_dcs = first in ("replicas", "lock-replicas", "lock-leaders") and second == "dc"
     is_node_directory = second in _NODE and not has_dcs
-    if first in ("memory", "db") and not is_node_directory:
+    if first in ("memory", "redeliver", "db") and not is_node_directory:
         raise SettingError(f"{first}: name a database with --db, as in `set --db 1 memory 2GB`")
     is_misspelt = not nearest(first, _POLICY) and ("=" in "".join(words) or len(words) == 3)
     if "=" not in words[0] and (is_node_directory or is_misspelt):
@@ -161,8 +169,8 @@ def _values(words: Sequence[str], keys: _Keys) -> dict[str, Any]:
     for word in rest:
         written, equals, text = word.partition("=")
         key = written.replace("_", "-")
-        if keys is _POLICY and key == "memory":
-            raise SettingError("memory: name a database with --db, as in `set --db 1 memory 2GB`")
+        if keys is _POLICY and key in ("memory", "redeliver"):
+            raise SettingError(f"{key}: name a database with --db, as in `set --db 1 memory 2GB`")
         if keys is _DATABASE and key not in keys and key in {*_POLICY, *_NODE}:
             raise SettingError(f"{key} is no setting of a database: set it without --db")
         if key not in keys:

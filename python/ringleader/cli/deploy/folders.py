@@ -81,6 +81,8 @@ defaults
 listen store
     bind 127.0.0.1:6379
     option httpchk GET /ready
+    http-check disable-on-404
+    http-check expect error-status L7OKC status 200
     default-server ssl verify required ca-file ca.pem
     default-server check port 26379 inter 1s fastinter 250ms fall 2 on-marked-down shutdown-sessions
 """

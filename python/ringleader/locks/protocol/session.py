@@ -51,6 +51,18 @@ FRAME_BYTES_MAX = 2**24
 _HEAD = Struct(">iii")
 #: ZooKeeper's ConnectionLoss, OperationTimeout and SessionMoved.
 _WRONG_SERVER = frozenset((calls.NO_REPLY, -7, -118))
+_WRITES = frozenset(
+    (
+        Op.CREATE,
+        Op.CREATE2,
+        Op.CREATE_CONTAINER,
+        Op.CREATE_TTL,
+        Op.DELETE,
+        Op.SET_DATA,
+        Op.SET_ACL,
+        Op.MULTI,
+    )
+)
 
 
 class Transport(Protocol):
@@ -318,7 +330,7 @@ class Session:
                 self._calls.remove(call)
 
     def _follow(self) -> None:
-        """Learn which nodes the cell is on, and watch for a move."""
+        """Learn which nodes the cell is on, and ask to be told of a move or of this node's stop."""
 
         def answered(call: Call) -> None:
             if not call.code:
@@ -326,6 +338,8 @@ class Session:
                 self.learned = [each for each in found if each not in self.options.hosts]
 
         if self.is_ready and self.is_ours:
+            if self.is_attached:
+                self.transport.write(_HEAD.pack(16, Xid.GO_AWAY, Op.CONFIRM) + jute.LONG.pack(0))
             self.send(Call(Op.GET_DATA, jute.CONFIG, calls.WATCH, ONCE, answered))
 
     # --- for the transport ----------------------------------------------------------------------
@@ -495,6 +509,11 @@ class Session:
             for subscriber in self.subscribers:
                 subscriber.on_stale(zxid, paths)
             self.transport.write(_HEAD.pack(16, Xid.CACHE, Op.CONFIRM) + jute.LONG.pack(zxid))
+        elif xid == Xid.GO_AWAY:
+            for call in self._calls:
+                if call.op in _WRITES:
+                    call.xid = 0  # as if it had never been sent
+            self.connection_lost("the node stops")
         elif xid != Xid.AUTH:
             raise FormatError("the server sent a reply to no request")
         elif code:

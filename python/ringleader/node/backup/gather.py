@@ -12,8 +12,10 @@ from ringleader.consensus.ready import BytesSource, SnapshotSource
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.node.backup.file import Backup, new_store
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.config.slots import shard_ranges
+from ringleader.services.store.machine.deliveries import SETTLE, settle
 from ringleader.services.store.machine.snapshots import CHAIN_PART, StoreState
 from ringleader.services.store.machine.store import Store
 
@@ -52,12 +54,14 @@ def from_backup(slots: range, backup: Backup) -> Store:
 def without_sessions(source: SnapshotSource) -> SnapshotSource:
     """Return a shard's snapshot without client sessions, and without records of transactions.
 
-    They belong to the nodes of the old cluster, and name its shards.
+    They belong to the nodes of the old cluster, and name its shards. Those nodes will confirm no
+    more deliveries either, so the elements of the unconfirmed ones return to their queues.
     """
     (store := new_store()).restore(source)
-    state = store.state()
-    if state.parts.keys() <= {CHAIN_PART}:
+    if store.state().parts.keys() <= {CHAIN_PART}:
         return source
+    finish(settle(store, [SETTLE, b"", b"".join(store.deliveries)]))
+    state = store.state()
     state.parts = {}
     store.adopt(state)
     return BytesSource(store.snapshot())

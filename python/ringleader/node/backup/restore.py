@@ -27,7 +27,6 @@ from ringleader.runtime.backup.restore import groups_on, write_directory
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
 from ringleader.runtime.datadir import identity
-from ringleader.runtime.membership.map.cluster_map import DatabasePolicy
 from ringleader.services.locks import commands
 from ringleader.services.locks.machine import ZXIDS_PER_SECOND, CellStateMachine, RecordedDeadlines
 
@@ -103,7 +102,7 @@ def _policies(backup: Backup, databases: Collection[int], reset: Collection[int 
         if each != "locks" and each not in saved.databases:
             raise SettingError(f"--reset-placement {each}: {backup.path} has no such database")
     policies = {
-        number: DatabasePolicy(memory_bytes=policy.memory_bytes) if number in reset else policy
+        number: replace(policy, replicas=None, leaders=None) if number in reset else policy
         for number, policy in saved.databases.items()
         if not databases or number in databases
     }

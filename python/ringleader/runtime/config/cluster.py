@@ -87,6 +87,9 @@ class Limits:
         "The size of one value or other argument.")
     patience_ms: int = setting(5_000, (100, 10**6),
         "How long a command waits for a leader, and then again for a majority.")
+    script_ms_max: int = setting(300_000, (10, 10**7),
+        "The CPU time of one [script](commands.md#scripts), after which it is stopped and has "
+        "changed nothing. The other writes of its shard wait meanwhile.")
     uncommitted_bytes_max: int = setting(256 * 2**20, (2**20, 2**40), "The size of the commands "
         "that one shard has in progress. Further commands get `-TRYAGAIN`.")
     peer_queue_bytes_max: int = setting(256 * 2**20, (2**20, 2**40),

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 7
+NEWEST: Final = 8
 #: From this level on, a cluster has a map (`runtime.membership`).
 MAPPED: Final = 4
 #: From this level on, the map may have databases, and places the lock service by datacenter.
@@ -52,6 +52,12 @@ RECOVERY: Final = 6
 USERS_EPOCH: Final = 7
 #: From this level on, nodes take detours around broken links, and send long frames in fragments.
 LINKS: Final = 7
+#: From this level on, nodes tell each other of their Redis clients, and whether they are ready.
+PRESENCE: Final = 8
+#: From this level on, a database may return popped elements whose delivery is not confirmed.
+REDELIVERY: Final = 8
+#: From this level on, a script may write several log entries, outlast timeouts, and be killed.
+LONG_SCRIPTS: Final = 8
 
 
 class Level:

@@ -7,6 +7,9 @@ the last batch that took effect, and ignores a batch that names another predeces
 An id is the leader's term and the log index at which it proposed the batch. A leader begins a chain
 only when it has applied its whole log. It begins again after a split, and after any batch that was
 not applied. docs/internals/requests.md gives the reasons.
+
+A rewritten batch may take several entries, each with a link of its own. They are proposed one at a
+time, so that reads are served between them.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from typing import Any, Final, final
 
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.runtime.base.callbacks import ignore
-from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine, Rewriting
+from ringleader.runtime.groups.machine import NO_BATCH, LastEntry, ReplicaMachine, Rewriting
 
 _ID: Final = struct.Struct("<QQ")
 #: The sizes of a batch's id, and of a link.
@@ -36,6 +39,7 @@ class Chain:
     """
 
     __slots__ = (
+        "_awaited",
         "_begun",
         "_core",
         "_driver",
@@ -58,6 +62,8 @@ class Chain:
         self.last_id = NO_BATCH
         #: The id of the batch that was encoded last.
         self._next = NO_BATCH
+        #: The id of the latest entry of a batch that has several. Nothing follows it in flight.
+        self._awaited = NO_BATCH
         #: The proposed entries without an outcome, by id, oldest first.
         self._entries: dict[bytes, bytes] = {}
         #: Whether the machine may have a trial copy, because it has rewritten a batch.
@@ -86,7 +92,7 @@ class Chain:
         now = core.term, machine.generation
         # The last comparison finds an empty batch that was void, which its result does not show.
         if self._begun == now and (self._entries or self.last_id == machine.last_batch):
-            return True
+            return self._awaited not in self._entries
         if self._begun is not None:
             self.end()
         if self._entries:
@@ -108,21 +114,26 @@ class Chain:
             rewriting.close()
         self._machine.drop_trial()
 
-    def rewritten(self, has_time: Callable[[], bool]) -> list[list[bytes]] | None:
-        """Continue `rewriting`. Return the commands to propose, or None if the turn ends first."""
+    def rewritten(self, has_time: Callable[[], bool]) -> tuple[int, bytes] | None:
+        """Continue `rewriting`. Return the batch's number of commands and the entry to `propose`,
+        or None if it needs another turn."""
         assert self.rewriting is not None
         self._has_rewritten = True
         try:
-            next(self.rewriting)
-            while has_time():
-                next(self.rewriting)
+            while (entry := next(self.rewriting)) is None:
+                if not has_time():
+                    return None
         except StopIteration as stop:
             self.rewriting = None
-            commands: list[list[bytes]] = stop.value
-            return commands
+            if not isinstance(stop.value, LastEntry):
+                return len(stop.value), self.encode(self.time_ms, stop.value)
+            self._awaited = self._next = self.next_id
+            return stop.value
         except BaseException:
             self.abandon()
             raise
+        self._awaited = self._next = self.next_id
+        self.propose(entry, ignore)
         return None
 
     def encode(self, time_ms: int, commands: list[list[bytes]]) -> bytes:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Generator, Mapping, Sequence, Sized
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
 
 from ringleader.consensus.pacing import PacedMachine
 from ringleader.errors import MisuseError
@@ -22,8 +22,18 @@ if TYPE_CHECKING:
 
 #: The `last_batch` of a machine in which no chain of batches has begun.
 NO_BATCH: Final = bytes(16)
-#: The steps that rewrite a batch on its leader. They return the commands that enter the log.
-Rewriting: TypeAlias = Generator[None, None, list[list[bytes]]]
+
+
+class LastEntry(NamedTuple):
+    """Ends a batch of several log entries. Its result has the replies to all the commands."""
+
+    command_count: int
+    payload: bytes
+
+
+#: The steps that rewrite a batch on its leader. They return the commands that enter the log. If the
+#: batch needs several entries, they yield each but the last, and go on when it has been applied.
+Rewriting: TypeAlias = Generator[bytes | None, None, list[list[bytes]] | LastEntry]
 
 
 class RoutedCommand(Protocol):

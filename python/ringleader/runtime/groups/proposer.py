@@ -38,7 +38,8 @@ class Proposer:
         report: Callable[[Exception], None],
         on_overdue: Callable[[], None] = lambda: None,
     ) -> None:
-        self._now_s = now_s
+        self._loop, self._now_s = loop, now_s
+        self._will_resume = False
         self._wake = wake
         self._report = report
         self._on_overdue = on_overdue
@@ -57,6 +58,16 @@ class Proposer:
     def add(self, replica: Replica) -> None:
         """Note that a replica has queued commands or reads, and schedule a turn."""
         self._dirty.append(replica)
+        if not replica.is_busy:
+            self._wake()
+        elif not self._will_resume:
+            # If each turn scheduled the next, every timer would begin another endless series.
+            self._will_resume = True
+            self._loop.call_soon(self._resume)
+
+    def _resume(self) -> None:
+        """Schedule the next turn for the replicas that run long scripts."""
+        self._will_resume = False
         self._wake()
 
     def flush(self) -> None:
@@ -101,6 +112,9 @@ class Proposer:
                         self._count += count
             except Exception as error:
                 self._report(error)
+        if len(self._dirty) > 1:
+            # A replica with a long script adds itself at each flush, so duplicates would pile up.
+            self._dirty[:] = dict.fromkeys(self._dirty)
         if proposes and (self._round or self._waiting):
             self._deadline.set(SHARD_GATHER_S + TIMER_STEP_S)
 

@@ -18,7 +18,8 @@ guarantees:
  6. `stale.read` answers only from a state that has every write acknowledged more than `lag_max_s`
     ago (`stale_reads.py`).
  7. No command waits here for longer than the timeout given to `time_out_commands`, plus two of the
-    intervals between its calls. That time begins again when a command stops waiting for a lock.
+    intervals between its calls. That time begins again when a command stops waiting for a lock,
+    and for as long as the replica `is_busy` with a script.
  8. A command is executed only by a machine of the `generation` that it was routed by. Otherwise it
     is refused.
  9. If the machine `is_chained`, a batch takes effect only directly after the one that its leader
@@ -51,6 +52,7 @@ from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
     CLOCK_SLEW,
+    POLL_PERIOD_S,
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
@@ -271,6 +273,8 @@ class Replica:
         self.chain = Chain(driver, machine)
         #: The sequence number of the last command with an attachment, which must be rewritten.
         self._last_attached = 0
+        #: When the last rewriting began, and when `is_busy` was last found true.
+        self._rewriting_since_s = self._busy_s = -math.inf
         self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
         self.holds: Holds = machine.make_holds(has_time, self._on_unlock) or cast(Holds, NoHolds())
@@ -400,7 +404,17 @@ class Replica:
         The node skips the periodic work of such a replica.
         """
         is_used = self.reads or self.stale.count or self.stale.waiting or self.holds.count
-        return self.driver.on_wake is not None and not (is_used or self.holds.garbage)
+        return self.driver.on_wake is not None and not (
+            is_used or self.holds.garbage or self.chain.rewriting
+        )
+
+    @property
+    def is_busy(self) -> bool:
+        """Return whether this leader has been rewriting one batch for long."""
+        return (
+            self.chain.rewriting is not None
+            and self.clock.now_s() > self._rewriting_since_s + POLL_PERIOD_S
+        )
 
     @property
     def queued(self) -> int:
@@ -643,13 +657,13 @@ class Replica:
             if self._last_attached > self.sequence - len(self._commands):
                 queued = self._commands[:SHARD_BATCH_COMMANDS_MAX]
                 chain.rewriting = self.machine.rewrite(chain, time_ms, queued)
+                self._rewriting_since_s = now_s
         if chain.rewriting is None:
             count, payload = self._encoded(chain.encode, chain.time_ms)
+        elif (rewritten := chain.rewritten(self._has_time)) is None:
+            return False
         else:
-            commands = chain.rewritten(self._has_time)
-            if commands is None:
-                return False
-            count, payload = len(commands), chain.encode(chain.time_ms, commands)
+            count, payload = rewritten
         self._propose(now_s, count, payload, True)
         return True
 
@@ -1049,12 +1063,15 @@ class Replica:
         old_s = now_s - timeout_s
         if self.holds.garbage:
             self.holds.sweep()
+        if self.is_busy:
+            self._busy_s = now_s
+        may_be_late = self._busy_s < old_s
         if self.holds.count:
-            self._time_out_held(now_s, timeout_s)
+            self._time_out_held(now_s, timeout_s, may_be_late)
         self._arrivals.note(self.sequence, now_s, self.settled)
-        while self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
+        while may_be_late and self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
             next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
-        if self._arrivals.of(self.settled + 1, now_s) < old_s:
+        if may_be_late and self._arrivals.of(self.settled + 1, now_s) < old_s:
             self._refuse_batches([])
         if self._waiting and self._waiting_s[0] < old_s:
             self._on_read_barrier(self._waiting[0], Outcome("refused"))
@@ -1062,11 +1079,11 @@ class Replica:
             self.stale.probe(now_s)  # the last one may have been lost, or refused before the read
             self.stale.time_out(now_s, timeout_s)
 
-    def _time_out_held(self, now_s: float, timeout_s: float) -> None:
+    def _time_out_held(self, now_s: float, timeout_s: float, may_be_late: bool) -> None:
         """Fail the held commands that are overdue, or have all refused if they cannot run here."""
         if timeout_s < 0 or not self.leads or self.failed is not None or self.has_wrong_generation:
             self._queue_held()
-        else:
+        elif may_be_late:
             self.holds.time_out(now_s, timeout_s)
         if self.holds.failed:
             self._answer_failed()

@@ -240,6 +240,7 @@ class LocalNodeStatus(TypedDict, total=False):
         backups: its scheduled backups, if its settings have a schedule.
         service_problems, service_warnings: as in `state.NodeState`.
         settings_problem, settings_warnings, password_marks: likewise.
+        scripts_stopped: the number of scripts that a limit or SCRIPT KILL has stopped here.
         access_denied: the number of logins and requests that were refused to users.
         peers: by name: "connected", "answers", "rtt_ms" (or None), the "relays" of a detour, the
             groups that are "barred" from it, and counters such as "messages_dropped", "connects",
@@ -302,6 +303,7 @@ class LocalNodeStatus(TypedDict, total=False):
     settings_warnings: list[str]
     password_marks: dict[str, list[str]]
     access_denied: int
+    scripts_stopped: int
     peers: dict[str, dict[str, Any]]
     clients: dict[str, Any]
     wal: dict[str, Any]

@@ -101,8 +101,7 @@ class TlsListener:
             self._loop.remove_reader(listener)
             self._loop.call_later(ACCEPT_RETRY_SECONDS, self._accept_again, listener)
             return
-        count = len(self._silent) + len(self._ready) + len(self._handshakes)
-        if not self._admits(count) and not self._make_room():
+        if not self._admits(self.unfinished_count) and not self._make_room():
             sock.close()
             return
         sock.setblocking(False)
@@ -196,12 +195,21 @@ class TlsListener:
         except (OSError, EOFError) as error:  # the transport has closed the socket
             self._failed(address, error)
 
-    def close(self) -> None:
-        """Stop accepting, and cancel unfinished handshakes. Established connections stay open."""
+    @property
+    def unfinished_count(self) -> int:
+        """The number of accepted connections whose handshake has not ended."""
+        return len(self._silent) + len(self._ready) + len(self._handshakes)
+
+    def stop_accepting(self) -> None:
+        """Close the listening sockets, but let the handshakes go on."""
         for listener in self.sockets:
             self._loop.remove_reader(listener)
             listener.close()
         self.sockets.clear()
+
+    def close(self) -> None:
+        """Stop accepting, and cancel unfinished handshakes. Established connections stay open."""
+        self.stop_accepting()
         for sock in list(self._silent):
             self._drop(sock)
         for sock, _ in self._ready:

@@ -267,6 +267,14 @@ class Calls:
                 self._settle(peer, id, "unsent" if id in waiting else "lost")
             peer.requests = [request for request in peer.requests if request.id in peer.calls]
 
+    def prolong(self, peer_name: str, group: int, timeout_s: float) -> None:
+        """Let the requests to a peer about a group wait for at least `timeout_s` from now on."""
+        if (peer := self._dialer.peers.get(peer_name)) is not None:
+            later_s = self._now_s() + timeout_s
+            for id, (done, until_s) in peer.calls.items():
+                if id & _GROUP_MASK == group and until_s < later_s:
+                    peer.calls[id] = done, later_s
+
     def lose(self, peer: Peer) -> None:
         """End all requests to a peer soon: sent ones as "lost", and queued ones as "unsent"."""
         unsent, peer.requests, peer.request_bytes = peer.requests, [], 0

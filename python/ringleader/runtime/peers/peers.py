@@ -185,7 +185,7 @@ class Peers:
             on_requests,
             on_call,
         )
-        self.call = self._calls.call
+        self.call, self.prolong = self._calls.call, self._calls.prolong
         self.hello = hello = HelloExchange(
             self.dialer,
             level=self.level,

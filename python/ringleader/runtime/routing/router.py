@@ -56,7 +56,7 @@ from ringleader.runtime.groups.routing import (
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peers import Peers
-from ringleader.runtime.routing import freshness, nearest, pipelines, shared_gets
+from ringleader.runtime.routing import busy_notices, freshness, nearest, pipelines, shared_gets
 from ringleader.runtime.routing.forwarding import Forwarder
 from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.leader_calls import LeaderCalls
@@ -686,6 +686,8 @@ class Router:
             self.nearest.serve(request, request.epoch >> GENERATION_SHIFT, respond)
         elif name == freshness.REQUEST:
             self._refresher.serve(request, respond)
+        elif name == busy_notices.REQUEST:
+            busy_notices.serve(self.peers, self.timeout_s, request, respond)
         elif name in self.leader_calls.handlers:
             self.leader_calls.serve(request, respond)
         else:

@@ -140,6 +140,7 @@ class ClientConnection:
         address: the client's host and port, for display.
 
     Attributes:
+        can_resend: True if the client has asked for the frame `Xid.GO_AWAY`.
         login_s: the time after which a new session that has not authenticated may be closed.
         scope: the subtrees to which the client's users confine it, or None for the whole tree.
     """
@@ -156,6 +157,7 @@ class ClientConnection:
         self.received = self.sent = self._expedited = 0
         self.pings = Pings(shared.group.now_s() + limits.CELL_HANDSHAKE_S)
         self.login_s = float("inf")
+        self.can_resend = self._is_draining = False
         self._is_authenticated = not shared.settings.users.needs_login
         #: The users whose rights the client has.
         self._users = ["default"] * self._is_authenticated
@@ -188,6 +190,11 @@ class ClientConnection:
     def outstanding(self) -> int:
         """The number of requests that have no reply yet, without pings."""
         return len(self._waiting) + len(self._started)
+
+    @property
+    def owes_replies(self) -> bool:
+        """Whether a started request has no reply yet, or some output has not been sent."""
+        return bool(self._started or self.stream.backlog)
 
     # --- input ----------------------------------------------------------------------------------
 
@@ -262,6 +269,8 @@ class ClientConnection:
             self.received += 1
             if op == Op.PING:
                 self.pings.add()
+            elif op == Op.CONFIRM and xid == Xid.GO_AWAY:
+                self.can_resend = True
             elif op == Op.CONFIRM:
                 shared.caches.confirm(self.session, Reader(frame, jute.REQUEST.size).int64())
             else:
@@ -491,7 +500,7 @@ class ClientConnection:
         while waiting and self.state < ENDING and self.stream.backlog < limits.CELL_BACKLOG_BYTES:
             request = waiting[0]
             op, frame, code = request.op, request.frame, Code.OK
-            if request.pings > self.pings.confirmed:
+            if request.pings > self.pings.confirmed or self._is_draining:
                 return
             if not self._is_authenticated and op not in (Op.AUTH, Op.CLOSE):
                 if op in reads.SET_WATCHES:  # clients would ignore NoAuth, and lose their watches
@@ -661,6 +670,15 @@ class ClientConnection:
         self.state = ENDING
         self.send(last)
 
+    def drain(self) -> None:
+        """Answer the started requests, execute no others, and then close, because the node
+        stops."""
+        if self.state == ATTACHED:
+            self._is_draining = True
+            self.flush()
+        elif self.state < ENDING:
+            self.close("node stops")
+
     def flush(self) -> None:
         """Write queued frames to the socket. Close the connection instead if its session is no
         longer confirmed, or if the client reads too slowly."""
@@ -676,6 +694,10 @@ class ClientConnection:
                 shared.caches.waiting[self.flush] = hold
             if stream.backlog:
                 shared.buffering[self] = None
+            if self._is_draining and self.state == ATTACHED and not (hold or self._started):
+                self.state = ENDING
+                if self.can_resend:
+                    stream.transport.write(jute.reply(Xid.GO_AWAY, shared.machine.tree.zxid))
             if self.state == ENDING and not (hold or self._started):
                 # The connection stays registered until the socket has drained, or its time is up.
                 stream.transport.close()

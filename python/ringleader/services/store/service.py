@@ -9,7 +9,12 @@ from functools import partial
 from typing import Any
 
 from ringleader.consensus.driver import Recovered
-from ringleader.limits import COORDINATOR_BACKOFF_S_MIN, COORDINATOR_DEFER_S, COORDINATOR_DRAIN_S
+from ringleader.limits import (
+    COORDINATOR_BACKOFF_S_MIN,
+    COORDINATOR_DEFER_S,
+    COORDINATOR_DRAIN_S,
+    SCRIPT_PIECE_WRITES,
+)
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
@@ -27,10 +32,12 @@ from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine import commands as store_commands
 from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
-from ringleader.services.store.redis import pubsub
+from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
-from ringleader.services.store.redis.failover import CutOffClients
+from ringleader.services.store.redis.cut_off import CutOffClients
+from ringleader.services.store.redis.peering import Peering
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.redis.state import NodeHooks
@@ -51,6 +58,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         make_store: takes a shard's number and the arguments of `Store`. The simulator watches its
             stores through a subclass.
         sandbox: runs scripts. The simulator needs one without a limit on real time.
+        piece_writes: as in `Trial`. The simulator makes short scripts take several log entries.
 
     Attributes:
         server: the Redis server, from `attach` on.
@@ -59,14 +67,18 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     """
 
     commands = store_commands
-    prefix = pubsub.PREFIX
+    prefix = links.PREFIX
     polls_lazily = True
     may_diverge = False  # the store does not compare its replicas
     backups: Backups
 
     def __init__(
-        self, make_store: Callable[..., Store] | None = None, sandbox: Sandbox | None = None
+        self,
+        make_store: Callable[..., Store] | None = None,
+        sandbox: Sandbox | None = None,
+        piece_writes: int = SCRIPT_PIECE_WRITES,
     ) -> None:
+        self._piece_writes = piece_writes
         self._make_store = make_store or (lambda group, *settings: Store(*settings))
         #: The logs of the new shards that a split has prepared, until their replicas start.
         self._split_logs: dict[int, SplitLog] = {}
@@ -98,9 +110,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         )
         assert isinstance(store, Store)
         store.keys.counts = self.server.state.key_counts
-        on_denied, cpu_s = self.runtime.users.denials.add, self.runtime.host.cpu_s
         store.trial = Trial(
-            store, self._sandbox.run, refusal, replica.clock.now_s, on_denied, cpu_s
+            store,
+            self._sandbox.run,
+            refusal,
+            replica.clock.now_s,
+            self.runtime.users.denials.add,
+            self.server.state.supervisor,
+            self._piece_writes,
         )
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
@@ -166,9 +183,15 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             flush_soon=runtime.wake,
             host=runtime.host,
             node=NodeHooks(
-                self._sandbox, runtime.peers, runtime.wake, self._set_timer, self._await_command
+                self._sandbox,
+                runtime.peers,
+                runtime.wake,
+                self._set_timer,
+                self._await_command,
+                Supervisor(limits.script_ms_max / 1000, runtime.host.cpu_s, runtime.logger.warning),
             ),
         )
+        self._peering = Peering(self.server.state, self.server.connections, runtime.peers)
         self._cut_off_clients = CutOffClients(
             runtime.reachability.is_cut_off,
             self.server.connections,
@@ -214,6 +237,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Update this node's datacenter, the addresses to which Redis clients are redirected, and
         the shards that will not be split soon, after the cluster map has changed."""
         self.server.state.stable_shards = stable_shards(map, self.name)
+        policies = {number: map.own_policy(it.number) for number, it in map.databases.items()}
+        self.server.state.redeliver_in(frozenset(it for it in policies if policies[it].redeliver))
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
         self.databases.check()
@@ -221,13 +246,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     async def start(self) -> None:
         """Open the port for Redis clients, and the second port for cluster clients if it is set."""
         own = self.runtime.own
+        self._peering.poll()
         await listen(own, "port", self.server.start())
         second_port = own.listen_port("second_port")
         await listen(own, "second_port", self.server.listen_on_second_port(second_port))
 
     async def drain(self) -> None:
         """Stop accepting Redis clients, answer their commands, and close their connections."""
-        await self.server.drain()
+        await self.server.drain(is_graceful=await self._peering.leave())
         transactions = self.server.state.transactions
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(COORDINATOR_DRAIN_S):
@@ -274,35 +300,44 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Expire old redirects and overdue waits for the map, free deleted keys' memory, recover
         old transactions, and move clients to a node that serves."""
         runtime = self.runtime
-        self.server.state.sentinel.poll(runtime.peers, runtime.clock.now_s())
+        self._peering.poll()
         self._cut_off_clients.poll((0, *runtime.router.shard_of_database))
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()
-        self._announce_messages()
         self.databases.check()
+        self._return_overdue()
         self.runtime.router.scheduler.add(sweeping())
 
-    # --- pub/sub between nodes ------------------------------------------------------------------
+    def _return_overdue(self) -> None:
+        """Return the elements that no node has confirmed, in the databases that this node leads."""
+        router = self.runtime.router
+        for shard in router.shard_of_database.values():
+            replica = router.local_replicas[shard]
+            if (
+                replica is not None
+                and isinstance(store := replica.machine, Store)
+                and store.deliveries
+                and replica.leads
+                and store.deliveries.is_overdue(max(store.now, router.clock.wall_ms()))
+            ):
+                self.server.state.blocking.redelivery.return_overdue(shard)
+
+    # --- other nodes ----------------------------------------------------------------------------
 
     def receive(self, peer: str, data: bytes) -> None:
-        """Pass a message that was published on another node to this node's subscribers."""
-        self.server.state.pubsub.receive(peer, data)
+        """Pass on what another node's Redis server has sent, such as a published message."""
+        self._peering.receive(peer, data)
 
     def peer_changed(self, is_connected: bool) -> None:
-        """Close the subscribers, which may miss messages while a link is broken.
+        """Tell the Redis server that a link has broken or returned.
 
         A peer that connects may also report another host for clients, which redirects must name.
         """
-        self.server.state.pubsub.link_changed()
-        self.server.state.sentinel.poll(self.runtime.peers, self.runtime.clock.now_s())
+        self._peering.poll()
         if is_connected:
             self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
-            self._announce_messages()
-
-    def _announce_messages(self) -> None:
-        """Let the other nodes notice if they have missed the last messages of this node."""
-        if self.level.active >= level.PUBSUB:
-            self.server.state.pubsub.announce()
+        else:
+            self._peering.link_broke()
 
     # --- reports --------------------------------------------------------------------------------
 
@@ -312,11 +347,15 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         return LocalNodeStatus(
             clients=views.clients(state),
             transactions=views.transactions(state.transactions),
+            scripts_stopped=state.supervisor.stopped_count,
             refused={"client: no RESP": state.protocol_errors},
         )
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
-        """Yield the metrics of users and of transactions across shards."""
+        """Yield the metrics of scripts, of users and of transactions across shards."""
+        if "scripts_stopped" in status:
+            words = "Scripts that a limit or SCRIPT KILL has stopped on this node."
+            yield counter("scripts_stopped", words, status["scripts_stopped"])
         if "access_denied" in status:
             words = "Logins and requests that were refused to users."
             yield counter("access_denied", words, status["access_denied"])
@@ -345,6 +384,11 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def election_s(self) -> float:
         """The election timeout."""
         return self.runtime.config.election_ms / 1000
+
+    @property
+    def leader_dcs(self) -> tuple[str, ...]:
+        """The datacenters that should have the leaders, the most preferred first."""
+        return self.runtime.config.leaders
 
     def needs_detour(self, name: str) -> bool:
         """Return whether some node reaches the node `name` only through others."""

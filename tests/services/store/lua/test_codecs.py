@@ -55,7 +55,6 @@ def default_settings(redis: Redis) -> None:
 
 @pytest.fixture(autouse=True)
 def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ringleader.services.store.lua.sandbox.LUA_SECONDS_MAX", 60)
     allow_for_sanitizers(monkeypatch)
 
 
@@ -213,3 +212,11 @@ def test_a_codec_that_cannot_pause_is_stopped(sandbox: Sandbox) -> None:
     text = "string.gsub('a', 'a', function() for _ = 1, 99 do cjson.decode(ARGV[1]) end end)"
     with pytest.raises(ScriptLimitError, match="where it cannot pause"):
         evaluate(sandbox, text, records(2**19))
+
+
+@compiled
+def test_a_tail_call_after_setmetatable_can_pause() -> None:
+    text = """local job = setmetatable({}, {__index = function() end})
+        local function decode(text) return cjson.decode(text) end
+        return #decode(ARGV[1])"""
+    assert evaluate(Sandbox(), text, b"[" + b'{"a":[1,2]},' * 100_000 + b"0]") == 100_001

@@ -39,14 +39,16 @@ REPLIES: dict[bytes, Reply] = {
 }
 
 
-def evaluate(sandbox: Sandbox, text: str, *argv: bytes) -> Reply:
+def evaluate(sandbox: Sandbox, text: str, *argv: bytes, pauses_max: int = -1) -> Reply:
     run = sandbox.run(script_sha(text.encode()), text.encode(), [b"h"], [*argv])
     reply = None
     try:
         while True:
             args = run.send(reply)
             if args is None:
-                reply = None
+                reply, pauses_max = None, pauses_max - 1
+                if pauses_max == 0:
+                    run.throw(ScriptLimitError("ERR its time is over"))
             else:
                 reply = args[1] if args[0] == b"echo" else REPLIES.get(args[0], UNKNOWN_COMMAND)
     except StopIteration as end:
@@ -267,9 +269,9 @@ GREEDY = [
 @pytest.mark.parametrize("text", GREEDY)
 def test_greedy_scripts_are_stopped(sandbox: Sandbox, text: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(module, "LUA_SECONDS_MAX", 0.03)
+        patch.setattr(module, "LUA_MEMORY_BYTES_MAX", 2**26)
         with pytest.raises(ScriptLimitError):
-            evaluate(sandbox, text)
+            evaluate(sandbox, text, pauses_max=12)
     assert evaluate(sandbox, "return redis.call('hlen', 'h')") == 1
     assert sandbox._lua.used() < limits.LUA_STRETCH_BYTES_MAX
 
@@ -367,11 +369,15 @@ def test_json_is_read_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
         assert encoded(evaluate(sandbox, text, json.encode()), 2) == theirs, json
 
 
-SPIN = "local function spin() for _ = 1, 3e5 do end end "
+SPIN = "local function spin() for _ = 1, 2e4 do end end "
 PAUSES = {
     "spin()": True,
     "pcall(function() pcall(spin) end)": True,
     "for _ in pairs({1}) do (function() return spin() end)() end": True,
+    "setmetatable({}, {__index = spin}) local function f(...) return spin() end f(1, 2)": True,
+    "local function f(n) return n < 2 and n or f(n - 1) + f(n - 2) end f(18)": True,
+    "local _ = 1 .. 2 .. setmetatable({}, {__concat = function() return spin() or '' end})": False,
+    "(function(...) setmetatable({}, {__newindex = spin}).x = ... end)(1, 2)": False,
     "for _ in spin do end": False,
     "for _ in function() return spin() end do end": False,
     "for _ in function() pcall(spin) end do end": False,
@@ -387,9 +393,11 @@ def test_loops_pause_where_lua_allows_it(
     text: str, pauses: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-9)
     monkeypatch.setattr(module, "LUA_PAUSE_SECONDS", 9)
     script = f"{SPIN} {text} return redis.call('end')".encode()
-    assert (next(Sandbox().run(b"", script, [], [])) is None) == pauses
+    # A pause that was due in vain may still take place afterwards.
+    assert (sum(it is None for it in Sandbox().run(b"", script, [], [])) > 2) == pauses
     assert evaluate(Sandbox(), f"{SPIN} {text} return 1") == 1
 
 
@@ -403,32 +411,22 @@ def test_loops_pause_where_lua_allows_it(
 def test_an_iterator_leaves_each_pause_to_its_loop(
     iterator: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A pause is due after a fifth of the instructions, and again after each further fiftieth."""
     monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
-    monkeypatch.setattr(limits, "LUA_STRETCH_INSTRUCTIONS_MAX", 10**5)
-    sandbox, stretches = Sandbox(), []
-    proceed = sandbox._lua.proceed
-
-    def counted(*args: Any) -> Any:
-        out = proceed(*args)
-        if out[0] == module._PAUSED:
-            stretches.append(out[1])
-        return out
-
-    monkeypatch.setattr(sandbox._lua, "proceed", counted)
-    assert evaluate(sandbox, f"for _ in {iterator} do end return 1") == 1
-    assert len(stretches) > 10
-    assert max(stretches) < 10**5 // 5 + 10**5 // 50
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-4)
+    assert len(list(Sandbox().run(b"", f"for _ in {iterator} do end".encode(), [], []))) > 5
 
 
 DEEP = "local function deep(n) if n > 0 then deep(n - 1) else work() end end "
 
 
 def test_time_may_end_on_the_way_to_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each look at the clock finds the time used up, and one falls into the walk of the stack."""
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1e-9)
+    """Two slow instructions take a second each, and then the script still gets its pause."""
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-9)
     text = f"local function work() for _ = 1, 5000 do end end {DEEP}"
+    seconds = itertools.count()
+    monkeypatch.setattr(module, "thread_time", lambda: min(next(seconds), 1))
     assert evaluate(Sandbox(), f"{text} deep(80) return 1") == 1
+    monkeypatch.setattr(module, "thread_time", seconds.__next__)
     with pytest.raises(ScriptLimitError, match="where it cannot pause"):
         evaluate(Sandbox(), f"{text} for _ in deep, 80 do end")
 
@@ -451,19 +449,10 @@ def test_a_script_that_only_tries_to_pause_is_stopped(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.parametrize("call", ["deep(90)", "pcall(deep, 90)"])
-def test_failed_pauses_leave_a_script_its_instructions(
-    call: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_script_goes_on_after_failed_pauses(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
     text = f"local function work() for _ = 1, 1000 do {'for _ = 1, 5 do end ' * 31} end end {DEEP}"
     assert evaluate(Sandbox(), f"{text} string.gsub('x', '.', function() {call} end)") is None
-
-
-def test_an_endless_loop_is_stopped_by_its_instructions(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "LUA_INSTRUCTIONS_MAX", 10**6)
-    with pytest.raises(ScriptLimitError, match="instructions without calling Redis"):
-        evaluate(Sandbox(), "while true do end")
-    assert evaluate(Sandbox(), f"{SPIN} for _ = 1, 3 do spin() redis.call('get') end return 1") == 1
 
 
 LONG_WORK = r"""
@@ -480,11 +469,6 @@ return #cmsgpack.unpack(cmsgpack.pack(cjson.decode('[' .. string.rep('1000,', 20
 @pytest.mark.parametrize("text", LONG_WORK)
 def test_work_on_100_kb_needs_no_fast_machine(redis: Redis, text: str) -> None:
     assert encoded(evaluate(Sandbox(), text), 2) == redis(b"EVAL", text.encode(), b"0")
-
-
-def test_waiting_for_a_core_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "perf_counter", itertools.count().__next__)
-    assert evaluate(Sandbox(), "for _ = 1, 200 do redis.call('get') end return 1") == 1
 
 
 def test_memory_may_run_out_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -507,15 +491,9 @@ def test_memory_may_run_out_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
     assert evaluate(own, "return {pcall(redis.call, 'hlen')}") == [1, 1]
 
 
-def test_an_endless_script_with_calls_pauses_and_is_stopped(
-    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(module, "LUA_SECONDS_MAX", 0.02)
-    text = b"while true do pcall(redis.call, 'get') end"
-    seen: list[Any] = []
-    with pytest.raises(ScriptLimitError):
-        seen.extend(sandbox.run(script_sha(text), text, [], []))
-    assert None in seen
+def test_an_endless_script_with_calls_pauses(sandbox: Sandbox) -> None:
+    with pytest.raises(ScriptLimitError, match="its time is over"):
+        evaluate(sandbox, "while true do pcall(redis.call, 'get') end", pauses_max=3)
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Generator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from ringleader.services.store.machine.batches import encode_batch
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
@@ -24,6 +26,7 @@ TEXT = b"the text of a script"
 INCR = scripts.run_args(b"incr", TEXT, [b"n"], [])
 STOPPED = scripts.run_args(b"stopped", TEXT, [b"n"], [])
 ENDLESS = scripts.run_args(b"endless", TEXT, [b"n"], [])
+LARGE = scripts.run_args(b"large", TEXT, [b"n"], [])
 
 
 class Group(NodeGroup):
@@ -36,7 +39,13 @@ class Group(NodeGroup):
         self.stores: list[Any] = [node.shards[0].machine for node in self.nodes.values()]
         for node, machine in zip(self.nodes.values(), self.stores, strict=True):
             now_s = node.time.now_s
-            machine.trial = Trial(machine, self._runner(node.name), clock_s=now_s, cpu_s=now_s)
+            machine.trial = Trial(
+                machine,
+                self._runner(node.name),
+                clock_s=now_s,
+                supervisor=Supervisor(2, now_s),
+                piece_writes=2,
+            )
         self.lead("a")
         for node in self.nodes.values():  # each opens its session
             node.ask(*exec_args([], []))
@@ -51,6 +60,8 @@ class Group(NodeGroup):
             number = int((yield [b"GET", keys[0]]) or 0) + 1
             yield None
             yield [b"SET", keys[0], b"%d" % number]
+            for _ in range(9 * (sha == b"large")):
+                yield [b"INCR", keys[0]]
             if sha == b"stopped":
                 raise CommandError("ERR stopped")
             while sha == b"endless":
@@ -164,6 +175,56 @@ def test_a_script_that_keeps_other_writes_waiting_is_stopped() -> None:
     group.settle()
     assert "it ran for more than" in stopped[0].text
     assert group.values() == {None}
+
+
+@both
+@pytest.mark.parametrize("level", [7, 8])
+def test_many_writes_take_several_entries_from_level_8_on(consensus: str, level: int) -> None:
+    group, plain = Group(consensus, level), [b"INCR", b"n"]
+    inside = scripts.transaction_args([], [plain, LARGE, STOPPED, LARGE, [b"GET", b"n"]])
+    before = group.stores[0].applied
+    answers = [ask(group, "a", args) for args in (INCR, LARGE, inside, INCR)]
+    group.tick(30)
+    assert answers == [[1], [2], [[12, 13, ReplyError("ERR stopped"), 23, b"32"]], [33]]
+    assert group.values() == {b"33"}
+    assert group.stores[0].applied - before == (17 if level == 8 else 1)
+
+
+def linked(kind: bytes, number: int, body: bytes = b"") -> tuple[int, bytes]:
+    return number, b"\xc1" + kind + b"\0" + (number - 1).to_bytes(16) + number.to_bytes(16) + body
+
+
+#: The stored entries of a script that adds 1 to `n` in each of two pieces, and replies 7.
+PIECE = b"\x91\x92\xc4\x04INCR\xc4\x01n"
+BATCH = (
+    b"\x92\x01\x91\x93\xc4\x0bSCRIPT.DONE\xc4\x14\x91\x92\xc4\x0dSCRIPT.PIECES\xc4\x012\xc4\x01\x07"
+)
+DRAFT = linked(b"D", 1, BATCH), linked(b"P", 2, PIECE), linked(b"P", 3, PIECE), linked(b"E", 4)
+
+
+@pytest.mark.parametrize("count", [1, 2, 3])
+def test_a_stored_draft_survives_a_snapshot_and_no_other_batch(count: int) -> None:
+    first, second = Store(), Store()
+    assert (first.apply(DRAFT[:count]), first.count) == ([None] * count, 0)
+    part = b"draft\xdd\0\0\0%c\xc6\0\0\0\x2a" % count + BATCH
+    data = first.snapshot()
+    assert part + (b"\xc6\0\0\0\x0b" + PIECE) * (count - 1) in data
+    second.restore(SimpleNamespace(total_bytes=len(data), read=lambda at, n: data[at : at + n]))
+    assert (second.apply(DRAFT[count:])[-1], second.data.get(b"n")) == ([7], b"2")
+    number, other = linked(b"C", count + 1)
+    first.apply([(number, other[:-1] + b"x" + encode_batch(1, [])), *DRAFT[count:]])
+    assert (first.count, first.draft, second.draft, first.faults) == (0, None, None, 0)
+
+
+@pytest.mark.parametrize("seed", seeds([0], 10))
+def test_damaged_entries_of_a_draft_stop_no_replica(seed: int) -> None:
+    rng = random.Random(seed)
+    for _ in range(300):
+        entries, at, machine = [*DRAFT], rng.randrange(4), Store()
+        damaged = bytearray(entries[at][1])
+        damaged[rng.randrange(len(damaged))] = rng.choice(b"DPE3\0\x91\xff")
+        entries[at] = at + 1, bytes(damaged)
+        assert any(machine.apply(entries)) or not machine.count
 
 
 def test_a_text_travels_only_when_the_leader_lacks_it() -> None:

@@ -19,6 +19,7 @@ from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.commands import DataCommand, find
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.store import Store, encode_batch
+from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology
 
@@ -124,6 +125,7 @@ class FakeRouter:
         host: str = "127.0.0.1",
         beside: FakeRouter | None = None,
     ) -> None:
+        self.supervisor = Supervisor()
         self.routers = [self] if beside is None else beside.routers
         if beside is not None:
             self.routers.append(self)
@@ -225,7 +227,7 @@ class FakeRouter:
         if any(args[-1] is ATTACHED for args in commands):
             store = self.stores[number]
             store.level = lambda: self.level.active
-            trial = Trial(store, SANDBOX.run, self.no_space_error)
+            trial = Trial(store, SANDBOX.run, self.no_space_error, supervisor=self.supervisor)
             commands = finish(trial.rewriting(IdleChain(), self.now_ms, commands))
         [replies] = self.stores[number].apply([(self._index, encode_batch(self.now_ms, commands))])
         assert replies is not None
@@ -244,6 +246,8 @@ class FakeRouter:
 
     def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         done(AdminReply("refused", "this router has no cluster map"))
+
+    leader_dcs: tuple[str, ...] = ()
 
     def needs_detour(self, name: str) -> bool:
         return False

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from time import thread_time
 from typing import Any
 
 import pytest
@@ -21,6 +22,7 @@ from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.commands import COMMANDS, divided
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
+from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.redis.commands import keyspace, transactions
 from ringleader.services.store.transactions.attempt import Attempt
 from ringleader.services.store.transactions.recovery import Recovery
@@ -357,6 +359,8 @@ def test_competing_scripts_and_writes_lose_no_update(cluster: Cluster) -> None:
 )
 def test_a_refused_script_across_shards_changes_nothing(call: str, error: str) -> None:
     talk = Talk()
+    if error == "was stopped":
+        talk.state.supervisor = Supervisor(0.05, thread_time)
     talk.ask("RPUSH", "b", *range(30_000))
     assert error in talk.ask("EVAL", f"redis.call('set', KEYS[1], 1) {call}", 2, "a", "b")
     assert talk.line("EXISTS a") == 0

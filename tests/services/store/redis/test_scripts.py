@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from time import thread_time
 from typing import Any
 
 import pytest
@@ -13,11 +14,12 @@ from services.store.redis.test_session_vs_redis import of_redis, of_session
 from support.resp import encoded
 from support.store_parts import redis_server
 
-from ringleader.runtime.base.replies import CommandError, ReplyError
+from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups import attachments
-from ringleader.services.store.lua import sandbox
 from ringleader.services.store.lua.sandbox import script_sha
-from ringleader.services.store.machine import script_calls, scripts, trial
+from ringleader.services.store.machine import script_calls, scripts
+from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.redis.commands.known_scripts import COUNTERS
 
 INCR = "return redis.call('incr', KEYS[1])"
@@ -59,6 +61,7 @@ def test_the_replies_are_those_of_redis(redis_path: Path, protocol: int) -> None
     fails = "redis.call('incr', KEYS[1]) redis.call('lpop', KEYS[1])"
     commands = [
         ("SCRIPT", "FLUSH"),
+        ("SCRIPT", "KILL"),
         ("EVALSHA", SHA, 1, "n"),
         ("EVAL", INCR, 1, "n"),
         ("EVALSHA", SHA.upper(), 1, "n"),
@@ -121,8 +124,8 @@ def test_database_0_allows_only_the_declared_slots() -> None:
 @pytest.mark.parametrize(
     ("rest", "why"),
     [
-        ("while true do end", "without calling Redis"),
-        ("while true do pcall(function() while true do end end) end", "without calling Redis"),
+        ("while true do end", "script_ms_max"),
+        ("while true do pcall(function() while true do end end) end", "script_ms_max"),
         ("while true do redis.pcall('incr', 'n') end", "one log entry"),
         ("while true do redis.pcall('publish', 'c', 'm') end", "one log entry"),
         ("for i = 1, 99 do redis.call('set', 'k', string.rep('x', 2^10)) end", "one log entry"),
@@ -137,9 +140,10 @@ def test_a_stopped_script_changes_nothing(
     talk: Talk, monkeypatch: pytest.MonkeyPatch, rest: str, why: str
 ) -> None:
     limits = {"BATCH_COMMANDS_MAX": 200, "TRANSACTION_BYTES_MAX": 2**16}
-    for name, value in (limits | {"COMMAND_BYTES_MAX": 2**20, "LUA_REPLY_ITEMS_MAX": 2000}).items():
+    for name, value in (limits | {"SCRIPT_BYTES_MAX": 2**20, "LUA_REPLY_ITEMS_MAX": 2000}).items():
         monkeypatch.setattr(scripts if name.startswith("LUA") else script_calls, name, value)
-    monkeypatch.setattr(sandbox, "LUA_INSTRUCTIONS_MAX", 10**6)
+    if why == "script_ms_max":
+        talk.router.supervisor = Supervisor(0.01, thread_time)
     script = f"redis.call('set', 'w', 1) {rest}"
     talk.line("WATCH w")
     talk.send("EVAL", script, 0)
@@ -148,6 +152,7 @@ def test_a_stopped_script_changes_nothing(
         talk.send(*args)  # these share the script's batch
     error, *_, in_exec, size = talk.read() + talk.commit()
     assert (error[: len(STOPPED)], why in error, in_exec, size) == (STOPPED, True, [error, 0], 0)
+    assert talk.router.supervisor.stopped_count == 2
 
 
 def test_without_room_only_scripts_that_add_no_data_take_effect(talk: Talk) -> None:
@@ -164,6 +169,7 @@ def test_without_room_only_scripts_that_add_no_data_take_effect(talk: Talk) -> N
 def test_messages_are_sent_after_the_commit_unless_the_script_is_stopped(talk: Talk) -> None:
     listener = Talk(talk.router, state=talk.state)
     listener.line("SUBSCRIBE c")
+    talk.router.supervisor = Supervisor(0.05, thread_time)
     publish = "redis.call('publish', 'c', ARGV[1]) "
     talk.send("EVAL", publish + "return {false, 1}", 0, "one")
     assert listener.read() == []
@@ -223,10 +229,13 @@ def test_only_the_steps_of_a_script_count_against_its_time() -> None:
             yield
         return count
 
-    for _ in trial._within_time(working(15), lambda: sum(spent)):
+    supervisor = Supervisor(2, lambda: sum(spent))
+    calls = script_calls.ScriptCalls(Store(), lambda *_: None)
+    for _ in supervisor.watching(calls, working(15)):
         spent.append(9.0)  # the node serves others
-    with pytest.raises(CommandError, match="it ran for more than"):
-        list(trial._within_time(working(25), lambda: sum(spent)))
+    assert (calls.stop_error, supervisor.kill()) == (None, 0)
+    list(supervisor.watching(calls, working(25)))
+    assert "it ran for more than 2 s" in calls.stop_error.reply.text
 
 
 def test_a_script_is_told_which_command_is_missing(talk: Talk) -> None:

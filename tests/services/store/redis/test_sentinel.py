@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
@@ -9,14 +10,15 @@ from typing import Any
 import pytest
 from services.store.redis.conversation import Talk, replies_in
 from services.store.redis.fake_router import FakeRouter
+from services.store.redis.linked import EU, US, Net, messages
 from services.store.redis.nodes import Client, Cluster
 from services.store.redis.test_turn import Crowd
 
 from ringleader.limits import SENTINEL_CONNECT_S_MAX
 from ringleader.runtime.base.users import User
 from ringleader.runtime.config.password import hashed
-from ringleader.services.store.redis import failover
-from ringleader.services.store.redis.failover import CutOffClients
+from ringleader.services.store.redis import cut_off, sentinel
+from ringleader.services.store.redis.cut_off import CutOffClients
 
 ASK = "SENTINEL get-master-addr-by-name demo"
 OWN, SECOND, THIRD = ([b"10.0.0.%d" % number, b"6379"] for number in (1, 2, 3))
@@ -54,7 +56,11 @@ def test_the_master_is_the_node_that_was_asked(talk: Talk) -> None:
     master = fields(talk.line("SENTINEL MASTER demo"))
     assert [master[b"ip"], master[b"port"]] == OWN
     assert (master[b"flags"], master[b"num-other-sentinels"]) == (b"master", b"2")
-    assert [fields(it)[b"name"] for it in talk.line("SENTINEL MASTERS")] == [b"demo", b"demo-db3"]
+    assert [fields(it)[b"name"] for it in talk.line("SENTINEL MASTERS")] == [
+        b"demo",
+        b"demo-eu",
+        b"demo-db3",
+    ]
     others = map(fields, talk.line("SENTINEL SENTINELS demo"))
     assert [[it[b"ip"], it[b"port"]] for it in others] == [SECOND, THIRD]
     assert talk.line("SENTINEL SLAVES demo") == talk.line("SENTINEL REPLICAS demo") == []
@@ -70,14 +76,14 @@ def test_wrong_names_and_changes_are_refused(talk: Talk) -> None:
     talk.send("SENTINEL", "get-master-addr-by-name", "mymaster")
     assert talk.session.take() == b"*-1\r\n"
     for word in ("MASTER", "REPLICAS", "SENTINELS", "CKQUORUM"):
-        assert talk.line(f"SENTINEL {word} mymaster").endswith("use the cluster's name, 'demo'")
+        assert talk.line(f"SENTINEL {word} mymaster").endswith("use one of 'demo', 'demo-eu'")
     assert "use `ringleader cluster`" in talk.line("SENTINEL FAILOVER demo")
 
 
 def test_a_node_that_is_not_ready_is_only_the_master_of_what_it_serves(talk: Talk) -> None:
     talk.router.cut_off.add(0)
     flags = [fields(it)[b"flags"] for it in talk.line("SENTINEL MASTERS")]
-    assert flags == [b"master,s_down,o_down", b"master"]
+    assert flags == [b"master,s_down,o_down"] * 2 + [b"master"]
     assert talk.line("SENTINEL MASTER demo").startswith("MASTERDOWN this node is not ready")
     assert talk.line("SENTINEL CKQUORUM demo").endswith("it reaches no shard's leader")
     assert talk.line("ROLE")[0] == b"slave"
@@ -106,7 +112,7 @@ def test_a_node_in_a_minority_names_no_node_of_that_minority(talk: Talk) -> None
 
 def test_only_a_connection_that_follows_an_answer_uses_sentinel() -> None:
     crowd, now_s = Crowd(), 0.0
-    crowd.server.state.sentinel._clock_s = lambda: now_s
+    crowd.server.state.sentinel._clock_s = crowd.server.state.clock_s = lambda: now_s
     before = crowd.client()
     for question in (ASK, "SENTINEL MASTER demo", "SENTINEL MASTERS"):
         assert not crowd.client().connection.uses_sentinel
@@ -119,7 +125,7 @@ def test_only_a_connection_that_follows_an_answer_uses_sentinel() -> None:
 def test_a_client_that_was_sent_elsewhere_is_not_expected(talk: Talk) -> None:
     talk.router.cut_off.add(0)
     other(talk, ASK, ASK, f"{ASK}-db3", "SENTINEL MASTERS", host="a")
-    assert not talk.state.sentinel.expects("a:1")
+    assert not talk.state.sentinel.expects("a:1", time.time())
 
 
 @pytest.mark.parametrize("write", ["SET X old", "EVAL return(redis.call('SET',KEYS[1],'old')) 1 X"])
@@ -140,10 +146,14 @@ def test_the_waiting_write_of_a_client_that_was_sent_away_is_never_sent(write: s
 
 
 def test_the_hosts_of_clients_are_bounded(talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(failover, "SENTINEL_HOSTS_MAX", 2)
+    monkeypatch.setattr(sentinel, "SENTINEL_HOSTS_MAX", 2)
     for host in "abac":
         other(talk, ASK, host=host)
-    assert [talk.state.sentinel.expects(f"{it}:1") for it in "abc"] == [True, False, True]
+    assert [talk.state.sentinel.expects(f"{it}:1", time.time()) for it in "abc"] == [
+        True,
+        False,
+        True,
+    ]
 
 
 def test_it_needs_a_login_but_no_dangerous_right_and_no_channel(talk: Talk) -> None:
@@ -159,31 +169,18 @@ def test_it_needs_a_login_but_no_dangerous_right_and_no_channel(talk: Talk) -> N
 
 
 class TestEvents:
-    SWITCH = b" 10.0.0.2 6379 10.0.0.1 6379"
-
-    def poll(self, talk: Talk, now_s: float, silent: str = "", draining: str = "") -> list[bytes]:
-        peers = SimpleNamespace(
-            names=("eu-2", "eu-3"), answers=silent.__ne__, draining=draining.__eq__
-        )
-        talk.state.sentinel.poll(peers, now_s)  # type: ignore[arg-type]
-        return [message[-1] for message in talk.read()]
-
-    def test_a_peer_that_has_gone_is_replaced_once(self, talk: Talk) -> None:
-        talk.line("SUBSCRIBE +switch-master")
-        assert self.poll(talk, 0, "eu-2") == self.poll(talk, 5, "eu-2") == [], "it was never up"
-        for now_s, silent in ((6, ""), (7, "eu-2"), (7.9, "eu-2"), (8, ""), (9, "eu-2")):
-            assert self.poll(talk, now_s, silent) == []
-        talk.state.pubsub.link_changed()
-        assert self.poll(talk, 10, "eu-2") == [b"demo" + self.SWITCH, b"demo-db3" + self.SWITCH]
-        assert self.poll(talk, 20, "eu-2") == self.poll(talk, 21) == []
-        assert len(self.poll(talk, 21, draining="eu-2")) == 2
-
-    def test_a_node_calls_no_clients_that_it_cannot_serve(self, talk: Talk) -> None:
-        talk.line("SUBSCRIBE +switch-master")
-        talk.router.cut_off |= {0, 3}
-        assert self.poll(talk, 0) == self.poll(talk, 1, "eu-2") == self.poll(talk, 9, "eu-2") == []
-        talk.router.cut_off.remove(3)
-        assert self.poll(talk, 10, "eu-2") == [b"demo-db3" + self.SWITCH]
+    def test_a_node_calls_no_clients_that_it_cannot_serve(self) -> None:
+        net = Net(level=7)
+        router, talk = net[EU].router, net.client(EU, "SUBSCRIBE +switch-master")
+        router.databases.open(3, lambda why: None)
+        router.commit()
+        router.cut_off |= {0, 3}
+        net.cut(US)
+        net.wait(9)
+        assert messages(talk) == []
+        router.cut_off.remove(3)
+        net.wait(9)
+        assert messages(talk) == [b"demo-db3 us-1 6379 eu-1 6379"]
 
     def test_nobody_else_can_publish_one(self, talk: Talk) -> None:
         assert talk.line("PUBLISH failover-end x") == 0, "no client subscribes to it by name"
@@ -192,13 +189,14 @@ class TestEvents:
         script = "return redis.call('PUBLISH', '+switch-master', 'x')"
         assert other(talk).ask("EVAL", script, 1, "key") == 0
         head = b"p" + (1).to_bytes(8, "little") + (14).to_bytes(4, "little")
-        talk.state.pubsub.receive("eu-2", head + b"+switch-masterx")  # from an older release
-        assert talk.read() == []
+        linked = (net := Net(level=6)).client(EU, "SUBSCRIBE +switch-master")
+        net[EU].peering.receive(US, head + b"+switch-masterx")  # from an older release
+        assert talk.read() == linked.read() == []
 
 
 class TestCutOff:
     def connect(self, talk: Talk, *lines: str, host: str = "10.9.9.9") -> Any:
-        uses_sentinel = talk.state.sentinel.expects(f"{host}:1")
+        uses_sentinel = talk.state.sentinel.expects(f"{host}:1", time.time())
         session = other(talk, *lines, host=host).session
         made = SimpleNamespace(session=session, abort=session.close, end=session.end)
         made.uses_sentinel = uses_sentinel
@@ -212,7 +210,7 @@ class TestCutOff:
 
     @pytest.fixture(autouse=True)
     def _clients(self, talk: Talk, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(failover, "CLIENTS_CHECKED_PER_TURN", 2)
+        monkeypatch.setattr(cut_off, "CLIENTS_CHECKED_PER_TURN", 2)
         self.connections: dict[int, Any] = {}
         self.calls: list[Any] = []
         #: For each call of `expire_abandoned`, the number of sessions that were closed by then.

@@ -20,11 +20,19 @@ from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
+from ringleader.services.store.redis.receipts import Receipts
+from ringleader.services.store.redis.redelivery import Redelivery
+from ringleader.services.store.service import StoreService
 from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.queues.scenario import QueueScenario
+from ringleader.sim.scenarios.queues.redelivery import check_redelivery
+from ringleader.sim.scenarios.queues.scenario import (
+    DraftScenario,
+    QueueScenario,
+    RedeliveryScenario,
+)
 
 FAULTS = "failovers"
 
@@ -70,6 +78,30 @@ class CutOff(QueueScenario):
 
         process.start = started
         return process
+
+
+class Unconfirmed(RedeliveryScenario):
+    """A node crashes before it confirms a delivery, and so do all before the element returns."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(replace(settings, only=(), clients=8))
+        self.timeout_us = 30 * SECOND
+        self.clock.after(0, self._look)
+
+    def _look(self, _: object) -> None:
+        for node in self.site.running():
+            if self.clients.calls and node.process.state.blocking.redelivery.unsettled:
+                node.crash(SECOND)
+                for each in self.site.nodes.values():
+                    self.clock.after(4 * SECOND, each.crash, 0)
+                return
+        self.clock.after(SECOND // 20, self._look)
+
+    def _check_calls(self, history: Any, calls: Any) -> None:
+        if history.queue.database:
+            check_redelivery(history, calls, has_faults=True)
+            if not history.returns:
+                self.checker.violate(17, "an element whose delivery nobody confirmed stays away")
 
 
 class Splitting(QueueScenario):
@@ -147,6 +179,12 @@ MUTANTS = {
         "copy.generation).__class__ is ReplyError:", FAULTS),
     "stopped-script-stays-on-the-copy": Mutant(
         "13 16", Trial._script, "yield from before.rolling_back()", "pass", FAULTS),
+    "draft-runs-on-the-store": Mutant(
+        "6 13 14 16 17", Store.draft_copy, ".counted_copy()", "", FAULTS, DraftScenario),
+    "draft-not-in-snapshots": Mutant(
+        "6 13 14 16 17", Store.cut, "self.state().copy()",
+        "(state := self.state().copy(), state.parts.pop(DRAFT_PART, None))[0]", FAULTS,
+        DraftScenario),
     "element-not-pushed-back": Mutant(
         "17", BlockedCommand.abandon, "if unsent.__class__ is list and", "if False and", FAULTS),
     "pop-of-a-closed-client-not-repeated": Mutant(
@@ -157,6 +195,16 @@ MUTANTS = {
     "timeout-without-a-read": Mutant(
         "13", BlockedCommand._begin_round, "left_s <= 0 and not self._unseen", "left_s <= 0",
         FAULTS),
+    "unwritten-reply-is-confirmed": Mutant(
+        "17", Redelivery._arrived, "left.nacks.append(id)", "left.acks.append(id)", FAULTS,
+        RedeliveryScenario),
+    "delivery-is-never-confirmed": Mutant(
+        "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
+        RedeliveryScenario),
+    "deliveries-of-a-dead-node-stay": Mutant(
+        "12", StoreService.poll, "self._return_overdue()", "pass", FAULTS, Unconfirmed),
+    "snapshot-lacks-the-deliveries": Mutant(
+        "6 13 14 16 17", Store.state, "if self.deliveries:", "if False:", FAULTS, Unconfirmed),
 }
 # fmt: on
 TABLE = Table(MUTANTS, _run, 150, __file__)

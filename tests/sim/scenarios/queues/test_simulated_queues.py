@@ -9,7 +9,14 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from sim.scenarios.queues.queue_mutants import MUTANTS, TABLE, CutOff, Splitting, settings
+from sim.scenarios.queues.queue_mutants import (
+    MUTANTS,
+    TABLE,
+    CutOff,
+    Splitting,
+    Unconfirmed,
+    settings,
+)
 from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
@@ -17,7 +24,11 @@ from ringleader.errors import InvariantViolation
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.sim.runner import Report, Settings, Subject, Total, run
 from ringleader.sim.scenarios.queues.calls import Kind
-from ringleader.sim.scenarios.queues.scenario import QueueScenario
+from ringleader.sim.scenarios.queues.scenario import (
+    DraftScenario,
+    QueueScenario,
+    RedeliveryScenario,
+)
 
 MUST_HAPPEN = (
     "batches voided",
@@ -77,6 +88,23 @@ def test_a_seed_that_once_failed(seed: int) -> None:
     assert sound(settings(seed)).coverage["splits"]
 
 
+@pytest.mark.parametrize("faults", ["none", "failovers", "all,failovers,pieces,databases"])
+def test_with_redelivery_no_element_is_lost(faults: str) -> None:
+    total = Total()
+    for seed in seeds(range(1, 5), soak=100):
+        total.add(sound(replace(settings(seed, faults), clients=8), RedeliveryScenario))
+    assert total.coverage["deliveries confirmed"]
+    assert total.coverage["elements redelivered"] or faults == "none"
+
+
+@pytest.mark.parametrize("faults", ["failovers", "all,failovers,pieces,databases"])
+def test_scripts_of_several_entries_are_atomic(faults: str) -> None:
+    total = Total()
+    for seed in seeds(range(1, 5), soak=100):
+        total.add(sound(replace(settings(seed, faults), clients=4), DraftScenario))
+    assert total.coverage["drafts begun"] > total.coverage["drafts adopted"] > 0
+
+
 def test_a_request_that_a_split_refused_is_repeated() -> None:
     event = "requests refused: their shard was split"
     assert with_recorded_seed(event, partial(run_with, event, scenario=Splitting), range(1, 40, 2))
@@ -86,6 +114,11 @@ def test_an_element_is_pushed_back_after_a_long_outage() -> None:
     coverage = sound(settings(TABLE.seeds()["refused-push-back-not-repeated"]), CutOff).coverage
     assert coverage["cut off"]
     assert coverage["elements pushed back"]
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_an_unconfirmed_element_returns_after_all_nodes_have_crashed(seed: int) -> None:
+    assert sound(settings(seed), Unconfirmed).coverage["crashes"] > 3
 
 
 @pytest.mark.parametrize("name", MUTANTS)

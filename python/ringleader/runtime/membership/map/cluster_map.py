@@ -153,11 +153,13 @@ class DatabasePolicy(Struct, frozen=True, omit_defaults=True):
     Attributes:
         replicas, leaders: as in `Policy`. None follows the cluster's policy.
         memory_bytes: the most memory that the database's keys may take. 0 means no limit.
+        redeliver: a popped element returns to its queue unless its delivery is confirmed.
     """
 
     replicas: int | dict[str, int] | None = None
     leaders: tuple[str, ...] | None = None
     memory_bytes: Count = 0
+    redeliver: bool = False
 
 
 class Database(Struct, frozen=True, omit_defaults=True):

@@ -132,6 +132,7 @@ class SetDatabase(_AdminRequest, frozen=True, tag="SetDatabase"):
     leaders: tuple[str, ...] | None = None
     memory_bytes: int | None = None
     reset: tuple[str, ...] = ()
+    redeliver: bool | None = None
 
 
 class Drain(_AdminRequest, frozen=True, tag="Drain"):

@@ -193,11 +193,11 @@ def check_restarted(observed: Observations) -> None:
         )
 
 
-def check_level(map: ClusterMap, what: str) -> None:
-    """Refuse a request for `what` if the cluster may have nodes that do not know databases."""
-    if map.head.level < level.DATABASES:
+def check_level(map: ClusterMap, what: str, needed: int = level.DATABASES) -> None:
+    """Refuse a request for `what` if the cluster may have nodes that do not know it."""
+    if map.head.level < needed:
         raise AdminRequestRefused(
-            f"{what} needs feature level {level.DATABASES}, but the cluster is at level "
+            f"{what} needs feature level {needed}, but the cluster is at level "
             f"{map.head.level}: upgrade all nodes, and run `ringleader cluster upgrade --finish`"
         )
 
@@ -231,6 +231,8 @@ def check_database_policy(map: ClusterMap, request: SetDatabase) -> None:
     check_database_number(map, request.number)
     _check_placement(map, "", request.replicas, request.leaders)
     check_range("memory", request.memory_bytes, 0, limits.DATABASE_MEMORY_BYTES_MAX)
+    if request.redeliver:
+        check_level(map, "redeliver", level.REDELIVERY)
     _check_reset(request, DatabasePolicy.__struct_fields__)
 
 

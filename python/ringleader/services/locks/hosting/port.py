@@ -8,12 +8,18 @@ import ssl
 from collections import Counter
 from typing import Any, cast
 
-from ringleader.limits import CELL_UNAUTHENTICATED_MAX, CLIENT_BACKLOG_MAX, CLIENT_TLS_SECONDS
+from ringleader.limits import (
+    CELL_DRAIN_STEP_S,
+    CELL_DRAIN_STEPS,
+    CELL_UNAUTHENTICATED_MAX,
+    CLIENT_BACKLOG_MAX,
+    CLIENT_TLS_SECONDS,
+)
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
-from ringleader.services.locks.connection import ClientConnection
+from ringleader.services.locks.connection import ENDING, ClientConnection
 
 _SHORT_NAMES = {
     "commonName": "CN",
@@ -79,6 +85,27 @@ class LockListener:
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
             self._listener = listener
+
+    async def drain(self) -> None:
+        """Close the port, and each connection once its started requests are answered.
+
+        Our own client then sends the others again. Any other client gets an error for them, so its
+        connection is closed when it pauses, if it does so in time.
+        """
+        if self._listener is not None:
+            self._listener.close()
+        connections = self.cell.shared.connections if self.cell else {}
+        sent: dict[ClientConnection, int] = {}
+        for step in range(2 * CELL_DRAIN_STEPS):
+            for each in list(connections):
+                has_paused = sent.get(each) == each.sent and not each.outstanding
+                if each.can_resend or has_paused or step >= CELL_DRAIN_STEPS:
+                    each.drain()
+            sent = {it: it.sent for it in connections if it.state < ENDING or it.owes_replies}
+            if not sent:
+                break
+            await asyncio.sleep(CELL_DRAIN_STEP_S)
+        self.stop()
 
     def stop(self, reason: str = "node stops") -> None:
         """Close the port and all connections. Clients continue their sessions on other nodes."""

@@ -126,7 +126,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     async def drain(self) -> None:
         """Close the port and all connections for good. Clients keep their sessions elsewhere."""
         self._is_started = False
-        self._listener.stop()
+        await self._listener.drain()
 
     async def _listen(self) -> None:
         """Open the port for ZooKeeper clients. Raise OSError if it is not available."""

@@ -49,11 +49,9 @@ configurable("encode_keep_buffer", { "keeps_buffer" })
 configurable("encode_invalid_numbers", { "encodes_invalid" })
 configurable("decode_invalid_numbers", { "decodes_invalid" })
 
--- The parentheses avoid tail calls, which can prevent a pause.
-
 function cjson.encode(...)
   if select("#", ...) ~= 1 then codec.refuse(1, "encode", "expected 1 argument") end
-  return (json.encode(..., guard.run.cjson or DEFAULTS))
+  return json.encode(..., guard.run.cjson or DEFAULTS)
 end
 
 function cjson.decode(...)
@@ -61,7 +59,7 @@ function cjson.decode(...)
   local text = codec.string(..., 1, "decode")
   local first, second = byte(text, 1, 2)
   if second == 0 or second and first == 0 then error("JSON parser does not support UTF-16 or UTF-32") end
-  return (json.decode(text, guard.run.cjson or DEFAULTS))
+  return json.decode(text, guard.run.cjson or DEFAULTS)
 end
 
 return cjson

@@ -1,5 +1,4 @@
 -- Offers cmsgpack, with the results and the errors that lua-cmsgpack 0.4 has in Redis.
--- Calls of `msgpack` are no tail calls, which can prevent a pause.
 
 local _, _, codec, msgpack = ...
 local select, huge = select, math.huge
@@ -8,7 +7,7 @@ local cmsgpack = { _NAME = "cmsgpack", _VERSION = "lua-cmsgpack 0.4.0" }
 
 function cmsgpack.pack(...)
   if select("#", ...) == 0 then codec.refuse(0, "pack", "MessagePack pack needs input.") end
-  return (msgpack.pack(...))
+  return msgpack.pack(...)
 end
 
 local function check_range(text, limit, offset)
@@ -28,7 +27,7 @@ end
 function cmsgpack.unpack_one(text, offset)
   text, offset = codec.string(text, 1, "unpack_one"), integer(offset or 0, 2, "unpack_one")
   check_range(text, 1, offset)
-  return select(1, msgpack.unpack(text, 1, offset))
+  return msgpack.unpack(text, 1, offset)
 end
 
 function cmsgpack.unpack_limit(text, limit, offset)
@@ -36,7 +35,7 @@ function cmsgpack.unpack_limit(text, limit, offset)
   text, limit, offset = codec.string(text, 1, name), integer(limit, 2, name), integer(offset or 0, 3, name)
   if limit == 0 and offset == 0 then return select(2, msgpack.unpack(text, huge, 0)) end
   check_range(text, limit, offset)
-  return select(1, msgpack.unpack(text, limit, offset))
+  return msgpack.unpack(text, limit, offset)
 end
 
 return cmsgpack

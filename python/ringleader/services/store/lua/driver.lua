@@ -133,7 +133,7 @@ end
 
 -- Returns the arguments of a call as strings, or answers the call if they are not valid.
 local function call(run, ...)
-  if ... == guard.PAUSE then return PAUSED, guard.instructions() end
+  if ... == guard.PAUSE then return PAUSED, false end
   run.protected = ... == PROTECTED
   local args, first, last, bytes = { ... }, run.protected and 2 or 1, select("#", ...), 0
   local problem = first > last and "ERR Please specify at least one argument for this redis lib call"

@@ -7,27 +7,33 @@
 local host = ...
 local sethook, getinfo, getlocal = debug.sethook, debug.getinfo, debug.getlocal
 local running, yield, clock, gcinfo = coroutine.running, coroutine.yield, os.clock, gcinfo
-local INSTRUCTIONS, SECONDS, thread_time = host.INSTRUCTIONS, host.SECONDS, host.thread_time
+local DUE_SECONDS, SECONDS, thread_time = host.DUE_SECONDS, host.SECONDS, host.thread_time
 
 local LEVELS = 100 -- A script whose stack is deeper does not pause.
 local PERIOD = 1000 -- The hook runs after at most this many instructions.
 local PERIOD_KIB = 2 ^ 17 -- The period times the script's memory stays below this.
 local WORK = 2 ^ 16 -- Library functions handle this many bytes between two looks at the clock.
 
+-- A stretch lasts until the script calls Redis or pauses, and begins as `running`. A state ends when
+-- it has used its own CPU time. So one slow instruction never takes away the chance to pause.
+local TRANSITIONS = {
+  running = { after = DUE_SECONDS, to = "due" },
+  due = { after = SECONDS / 2 - DUE_SECONDS, to = "overdue" },
+  overdue = { after = SECONDS / 2, to = "stopped" },
+  stopped = { after = 0, to = "stopped" },
+}
+local state = "running"
+
 -- A script yields PAUSE to pause. The loops of the libraries look at `due`. The loops of a script
 -- take the variables of `globals` in turn (loops.py), and `pauses` has the function for each.
 -- So a loop that cannot yield, such as one in an iterator, leaves the others their chance.
 local guard = { run = false, stopped = false, due = false, PAUSE = {}, globals = {}, pauses = {} }
-local instructions, work, looked, began = 0, 0, false, false
-local due_at, was_due, any_due, overdue, awaiting = 0, false, false, false, false
-local walked = 0 -- The frames that were looked at since a pause became due.
-
--- These functions run none of a script's code, and end with an attempt to pause. A script whose time
--- ends in one of them is stopped only if that attempt fails.
-guard.before_pause = {}
+local work = 0 -- The bytes that were charged since the last look at the clock.
+local looked, began = false, false -- When that look was, and the CPU time at which the state began.
+local awaiting = false -- Whether the end of the collector's cycle will be noticed.
 
 local function set_due(due)
-  guard.due, any_due, walked = due, due, 0
+  guard.due = due
   for name, pause in pairs(guard.pauses) do guard.globals[name] = due and pause end
 end
 
@@ -43,12 +49,17 @@ local function is_iterating(level)
   return newest == "(for control)"
 end
 
--- Ends a walk of the stack, which not every loop may repeat if the stack is deep.
-local function end_walk(levels, can_yield)
-  if overdue and not can_yield then guard.stop("busy") end
-  walked = walked + levels
-  if walked > LEVELS / 2 then set_due(false) end
-  return can_yield
+-- The number of a function's registers, which follows its source and lines in the dump's header.
+local registers = setmetatable({}, { __mode = "k" })
+
+-- Returns whether the caller's function at this level is calling a metamethod. Lua puts that above
+-- all the function's registers, and any other callee into one of them. A tail call keeps the place.
+local function is_in_metamethod(level, frame)
+  if not registers[frame.func] then
+    local dump = string.dump(frame.func)
+    registers[frame.func] = dump:byte(12 + dump:byte(9) + #frame.source + 1 + 2 * dump:byte(8) + 4)
+  end
+  return getlocal(level + 1, registers[frame.func]) ~= nil
 end
 
 -- Returns whether the running coroutine is outside all C functions, iterators and metamethods. A
@@ -56,29 +67,24 @@ end
 function guard.can_yield()
   local callee
   for level = 2, LEVELS do
-    local frame = getinfo(level, "nS")
-    if not frame then return end_walk(level, true) end
-    if frame.what == "C" or frame.name == "(for generator)" then return end_walk(level, false) end
+    local frame = getinfo(level, "nSf")
+    if not frame then return true end
+    if level == LEVELS / 4 then set_due(false) end -- Not every loop may repeat a long walk.
+    if frame.what == "C" or frame.name == "(for generator)" then break end
     if frame.what ~= "tail" then
-      if callee and not callee.name and (guard.run.has_metatables or is_iterating(level)) then
-        return end_walk(level, false)
-      end
+      if callee and not callee.name and (is_in_metamethod(level, frame) or is_iterating(level)) then break end
       callee = frame
     end
   end
-  return end_walk(LEVELS, false)
+  return false
 end
-
-guard.before_pause[guard.can_yield], guard.before_pause[end_walk] = true, true
 
 -- Returns the function that a loop calls when it finds `flags[name]` set.
 local function pause_for(flags, name)
-  local function pause()
+  return function()
     flags[name] = false
     if guard.can_yield() then yield(guard.PAUSE) end
   end
-  guard.before_pause[pause] = true
-  return pause
 end
 
 guard.pause = pause_for(guard, "due")
@@ -90,28 +96,17 @@ function guard.stop(reason)
   error(reason, 0)
 end
 
-local function is_before_pause()
-  for level = 2, 8 do
-    local frame = getinfo(level, "f")
-    if frame and guard.before_pause[frame.func] then return true end
-  end
-  return false
-end
-
 -- `os.clock` is cheap but counts all threads, so it only decides when to ask Python.
 local function check_time()
   local now = clock()
   if not looked then
     looked = now
-  elseif now - looked > SECONDS / 8 then
+  elseif now - looked > DUE_SECONDS / 2 then
     local used = thread_time()
-    looked, began = now, began or used - math.min(now - looked, SECONDS / 2)
-    overdue = was_due and used - began > SECONDS
-    if overdue and not is_before_pause() then guard.stop("busy") end
-    if used - began > SECONDS / 4 then
-      was_due = true
-      set_due(true)
-    end
+    looked, began = now, began or used - (now - looked)
+    if used - began >= TRANSITIONS[state].after then state, began = TRANSITIONS[state].to, used end
+    if state == "stopped" then guard.stop("busy") end
+    if state ~= "running" then set_due(true) end
   end
 end
 
@@ -119,18 +114,12 @@ guard.check_time = check_time
 
 -- One instruction can compare or copy a long string, so the period shrinks as memory grows.
 local function period(run)
-  local kib = gcinfo() - run.heap
+  local kib = math.min(gcinfo() - run.heap, host.STRETCH_KIB) -- It can build no longer string.
   return kib * PERIOD > PERIOD_KIB and math.ceil(PERIOD_KIB / kib) or PERIOD
 end
 
 local function hook()
   local run, thread = guard.run, running()
-  instructions = instructions + run.threads[thread]
-  if instructions > due_at then
-    if instructions > INSTRUCTIONS then guard.stop("busy") end
-    due_at = instructions + INSTRUCTIONS / 50
-    set_due(true)
-  end
   check_time()
   local count = math.min(2 * run.threads[thread], period(run))
   if count ~= run.threads[thread] then
@@ -173,15 +162,11 @@ local function await_collection()
   awaiting = true
 end
 
--- Returns the instructions of the current stretch.
-function guard.instructions() return instructions end
-
 -- Starts the count for the next stretch of a script, which ends with a call of Redis or a pause.
 function guard.enter(run)
   guard.run, guard.stopped = run, false
-  instructions, work, looked, began = 0, 0, false, false
-  due_at, was_due, overdue = INSTRUCTIONS / 5, false, false
-  if any_due then set_due(false) end
+  if state ~= "running" then set_due(false) end
+  state, work, looked, began = "running", 0, false, false
   if not awaiting then await_collection() end
 end
 

@@ -248,7 +248,7 @@ end
 
 -- the base functions -------------------------------------------------------------------------
 
-local globals = pick(_G, "_VERSION assert error getmetatable ipairs rawequal select tostring type", guard.globals)
+local globals = pick(_G, "_VERSION assert error getmetatable ipairs rawequal select setmetatable tostring type", guard.globals)
 
 libraries.math, libraries.redis, libraries.string, libraries.table = maths, redis, strings, tables
 for name, library in pairs(libraries) do globals[name] = read_only(library) end
@@ -274,11 +274,6 @@ end
 function globals.rawset(list, ...)
   if contents[list] then refuse_change() end
   return rawset(list, ...)
-end
-
-function globals.setmetatable(...)
-  guard.run.has_metatables = true
-  return setmetatable(...)
 end
 
 function globals.pcall(...) return as_text(protected(...)) end

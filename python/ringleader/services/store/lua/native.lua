@@ -11,7 +11,7 @@ local function offer_pause()
   if guard.due then guard.pause() end
 end
 
--- Returns false and the results. No tail call may lead here, because that can prevent a pause.
+-- Returns false and the results.
 local function finished(job, ...)
   if not job then return false, ... end
   local results, count
@@ -22,8 +22,6 @@ local function finished(job, ...)
   until not job
   return false, unpack(results, 1, count)
 end
-
-guard.before_pause[finished] = true
 
 local native = {}
 

@@ -20,12 +20,9 @@ from typing import Any, Final, TypeAlias
 
 from ringleader import kernels, limits
 from ringleader.limits import (
-    LUA_CALL_SECONDS,
-    LUA_INSTRUCTIONS_MAX,
     LUA_MEMORY_BYTES_MAX,
     LUA_PAUSE_SECONDS,
     LUA_PIECE_ITEMS,
-    LUA_SECONDS_MAX,
     LUA_STRETCH_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import (
@@ -56,13 +53,8 @@ _SLACK_BYTES: Final = 2**20
 #: pieces of an array therefore begin with this many items, and grow only while they are quick.
 _FIRST_PIECE_ITEMS: Final = 32
 _FLAT: Final = frozenset((bytes, type(None)))
-#: A longer step may have waited for a core, so it counts by CPU time, which is slower to read.
-_EXACT_SECONDS: Final = 0.0002
 _REASONS: Final = {
-    b"busy": f"it ran for {limits.LUA_STRETCH_INSTRUCTIONS_MAX} instructions or "
-    f"{limits.LUA_STRETCH_SECONDS_MAX * 1000:g} ms where it cannot pause",
-    b"loop": f"it ran for {LUA_INSTRUCTIONS_MAX} instructions without calling Redis",
-    b"time": f"it ran for more than {LUA_SECONDS_MAX:g} s",
+    b"busy": f"it ran for {limits.LUA_STRETCH_SECONDS_MAX * 1000:g} ms where it cannot pause",
     b"memory": f"it needed more than {LUA_MEMORY_BYTES_MAX >> 20} MiB, or "
     f"{LUA_STRETCH_BYTES_MAX >> 20} MiB at once",
     b"reply": f"its reply has more than {limits.LUA_REPLY_ITEMS_MAX} elements, "
@@ -110,7 +102,8 @@ class Sandbox:
         """Run a script, and return its reply, which is an error if the script failed.
 
         The caller executes each command that is yielded, and sends its reply. After a None, it may
-        let other work run first. Closing the generator abandons the script.
+        let other work run first. Closing the generator abandons the script. Throwing a
+        `CommandError` into it also frees the script's memory, in further steps.
 
         Raises:
             ScriptLimitError: a limit has stopped the script.
@@ -120,7 +113,7 @@ class Sandbox:
             return script
         lua, number = self._lua, next(self._ids)
         usage = _Usage(lua)
-        ended, instructions = False, 0
+        ended = False
         try:
             size = sum(map(len, keys)) + sum(map(len, argv))
             if len(keys) + len(argv) <= LUA_PIECE_ITEMS and size <= limits.LUA_STRING_BYTES_MAX:
@@ -133,13 +126,10 @@ class Sandbox:
                 del tables
             while out[0] == _CALL or out[0] == _PAUSED:
                 if out[0] == _PAUSED:
-                    if (instructions := instructions + out[1]) > LUA_INSTRUCTIONS_MAX:
-                        raise _stopped(b"loop")
                     usage.pause()
                     yield None
                     out = usage.step(lua.proceed, 0, number)
                     continue
-                instructions = 0
                 if usage.seconds > usage.pause_at:
                     usage.pause()
                     yield None
@@ -165,7 +155,7 @@ class Sandbox:
                 reply = ReplyError((out[1] + where).decode(errors="surrogateescape"))
             else:
                 reply = yield from self._gather(usage, number, out)
-        except ScriptLimitError as error:
+        except CommandError as error:
             reply = error
         finally:
             if not ended:
@@ -176,7 +166,7 @@ class Sandbox:
                 yield None
                 while not lua.collect():
                     yield None
-        if reply.__class__ is ScriptLimitError:
+        if isinstance(reply, CommandError):
             raise reply
         return reply
 
@@ -267,7 +257,8 @@ class _Lua:
             max_memory=0,
         )
         host = {
-            "INSTRUCTIONS": limits.LUA_STRETCH_INSTRUCTIONS_MAX,
+            "DUE_SECONDS": limits.LUA_STRETCH_SECONDS,
+            "STRETCH_KIB": LUA_STRETCH_BYTES_MAX >> 10,
             "CODEC_BYTES": limits.LUA_CODEC_BYTES_MAX,
             "REPLY_MAPPED_ITEMS": limits.LUA_REPLY_MAPPED_ITEMS_MAX,
             "SECONDS": limits.LUA_STRETCH_SECONDS_MAX,
@@ -315,8 +306,6 @@ class _Lua:
         self.used: Callable[[], int] = runtime.get_memory_used
         self.limit: Callable[[int], None] = runtime.set_max_memory
         self.error: type[Exception] = lua51.LuaError
-        #: The last reading of the thread's CPU time, and when that was taken.
-        self.cpu_s, self.cpu_read_at = thread_time(), perf_counter()
 
 
 class _Usage:
@@ -344,8 +333,6 @@ class _Usage:
         room = LUA_MEMORY_BYTES_MAX - self.held - size
         if room < 0:
             raise _stopped(b"memory")
-        if self.seconds > LUA_SECONDS_MAX:
-            raise _stopped(b"time")
         if room > LUA_STRETCH_BYTES_MAX:
             room = LUA_STRETCH_BYTES_MAX
         before = lua.used()
@@ -353,19 +340,17 @@ class _Usage:
         if function is not lua.extend and function is not lua.line:
             lua.limit(before + size + room + _SLACK_BYTES)
         began = perf_counter()
-        if began > lua.cpu_read_at + _EXACT_SECONDS:
-            lua.cpu_read_at, lua.cpu_s = began, thread_time()
         try:
             out = function(*args)
         except lua.error as error:  # a limit was reached in the driver, outside the script
             out = _STOPPED, b"busy" if "busy" in str(error) else b"memory"
         finally:
             lua.limit(0)
-        took = perf_counter() - began
-        if took > _EXACT_SECONDS:
-            took = min(took, thread_time() - lua.cpu_s)
-        self.seconds += took + LUA_CALL_SECONDS
-        held = self.held + lua.used() - before
+        self.seconds += perf_counter() - began
+        after = lua.used()
+        held = self.held + after - before
+        if held > after:  # other scripts have collected this one's garbage
+            held = after
         self.held = held if held > 0 else 0
         if held > self.peak:
             self.peak = held
@@ -424,8 +409,7 @@ def _stopped(reason: bytes) -> ScriptLimitError:
     if reason == b"key":
         return ScriptLimitError(_BAD_KEY)
     return ScriptLimitError(
-        f"ERR The script was stopped and has changed nothing, because {_REASONS[reason]}. "
-        "Divide its work among several scripts."
+        f"ERR The script was stopped and has changed nothing, because {_REASONS[reason]}."
     )
 
 

@@ -52,7 +52,8 @@ _LISTED: Final = {
     "connection admin dangerous": "client|kill client|list client|no-evict",
     "transaction fast": "discard multi unwatch watch",
     "transaction": "exec",
-    "scripting": "eval eval_ro evalsha evalsha_ro script|exists script|flush script|load",
+    "scripting": "eval eval_ro evalsha evalsha_ro script|exists script|flush script|kill "
+    "script|load",
     "pubsub fast": "publish",
     "pubsub": "psubscribe punsubscribe subscribe unsubscribe pubsub|channels pubsub|numpat "
     "pubsub|numsub",

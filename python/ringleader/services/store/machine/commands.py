@@ -25,6 +25,8 @@ from ringleader.services.store.machine import (
     bits,
     blocking,
     cross_shard,
+    deliveries,
+    drafts,
     generic,
     group_commands,
     hashes,
@@ -42,12 +44,17 @@ from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
 Run: TypeAlias = Callable[[Keys, list[bytes]], Reply]
-_AnyRun: TypeAlias = Run | Callable[[internal.Executor, list[bytes]], Reply]
+_AnyRun: TypeAlias = (
+    Callable[[deliveries.Executor, list[bytes]], Reply]
+    | Callable[[drafts.Executor, list[bytes]], Reply]
+    | Run
+    | Callable[[internal.Executor, list[bytes]], Reply]
+)
 FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
 HIDDEN_FLAGS: Final = frozenset(
     {"compound", "internal", "once", "pop", "push", "random", "value"}
-    | {"level3", "level5", "level6", "level7"}
+    | {"level3", "level5", "level6", "level7", "level8"}
 )
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
@@ -305,6 +312,8 @@ INTERNAL: Final = _table(
     ("ONCE", -3, "write internal compound level5", 0, 0, 0, internal.request),
     ("ONCE.ALL", 3, "write internal compound level5", 0, 0, 0, internal.request),
     ("ONCE.OPEN", 2, "write internal compound level5", 0, 0, 0, internal.request),
+    ("POP.DELIVER", -4, "write pop value internal compound level8", 3, 3, 1, deliveries.deliver),
+    ("POP.SETTLE", 3, "write internal compound level8", 0, 0, 0, deliveries.settle),
     ("SCRIPT.DONE", -3, "write value internal compound level5", 0, 0, 0, scripts.done),
     ("SCRIPT.EXEC", 6, "write once internal level5", 0, 0, 0, scripts.not_run),
     (
@@ -317,6 +326,7 @@ INTERNAL: Final = _table(
         scripts.not_run,
         scripts.declared_keys,
     ),
+    ("SCRIPT.PIECES", 2, "write internal compound level8", 0, 0, 0, drafts.run_pieces),
     ("SCRIPT.TRY", -3, "read internal compound level5", 2, -1, 1, scripts.try_),
     ("SCRIPT.TRYAT", -4, "read internal compound level6", 3, -1, 1, scripts.try_at),
     ("SCRIPT.WATCH", -2, "write fast internal level6", 1, -1, 1, scripts.watch_keys),

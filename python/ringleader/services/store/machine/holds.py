@@ -37,6 +37,7 @@ from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.commands import find
+from ringleader.services.store.machine.deliveries import DELIVER
 from ringleader.services.store.machine.footprints import (
     READS_ALL,
     WRITES_ALL,
@@ -121,6 +122,8 @@ class _Held:
 def _name_and_key(args: list[bytes]) -> tuple[bytes, bytes]:
     """Return the name of a command, which may be in a request, and its first argument."""
     at = 2 if args[0] == ONCE else 0
+    if len(args) > at and args[at] == DELIVER:
+        at += 2
     return (args[at], args[at + 1]) if len(args) > at + 1 else (b"", b"")
 
 

@@ -34,7 +34,6 @@ MISSING: Final = {
         "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE PUBSUB|SHARDCHANNELS PUBSUB|SHARDNUMSUB"
     ),
     "use EVAL or EVALSHA": "FCALL FCALL_RO FUNCTION",
-    "a script that runs too long is stopped by itself, and changes nothing": "SCRIPT|KILL",
     "the cluster stores every change of its users at once": "ACL|LOAD ACL|SAVE",
     "every write is on disk before its reply; for a copy, use `ringleader backup`": (
         "BGREWRITEAOF BGSAVE LASTSAVE SAVE"

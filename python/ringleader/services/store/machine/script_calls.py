@@ -6,10 +6,13 @@ from collections.abc import Callable, Generator
 from types import GeneratorType
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
+import msgspec
+
 from ringleader.kernels import hashing
 from ringleader.limits import (
+    BATCH_BYTES,
     BATCH_COMMANDS_MAX,
-    COMMAND_BYTES_MAX,
+    SCRIPT_BYTES_MAX,
     SCRIPT_MESSAGES_MAX,
     STORE_KEY_BYTES_MAX,
     TRANSACTION_BYTES_MAX,
@@ -82,6 +85,8 @@ _SCRIPTS_LEVEL: Final = INTERNAL[scripts.RUN].level
 #: What each argument adds to a log entry besides its own bytes.
 ARGUMENT_BYTES: Final = 5
 
+_encode = msgspec.msgpack.Encoder().encode
+
 
 @final
 class ScriptCalls:
@@ -90,9 +95,12 @@ class ScriptCalls:
     Args:
         begin: begins each checked call in place of the store.
         on_denied: is told of each call that the script's user may not make, unless it is None.
+        piece_writes: the writes in one of the `pieces`, or 0 if all must fit into one log entry.
 
     Attributes:
         writes: the commands that repeat the script's changes on the replicas.
+        pieces: the encoded lists of the writes before those, if there are many.
+        stop_error: another task may set this, to stop the script when its pause ends.
         refusal: the error of a write for which there is no room, or None. That write was executed
             nevertheless, and the caller decides whether the script's changes stay.
     """
@@ -101,13 +109,17 @@ class ScriptCalls:
         "_begin_call",
         "_bytes",
         "_is_read_only",
+        "_message_bytes",
         "_messages",
+        "_piece_writes",
         "_refusal_of",
         "_rights",
         "_slots",
         "_store",
         "on_denied",
+        "pieces",
         "refusal",
+        "stop_error",
         "writes",
     )
 
@@ -117,6 +129,7 @@ class ScriptCalls:
         refusal_of: Refusal,
         begin: Callable[[list[bytes]], Reply] | None = None,
         on_denied: OnDenied | None = None,
+        piece_writes: int = 0,
     ) -> None:
         self._begin_call = begin or store.begin
         self._store = store
@@ -127,7 +140,11 @@ class ScriptCalls:
         #: The only slots that the script may use, or None if it may use all keys.
         self._slots: set[int] | None = None
         self._messages: list[bytes] = []
-        self._bytes = 0
+        #: The bytes of `writes`, and of the messages.
+        self._bytes = self._message_bytes = 0
+        self._piece_writes = piece_writes
+        self.pieces: list[bytes] = []
+        self.stop_error: CommandError | None = None
         self.writes: list[list[bytes]] = []
         self.refusal: ReplyError | None = None
 
@@ -144,11 +161,11 @@ class ScriptCalls:
             self._rights = rights.decoded(encoded) if encoded else None
             self._is_read_only = scripts.READ_ONLY in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
-        most_bytes = store.keys.data.value_bytes + COMMAND_BYTES_MAX
+        most_bytes = store.keys.data.value_bytes + SCRIPT_BYTES_MAX
         script = runner(args[-3], text, keys, args[3 + len(keys) : -3])
         reply: Reply = None
         try:
-            while True:
+            while self.stop_error is None:
                 call = script.send(reply)
                 if call is None:
                     reply = yield
@@ -160,11 +177,17 @@ class ScriptCalls:
                     if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
                         reply = yield from whole(reply)
                 if store.keys.data.value_bytes > most_bytes:
-                    raise stopped(f"it added more than {COMMAND_BYTES_MAX >> 20} MiB of data")
+                    raise stopped(f"it added more than {SCRIPT_BYTES_MAX >> 20} MiB of data")
                 if not has_time():
                     yield
+            raise self.stop_error
         except StopIteration as end:
             return scripts.with_messages(end.value, self._messages)
+        except CommandError as error:
+            script.throw(error)  # it frees its memory in steps, and raises the error again
+            for _ in script:
+                yield
+            raise
         finally:
             script.close()
 
@@ -194,9 +217,14 @@ class ScriptCalls:
             return error.reply
         command, args = as_logged(command, args, self._store.level())
         if command.is_write:
+            if self._piece_writes and (
+                len(self.writes) >= self._piece_writes or self._bytes > BATCH_BYTES
+            ):
+                self._end_piece()
             # A write that fails is logged too, because it may have removed an expired key.
             self.writes.append(args)
-            self._count(size + ARGUMENT_BYTES * len(args))
+            self._bytes += size + ARGUMENT_BYTES * len(args)
+            self._check_room()
             if self.refusal is None:
                 self.refusal = self._refusal_of(command, args)
         return self._begin_call(args)
@@ -235,12 +263,19 @@ class ScriptCalls:
         if len(self._messages) == 2 * SCRIPT_MESSAGES_MAX:
             raise stopped(f"it published more than {SCRIPT_MESSAGES_MAX} messages")
         self._messages += args[1:]
-        self._count(len(args[1]) + len(args[2]) + 2 * ARGUMENT_BYTES)
+        self._message_bytes += len(args[1]) + len(args[2]) + 2 * ARGUMENT_BYTES
+        self._check_room()
         return 0
 
-    def _count(self, size: int) -> None:
-        """Count the bytes of a write or a message, and stop the script if the log has no room."""
-        self._bytes += size
+    def _end_piece(self) -> None:
+        """Move the writes so far into a piece, and stop the script if it has written too much."""
+        self.pieces.append(_encode(self.writes))
+        self.writes, self._bytes = [], 0
+        if sum(map(len, self.pieces)) > SCRIPT_BYTES_MAX:
+            raise stopped(f"its writes have more than {SCRIPT_BYTES_MAX >> 20} MiB")
+
+    def _check_room(self) -> None:
+        """Stop the script if its messages and `writes` do not fit into one log entry."""
         count = len(self.writes) + len(self._messages) // 2
-        if self._bytes > TRANSACTION_BYTES_MAX or count > BATCH_COMMANDS_MAX:
+        if self._bytes + self._message_bytes > TRANSACTION_BYTES_MAX or count > BATCH_COMMANDS_MAX:
             raise stopped(TOO_LARGE)

@@ -10,7 +10,8 @@
 SCRIPT.EXEC is an EXEC with scripts among its commands. Their texts are moved to `texts`. Neither it
 nor SCRIPT.RUN enters the log: the leader runs each script, and logs SCRIPT.DONE in its place
 (`trial.py`). That applies the script's writes and returns its reply. A long array continues in
-further arguments, so that it is decoded in steps.
+further arguments, so that it is decoded in steps. Many writes get log entries of their own
+(`drafts.py`).
 
 The last three serve a script across shards (`redis/commands/spanning_scripts.py`).
 """
@@ -154,10 +155,7 @@ def _finishing(
 
 def stopped(why: str) -> CommandError:
     """Return the error that ends a script at a limit."""
-    return CommandError(
-        f"ERR The script was stopped and has changed nothing, because {why}. "
-        "Divide its work among several scripts."
-    )
+    return CommandError(f"ERR The script was stopped and has changed nothing, because {why}.")
 
 
 def has_streams_inside(reply: Reply) -> bool:

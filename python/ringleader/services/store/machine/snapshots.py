@@ -20,6 +20,8 @@ from ringleader.kernels import hashing, keyspace
 from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES
 from ringleader.runtime.base.replies import INT64_MAX
 from ringleader.runtime.groups.chain import ID_BYTES
+from ringleader.services.store.machine.deliveries import read_deliveries
+from ringleader.services.store.machine.drafts import read_draft
 from ringleader.services.store.machine.keys import SLOTS
 from ringleader.services.store.machine.prepared_splits import changed, keys_of
 from ringleader.services.store.machine.records import read_records
@@ -79,11 +81,15 @@ def _read_last_batch(reader: Reader) -> Generator[None, None, LastBatch]:
 
 
 CHAIN_PART: Final = b"chain"
+DELIVERIES_PART: Final = b"deliveries"
+DRAFT_PART: Final = b"draft"
 RECORDS_PART: Final = b"records"
 TRANSACTIONS_PART: Final = b"transactions"
 #: For the name of each part, the function that reads what its `pieces` wrote.
 PART_READERS: Final[dict[bytes, Callable[[Reader], Generator[None, None, Part]]]] = {
     CHAIN_PART: _read_last_batch,
+    DELIVERIES_PART: read_deliveries,
+    DRAFT_PART: read_draft,
     RECORDS_PART: read_records,
     TRANSACTIONS_PART: read_transactions,
 }

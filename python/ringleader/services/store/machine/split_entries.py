@@ -8,6 +8,7 @@ These entries begin with 0xC1, which MessagePack never uses, a letter, and a gen
 
     B   a batch follows. A batch without this header is of generation 0
     C   a link of the chain (`runtime.groups.chain`) and a batch follow
+    D, P, E   a link and a part of a long batch follow (`drafts.py`)
     S   split: the first slot, the first slot of the upper half, and the end, as u16; then padding
     R   release the child's state
 
@@ -30,6 +31,7 @@ from ringleader.services.store.machine.snapshots import GENERATION_MAX, StoreSta
 MARK: Final = b"\xc1"
 BATCH, SPLIT, RELEASE = MARK + b"B", MARK + b"S", MARK + b"R"
 LINKED: Final = MARK + b"C"
+DRAFT, PIECE, END = MARK + b"D", MARK + b"P", MARK + b"E"
 HEAD_BYTES: Final = 3
 LINKED_HEAD_BYTES: Final = HEAD_BYTES + LINK_BYTES
 _SLOTS: Final = struct.Struct("<3H")

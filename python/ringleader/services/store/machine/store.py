@@ -18,6 +18,7 @@ Rules:
     S8  A request with an id is executed at most once. A repeat gets its recorded reply (`records`).
     S9  A command or a split that needs a slot which a transaction across shards has locked changes
         nothing, and no key expires there (`participant`).
+    S10 A batch of several entries takes effect with the last of them, or not at all (`drafts`).
 """
 
 from __future__ import annotations
@@ -62,6 +63,8 @@ from ringleader.services.store.machine.batches import (
     encode_batch,
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
+from ringleader.services.store.machine.deliveries import Deliveries
+from ringleader.services.store.machine.drafts import Draft
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION, Steps
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
@@ -70,6 +73,8 @@ from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
 from ringleader.services.store.machine.snapshots import (
     CHAIN_PART,
+    DELIVERIES_PART,
+    DRAFT_PART,
     GENERATION_MAX,
     RECORDS_PART,
     SNAPSHOT_MAGIC,
@@ -87,7 +92,7 @@ from ringleader.services.store.machine.transactions import Transactions
 from ringleader.services.store.machine.two_phase import LOCKED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Generator, Iterable, Iterator
 
     from ringleader.consensus.ready import SnapshotSource
     from ringleader.runtime.groups.machine import ChainView, Rewriting
@@ -143,6 +148,9 @@ class Store(ReplicaMachine):
         generation: the number of splits that led to this store.
         last_batch: the id of the last linked batch that took effect.
         records: the client sessions, with the replies to their requests.
+        deliveries: the popped elements whose delivery is not confirmed yet.
+        draft: the batch of several entries that has begun and not ended, or None.
+        draft_source: the draft whose copy this store is, or None.
         transactions: the transactions across shards, and the pauses.
         locked: the prepared transaction that owns each locked slot. A restore replaces this table.
         on_unlock: is called when locks may have been released, possibly in the middle of an entry.
@@ -163,6 +171,9 @@ class Store(ReplicaMachine):
         "answering",
         "applied",
         "child_state",
+        "deliveries",
+        "draft",
+        "draft_source",
         "extra_commands",
         "faults",
         "generation",
@@ -194,6 +205,9 @@ class Store(ReplicaMachine):
     ) -> None:
         self.keys = Keys(keyspace.Keyspace(), 0)
         self.records = Records()
+        self.deliveries = Deliveries()
+        self.draft: Draft | None = None
+        self.draft_source: Draft | None = None
         self.transactions = Transactions()
         self.locked = self.transactions.locked
         self.on_unlock: Callable[[], None] = lambda: None
@@ -252,9 +266,7 @@ class Store(ReplicaMachine):
     def _apply_entry(self, index: int, payload: bytes) -> list[Reply] | None:
         self.applied = index
         if (start := self._enter(payload)) is None:
-            for _ in self._splitting(payload):
-                pass
-            return None
+            return finish(self._applying_other(payload))
         payload = payload[start:]
         if not self.keys.watched and not self.locked:
             replies = self._set_batch(payload)
@@ -276,9 +288,11 @@ class Store(ReplicaMachine):
         """
         self.applied = index
         if (start := self._enter(payload)) is None:
-            yield from self._splitting(payload)
-            return None
-        batch: Any = memoryview(payload)[start:] if start else payload
+            return (yield from self._applying_other(payload))
+        return (yield from self.applying_batch(memoryview(payload)[start:] if start else payload))
+
+    def applying_batch(self, batch: Any) -> Steps:
+        """Apply an encoded batch in short steps, and return its replies."""
         replies = None if self.keys.watched or self.locked else self._set_batch(batch)
         if replies is None:
             commands: Iterable[list[bytes]]
@@ -311,6 +325,8 @@ class Store(ReplicaMachine):
                 if not self._is_next(link):
                     return None
                 self.last_batch = link[ID_BYTES:]
+                if self.draft is not None:
+                    self._set_draft(None)
                 return LINKED_HEAD_BYTES
         if not self._is_next(b""):
             return None
@@ -322,6 +338,62 @@ class Store(ReplicaMachine):
     def _is_next(self, link: bytes) -> bool:
         """Return whether a batch with this link, which is b"" if it has none, may take effect."""
         return self.last_batch == (link[:ID_BYTES] or NO_BATCH)
+
+    def _applying_other(self, entry: bytes) -> Generator[None, None, list[Reply] | None]:
+        """Apply a log entry that is not a whole batch, or is void."""
+        kind, link = entry[:2], entry[split_entries.HEAD_BYTES : LINKED_HEAD_BYTES]
+        if kind not in (split_entries.DRAFT, split_entries.PIECE, split_entries.END):
+            yield from self._splitting(entry)
+        elif (
+            len(entry) >= LINKED_HEAD_BYTES
+            and split_entries.generation_of(entry) == self.generation
+            and self._is_next(link)
+        ):
+            self.last_batch = link[ID_BYTES:]
+            return (yield from self._drafting(kind, entry[LINKED_HEAD_BYTES:]))
+        return None
+
+    def _drafting(self, kind: bytes, body: bytes) -> Generator[None, None, list[Reply] | None]:
+        """Begin, continue or end a draft. Return the replies to its batch if that takes effect."""
+        if kind == split_entries.DRAFT:
+            self._set_draft(Draft([]))
+        if (draft := self.draft) is not None:
+            if kind != split_entries.END:
+                draft.bodies.append(body)
+            yield from draft.advancing(self)
+            if kind != split_entries.END:
+                return None
+            if isinstance(draft.store, Store) and draft.replies is not None:
+                self._adopt_draft(draft.store)
+                return draft.replies if self.answering else None
+        self.faults += 1
+        self._set_draft(None)
+        return None
+
+    def _set_draft(self, draft: Draft | None) -> None:
+        if self.draft is not None:
+            self.draft.close()
+        self.draft = draft
+
+    def draft_copy(self) -> Store:
+        """Return an independent copy, on which a draft runs."""
+        state = self.state().copy()
+        state.data = self.keys.data.counted_copy()
+        del state.parts[DRAFT_PART]
+        copy = Store(self.level, self.reply_bytes_max, self.has_time)
+        copy._set_state(state)
+        return copy
+
+    def _adopt_draft(self, copy: Store) -> None:
+        """Take over what a batch has changed on a `draft_copy`."""
+        copy.applied, copy.last_batch = self.applied, self.last_batch
+        copy.child_state, prepared_split = self.child_state, self.prepared_split
+        self._set_state(copy.state())
+        self.prepared_split, self.extra_commands = prepared_split, copy.extra_commands
+        self.faults += copy.faults
+        self.keys.counts.expired += copy.keys.counts.expired
+        for note_change in self.keys.awaited.values():
+            note_change()
 
     def _splitting(self, entry: bytes) -> Iterator[None]:
         """Apply a log entry that splits the shard, or that drops the state kept for the split-off
@@ -339,6 +411,7 @@ class Store(ReplicaMachine):
             yield from split_entries.splitting(self.keys, self.applied, entry, self.prepared_split)
         ):
             self.transactions.pauses.clear()
+            self._set_draft(None)
             state.parts = self.state().parts
             self._set_state(state)
             self.on_split()
@@ -699,7 +772,7 @@ class Store(ReplicaMachine):
             keys.awaited = own.awaited
         keys.watch_version, view.locked, view.faults = own.watch_version, {}, 0
         view.has_time, view.reply_bytes_max = self.has_time, self.reply_bytes_max
-        view.answering, view._is_recording = answering, False
+        view.answering, view._is_recording, view.draft_source = answering, False, None
         return view
 
     def running_on_copy(self, commands: Iterable[list[bytes]], time_ms: int) -> Steps:
@@ -754,6 +827,10 @@ class Store(ReplicaMachine):
         )
         if self.last_batch != NO_BATCH:
             state.parts[CHAIN_PART] = LastBatch(self.last_batch)
+        if self.deliveries:
+            state.parts[DELIVERIES_PART] = self.deliveries
+        if self.draft is not None:
+            state.parts[DRAFT_PART] = self.draft
         if self.records.opened:
             state.parts[RECORDS_PART] = self.records
         if self.transactions.size or self.transactions.pauses:
@@ -825,6 +902,10 @@ class Store(ReplicaMachine):
         self.last_batch = last.id if isinstance(last, LastBatch) else NO_BATCH
         records = state.parts.get(RECORDS_PART)
         self.records = records if isinstance(records, Records) else Records()
+        kept = state.parts.get(DELIVERIES_PART)
+        self.deliveries = kept if isinstance(kept, Deliveries) else Deliveries()
+        draft = state.parts.get(DRAFT_PART)
+        self._set_draft(draft if isinstance(draft, Draft) else None)
         found = state.parts.get(TRANSACTIONS_PART)
         self.transactions = found if isinstance(found, Transactions) else Transactions()
         self.locked = self.transactions.locked

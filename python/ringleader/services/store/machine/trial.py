@@ -16,18 +16,19 @@ from ringleader.limits import (
     BATCH_BYTES,
     CLOCK_MS_MAX,
     SCRIPT_BATCH_SECONDS,
-    SCRIPT_SECONDS_MAX,
+    SCRIPT_BYTES_MAX,
+    SCRIPT_PIECE_WRITES,
     TRANSACTION_BYTES_MAX,
     TRIAL_COPY_SECONDS,
 )
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.attachments import ATTACHED
+from ringleader.runtime.groups.machine import LastEntry
 from ringleader.runtime.groups.request_ids import ONCE
-from ringleader.services.store.machine import participant, scripts, two_phase
-from ringleader.services.store.machine.batches import decoding_commands
-from ringleader.services.store.machine.commands import BUG_ERRORS, find
+from ringleader.services.store.machine import drafts, participant, scripts, split_entries, two_phase
+from ringleader.services.store.machine.batches import decoding_commands, encode_batch
+from ringleader.services.store.machine.commands import BUG_ERRORS, INTERNAL, find
 from ringleader.services.store.machine.internal import (
-    Steps,
     decode_watches,
     exec_args,
     is_unchanged,
@@ -43,6 +44,7 @@ from ringleader.services.store.machine.script_calls import (
     ScriptCalls,
 )
 from ringleader.services.store.machine.scripts import stopped
+from ringleader.services.store.machine.supervisor import Supervisor
 
 if TYPE_CHECKING:
     from ringleader.runtime.groups.machine import ChainView, Rewriting
@@ -50,6 +52,9 @@ if TYPE_CHECKING:
 
 #: The steps of a script or a transaction. They return the command for the log.
 _Tried: TypeAlias = Generator[None, None, list[bytes]]
+#: Collects the pieces of writes that get their own log entries. It is None where none may.
+_Pieces: TypeAlias = list[bytes] | None
+_PIECES_LEVEL: Final = INTERNAL[drafts.PIECES].level
 #: Stands in the log for a script that the replicas will answer from its record, or refuse.
 _SKIPPED: Final = scripts.done_args([], ReplyError(scripts.NOT_RUN))
 
@@ -95,7 +100,8 @@ class Trial:
             unless it leaves the store no larger. So workers can still drain a full queue.
         clock_s: bounds the time of a batch, and of the copy's life.
         on_denied: is told of each call of a script that its user may not make.
-        cpu_s: returns the CPU time of this thread, which bounds the work of a script.
+        supervisor: bounds the time of a script, and is told of those that were stopped.
+        piece_writes: a script with more writes makes its batch take several log entries.
     """
 
     def __init__(
@@ -105,13 +111,16 @@ class Trial:
         refusal: Refusal = lambda command, args: None,
         clock_s: Callable[[], float] = lambda: 0.0,
         on_denied: OnDenied | None = None,
-        cpu_s: Callable[[], float] = lambda: 0.0,
+        supervisor: Supervisor | None = None,
+        piece_writes: int = SCRIPT_PIECE_WRITES,
     ) -> None:
         self._store = store
         self._on_denied = on_denied
         self._runner = runner
         self._refusal_of = refusal
-        self._clock_s, self._cpu_s = clock_s, cpu_s
+        self._clock_s = clock_s
+        self._supervisor = supervisor or Supervisor()
+        self._piece_writes = piece_writes
         self._copy: Store | None = None
         self._copied_s = 0.0
         #: The error of a write in the current script or transaction for which there is no room.
@@ -132,6 +141,7 @@ class Trial:
         logged: list[list[bytes]] = []
         size = tried_count = 0
         before: _Savepoint | None = None
+        pieces: _Pieces = [] if self._store.level() >= _PIECES_LEVEL else None
         for args in commands:
             if args[-1] is not ATTACHED:
                 size += sum(map(len, args)) + ARGUMENT_BYTES * len(args)
@@ -151,18 +161,34 @@ class Trial:
             else:
                 if before is None or before.is_used:
                     before = _Savepoint(copy)
-                logged.append((yield from self._request(copy, args, before)))
+                logged.append((yield from self._request(copy, args, before, pieces)))
+                if pieces:
+                    del copy, before  # the draft needs as much memory again
+                    return (yield from self._spreading(chain, time_ms, logged, pieces))
             tried_count = len(logged)
             size += sum(map(len, logged[-1]))
             if size > BATCH_BYTES or self._clock_s() > ends_s:
                 break
-            yield
+            yield None
         if len(logged) > tried_count:
             yield from _running(copy, logged[tried_count:])
         copy.keys.hide_ms = HIDE_NONE
         copy.last_batch = chain.next_id
         self._copy = copy
         return logged
+
+    def _spreading(
+        self, chain: ChainView, time_ms: int, logged: list[list[bytes]], pieces: list[bytes]
+    ) -> Rewriting:
+        """Yield the log entries of a batch whose last command has pieces (`drafts.py`)."""
+
+        def head(kind: bytes) -> bytes:
+            return split_entries.head(kind, self._store.generation) + chain.last_id + chain.next_id
+
+        yield head(split_entries.DRAFT) + encode_batch(time_ms, logged)
+        while pieces:
+            yield head(split_entries.PIECE) + pieces.pop(0)
+        return LastEntry(len(logged), head(split_entries.END))
 
     def _current_copy(self, chain: ChainView) -> Generator[None, None, Store]:
         """Return a copy of the store to which every batch in flight has been applied."""
@@ -210,7 +236,7 @@ class Trial:
                 copy.locked = {}  # the slots that its commands use are its own
             elif not participant.would_prepare(copy, args):
                 return [*args[:5], b"", b"", scripts.NOT_RUN.encode()]  # it meets the same reason
-            tried = yield from self._transaction(copy, [scripts.EXEC, *args[5:]])
+            tried = yield from self._transaction(copy, [scripts.EXEC, *args[5:]], None)
         except BUG_ERRORS as error:
             yield from before.rolling_back()
             return two_phase.refused(args, self._store.internal_error(error))
@@ -220,17 +246,21 @@ class Trial:
             return two_phase.refused(args, self._refusal)
         return [*args[:5], *tried[1:]]
 
-    def _request(self, copy: Store, args: list[bytes], before: _Savepoint) -> _Tried:
+    def _request(
+        self, copy: Store, args: list[bytes], before: _Savepoint, pieces: _Pieces
+    ) -> _Tried:
         """Run a script or a transaction unless its request has a record, and return what to log."""
         if args[0] != ONCE:
-            return (yield from self._within_memory(copy, args, before))
+            return (yield from self._within_memory(copy, args, before, pieces))
         if copy.records.begin(args[1], copy.now, copy.generation) is not None:
             return [*args[:2], *_SKIPPED]
-        done = yield from self._within_memory(copy, args[2:], before)
+        done = yield from self._within_memory(copy, args[2:], before, pieces)
         copy.records.keep(args[1], copy.now, b"")  # on the copy, only its presence matters
         return [*args[:2], *done]
 
-    def _within_memory(self, copy: Store, args: list[bytes], before: _Savepoint) -> _Tried:
+    def _within_memory(
+        self, copy: Store, args: list[bytes], before: _Savepoint, pieces: _Pieces
+    ) -> _Tried:
         """Run a script or a transaction, and undo it if it adds data for which there is no room."""
         self._refusal = None
         if (
@@ -239,11 +269,14 @@ class Trial:
             and (meets is True or (yield from meets))
         ):
             return _failed(two_phase.LOCKED)
+        own: _Pieces = None if pieces is None else []
         try:
             if args[0] == scripts.RUN:
-                tried = yield from self._script(copy, args, args[-2], before, TRANSACTION_BYTES_MAX)
+                tried = yield from self._script(
+                    copy, args, args[-2], before, TRANSACTION_BYTES_MAX, own
+                )
             else:
-                tried = yield from self._transaction(copy, args)
+                tried = yield from self._transaction(copy, args, own)
         except BUG_ERRORS as error:
             yield from before.rolling_back()
             return _failed(self._store.internal_error(error))
@@ -253,29 +286,47 @@ class Trial:
                 return _failed(self._refusal)
             yield from after.rolling_back()
         before.kept.append(tried)
+        if own and pieces is not None:
+            pieces += own
         return tried
 
     def _script(
-        self, copy: Store, args: list[bytes], text: bytes, before: _Savepoint, room: int
+        self,
+        copy: Store,
+        args: list[bytes],
+        text: bytes,
+        before: _Savepoint,
+        room: int,
+        pieces: _Pieces,
     ) -> _Tried:
         """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
-        calls = ScriptCalls(copy, self._refusal_of, on_denied=self._on_denied)
+        piece_writes = 0 if pieces is None else self._piece_writes
+        calls = ScriptCalls(copy, self._refusal_of, None, self._on_denied, piece_writes)
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()
         try:
-            reply = yield from _within_time(calls.running(self._runner, args, text), self._cpu_s)
+            reply = yield from self._supervisor.watching(
+                calls, calls.running(self._runner, args, text)
+            )
+            if calls.pieces:
+                calls.writes.insert(0, [drafts.PIECES, b"%d" % len(calls.pieces)])
+                if pieces and sum(map(len, pieces + calls.pieces)) > SCRIPT_BYTES_MAX:
+                    raise stopped(f"its transaction writes more than {SCRIPT_BYTES_MAX >> 20} MiB")
             done = yield from scripts.packing(calls.writes, reply)
             if sum(map(len, done)) > room:
                 raise stopped(TOO_LARGE)
         except CommandError as error:
+            self._supervisor.report(args[-3], error)
             yield from before.rolling_back()
             return _failed(error.reply)
+        if pieces is not None:
+            pieces += calls.pieces
         shown.hits += own.hits  # a script's reads never reach the store itself
         shown.misses += own.misses
         self._refusal = self._refusal or calls.refusal
         return done
 
-    def _transaction(self, copy: Store, args: list[bytes]) -> _Tried:
+    def _transaction(self, copy: Store, args: list[bytes], pieces: _Pieces) -> _Tried:
         """Run a SCRIPT.EXEC, which becomes an ordinary EXEC."""
         watches, texts = decode_watches(args[1]), scripts.decode_texts(args[-2])
         commands = yield from decoding_commands(args[2])
@@ -285,7 +336,7 @@ class Trial:
         for inside in commands:
             if inside[0] == scripts.RUN:
                 text = texts[inside[-3]]
-                done = yield from self._script(copy, inside, text, _Savepoint(copy), room)
+                done = yield from self._script(copy, inside, text, _Savepoint(copy), room, pieces)
                 room -= sum(map(len, done))
                 logged.append(done)
             else:
@@ -295,29 +346,6 @@ class Trial:
                 logged.append(inside)
             yield
         return exec_args(watches, logged)
-
-
-def _within_time(steps: Steps, cpu_s: Callable[[], float]) -> Steps:
-    """Run the steps of a script until they have used their CPU time, and return their result.
-
-    The clock costs a system call. Most scripts have only one step, so the first is not counted.
-
-    Raises:
-        CommandError: this or another limit has stopped the script.
-    """
-    used_s = 0.0
-    try:
-        next(steps)
-        while used_s <= SCRIPT_SECONDS_MAX:
-            yield
-            began_s = cpu_s()
-            next(steps)
-            used_s += cpu_s() - began_s
-    except StopIteration as end:
-        return end.value
-    finally:
-        steps.close()
-    raise stopped(f"it ran for more than {SCRIPT_SECONDS_MAX:g} s")
 
 
 def _failed(error: Reply) -> list[bytes]:

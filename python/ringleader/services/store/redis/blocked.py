@@ -49,9 +49,11 @@ from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.services.store.machine import streams
 from ringleader.services.store.machine.commands import COMMANDS, INTERNAL, DataCommand
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.machine.two_phase import LOCKED, PAUSED
 from ringleader.services.store.redis import key_waits
 from ringleader.services.store.redis.disconnects import or_disconnect
+from ringleader.services.store.redis.redelivery import Consumer, Redelivery
 
 #: How long a round waits for the answer to a wait, after the wait should have ended.
 _GRACE_S: Final = BLOCKING_WAIT_SECONDS
@@ -64,11 +66,13 @@ _UNDO: Final = {
 }
 
 
-class BlockedClient(Protocol):
+class BlockedClient(Consumer, Protocol):
     """The part of a `RedisSession` that its blocking command uses."""
 
     origin: Origin
     shards: Sequence[int]
+    database: int
+    answered_count: int
 
     def kill(self) -> None:
         """Close the connection without a reply."""
@@ -80,6 +84,7 @@ class BlockedCommands:
 
     Attributes:
         timers: they pass `request_tick` the seconds after which `tick` must be called.
+        redelivery: takes the place of rule B3 in the databases with `redeliver on`.
         commands: the commands that have no reply yet, and whose clients are connected.
         unsettled_count: the pops and push-backs in flight.
         pushed_back_count, lost_count: the elements that reached no client and were pushed back, and
@@ -93,10 +98,12 @@ class BlockedCommands:
         name: str,
         warn: Callable[..., object],
         request_tick: Callable[[float], None],
+        random_bytes: Callable[[int], bytes],
     ) -> None:
         self.router = router
         self.timers = Timers(router.clock.now_s, request_tick)
         self.waits = key_waits.KeyWaits(router, self.timers)
+        self.redelivery = Redelivery(router, self.timers, random_bytes)
         self.commands: dict[BlockedCommand, None] = {}
         self.unsettled_count = self.pushed_back_count = self.lost_count = 0
         self.is_stopping = False
@@ -260,6 +267,8 @@ class BlockedCommand:
         self._is_poll = False
         #: The reply, while it has an element and is not sent.
         self._unsent: Reply = None
+        #: True if the shard keeps the element of the last attempt until its delivery is confirmed.
+        self._is_kept = False
 
     # --- called by the session ------------------------------------------------------------------
 
@@ -272,7 +281,7 @@ class BlockedCommand:
         """End the command because its connection has closed before the reply was sent."""
         self._end()
         unsent, self._unsent = self._unsent, None
-        if unsent.__class__ is list and self._name in _UNDO:
+        if unsent.__class__ is list and self._name in _UNDO and not self._is_kept:
             self._owner.push_back(self._name, unsent, self._shards)
 
     # --- waiting --------------------------------------------------------------------------------
@@ -380,7 +389,12 @@ class BlockedCommand:
     ) -> None:
         """Send a command, and pass its reply to `done`. No timeout ends it."""
         origin = self.client.origin if command.is_write else Origin(0.0)  # never READONLY
-        self._owner.execute(origin, command, args, shard, self._attempting(done), self._give_up)
+        client, redelivery, waiter = self.client, self._owner.redelivery, self._attempting(done)
+        self._is_kept = client.database in redelivery.databases and command.name in POPS
+        if self._is_kept:
+            position = client.answered_count + 1
+            command, args, shard, waiter = redelivery.wrap(client, position, args, shard, waiter)
+        self._owner.execute(origin, command, args, shard, waiter, self._give_up)
 
     def _attempting(self, done: Callable[[Reply], None]) -> ReplyWaiter:
         """Note that a command is in flight, and return a waiter that passes its reply to `done`."""
@@ -405,7 +419,12 @@ class BlockedCommand:
         """Answer the client, push the element back if it has gone, or wait again."""
         owner = self._owner
         is_error = reply.__class__ is ReplyError
-        if is_error and reply.text.startswith("UNCERTAIN") and self._name in _UNDO:
+        if (
+            is_error
+            and reply.text.startswith("UNCERTAIN")
+            and self._name in _UNDO
+            and not self._is_kept
+        ):
             owner.note_loss(reply)
         self._unsent = reply
         if self not in owner.commands:

@@ -127,6 +127,10 @@ class ClusterInfo(Protocol):
     def election_s(self) -> float:
         """Return the election timeout."""
 
+    @property
+    def leader_dcs(self) -> tuple[str, ...]:
+        """Return the datacenters that should have the leaders, the most preferred first."""
+
     def why_unready(self, database: int) -> list[str]:
         """Return why the clients of a database should use another node, or []."""
 

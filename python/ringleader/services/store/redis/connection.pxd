@@ -28,6 +28,7 @@ cdef class RedisConnection:
     cdef public bint uses_sentinel
     cdef public object _transport
     cdef object _server
+    cdef object _closer
     cdef object _state
     cdef CommandStats _stats
     cdef TurnBudget _turn

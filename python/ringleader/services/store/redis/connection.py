@@ -9,6 +9,8 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
 from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_PARTIAL_BYTES_PER_SECOND
+from ringleader.runtime.base.callbacks import ignore
+from ringleader.services.store.redis.graceful import GracefulClose
 from ringleader.services.store.redis.session import DENIED, Leases, RedisSession
 from ringleader.services.store.redis.turn import TurnBudget
 
@@ -74,6 +76,7 @@ class RedisConnection:
     """
 
     __slots__ = (
+        "_closer",
         "_deferred",
         "_is_paused",
         "_last_get_waited",
@@ -116,8 +119,9 @@ class RedisConnection:
         self._stalled_bytes = -1
         self._stalled_s = 0.0
         self.session: RedisSession | None = None
-        #: True if the client seems to have found this node by Sentinel (`failover.py`).
+        #: True if the client seems to have found this node by Sentinel (`sentinel.py`).
         self.uses_sentinel = False
+        self._closer: GracefulClose | None = None
 
     # --- called by the event loop ---------------------------------------------------------------
 
@@ -140,7 +144,7 @@ class RedisConnection:
             server.read_in_pieces(self, sock)
         session = RedisSession(state, self._wake, _address(peer), _address(local), is_protected)
         self.session = session
-        self.uses_sentinel = state.sentinel.expects(session.address)
+        self.uses_sentinel = state.sentinel.expects(session.address, session.created_s)
         state.sessions[session.id] = session
         server.connections[session.id] = self
 
@@ -202,6 +206,8 @@ class RedisConnection:
         session = self.session
         if session is None:
             return False
+        if session.receipts is not None:
+            session.receipts.closed_by_client()
         if self._server.postpones_end(self):
             if session.blocker is not None:
                 session.end()  # at once, so that it gets no element
@@ -215,8 +221,10 @@ class RedisConnection:
     def connection_lost(self, exc: Exception | None) -> None:
         """Close the session, and remove the connection from the server."""
         session, self.session = self.session, None
-        self._transport = None
+        self._transport = self._closer = None
         if session is not None:
+            if session.receipts is not None and exc is None:  # TLS may not report the end of input
+                session.receipts.closed_by_client()
             session.close()
             state = self._state
             state.closed_commands_count += session.taken_count
@@ -279,20 +287,24 @@ class RedisConnection:
     def _update_transport(self, session: RedisSession) -> None:
         """Write the session's replies to the socket. Then pause reading, resume it or close the
         socket, as the session's state demands."""
-        transport = self._transport
-        if transport is None:
+        transport, closer = self._transport, self._closer
+        if transport is None or (closer is not None and closer.withholds()):
             return
         if data := session.take():
             transport.write(data)
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
+            if session.receipts is not None:
+                session.receipts.wrote(transport, len(data), session.answered_count)
         if session.can_resume() and not self._waits:
             self._waits = True
             self._server.wait_for_turn(self, session)
         if session.closing:
-            if session.is_finished:
+            if session.is_finished and not (closer is not None and closer.lingers()):
+                if session.receipts is not None:
+                    session.receipts.closed_after_replies()
                 self._close(transport)
-            elif not self._is_paused:
+            elif self._is_paused != (closer is None):  # unread input would end in a reset
                 self._toggle_reading(transport)
             return
         if session.is_full != self._is_paused:
@@ -379,8 +391,26 @@ class RedisConnection:
             if not self._is_paused:
                 self._toggle_reading(transport)
             self._receive_deferred(None)
+            if self._closer is not None:
+                self._closer.end()
             session.end()
             self._update_transport(session)
+
+    def close_gracefully(self, on_close: Callable[[], None] = ignore) -> GracefulClose | None:
+        """Close the connection when that costs its client nothing, and call `on_close` then."""
+        if self._closer is None and self.session is not None and self._transport is not None:
+            self._closer = GracefulClose(
+                self.session, self._transport, self._server.loop, self.write_replies, on_close
+            )
+        return self._closer
+
+    @property
+    def is_flushed(self) -> bool:
+        """Return whether all is sent, and TLS only waits for the client to close its side too."""
+        transport = self._transport
+        return transport is None or (
+            transport.is_closing() and not transport.get_write_buffer_size()
+        )
 
     def check(self, now_s: float) -> None:
         """Close the connection if a timeout has passed."""

@@ -1,35 +1,30 @@
 """Keeps a node's subscriptions, and passes published messages to them and to the other nodes.
 
-Messages use neither the log nor the disk, and are delivered at most once. A node closes its
-subscribers whenever they may have missed one, so that they can read the state again.
-`commands/pubsub.py` has the commands, and docs/formats/wire.md the messages between nodes.
+Messages use neither the log nor the disk, and are delivered at most once. A node closes a
+subscriber that has missed one, so that it can read the state again. `commands/pubsub.py` has the
+commands, `broadcast.py` carries messages between nodes, and `presence.py` counts their
+subscriptions.
 """
 
 from __future__ import annotations
 
-import struct
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Final, Protocol, final
 
 from ringleader.limits import (
     PUBSUB_BACKLOG_BYTES_MAX,
-    PUBSUB_CHANNEL_BYTES_MAX,
-    PUBSUB_PEER_BYTES_MAX,
+    PUBSUB_SUMMARY_CHANNELS_MAX,
     PUBSUB_TURN_WORK,
     PUBSUB_UNREAD_BYTES_MAX,
     PUBSUB_WAKE_WORK,
 )
 from ringleader.runtime.base.replies import Push, encoded
-from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.rights import SENTINEL_EVENTS
+from ringleader.services.store.redis.broadcast import Broadcast, Loss
+from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.presence import CHANNELS, COMMITTING, PATTERNS, Presence
 
-#: The first byte of this module's messages between nodes.
-PREFIX: Final = b"p"
-#: The sender's count of its messages, and the length of the channel.
-_HEAD: Final = struct.Struct("<cQI")
-#: The count alone, which lets a node notice that it has missed the last messages.
-_COUNT: Final = struct.Struct("<cQ")
 #: What a subscription, a message or a queued job costs in memory, besides its bytes.
 _OVERHEAD_BYTES: Final = 128
 #: Copying or matching this many bytes is one unit of work.
@@ -43,6 +38,8 @@ class Client(Protocol):
     """The part of a `RedisSession` that messages are delivered to."""
 
     address: str
+    created_s: float
+    library: bytes
     protocol: int
     is_awake: bool
     pushed_bytes: int
@@ -58,21 +55,8 @@ class Client(Protocol):
         """Recompute whether the connection's commands may take the fast path."""
 
 
-class Links(Protocol):
-    """The part of `Peers` that carries messages to the other nodes."""
-
-    @property
-    def names(self) -> tuple[str, ...]:
-        """The names of all other nodes."""
-
-    def incarnation(self, peer_name: str) -> int:
-        """Return a number that is new at each start of a node."""
-
-    def queued_bytes(self, peer_name: str, prefix: bytes) -> int:
-        """Return the bytes behind which data with this first byte would wait for a node."""
-
-    def send_data(self, peer_name: str, data: bytes) -> bool:
-        """Queue bytes for a node, and return False if they were dropped."""
+#: Says whether a subscriber gets a message. None stands for all subscribers.
+_Filter = Callable[[Client], bool] | None
 
 
 @final
@@ -81,7 +65,7 @@ class Subscriber:
 
     Attributes:
         client: the connection, or None once it has closed or been reset.
-        channels, patterns: the names that it has subscribed to, oldest first.
+        channels, patterns: the names that it has subscribed to, oldest first, with the times.
         held_bytes: the memory of these subscriptions.
     """
 
@@ -89,14 +73,19 @@ class Subscriber:
 
     def __init__(self, client: Client) -> None:
         self.client: Client | None = client
-        self.channels: dict[bytes, None] = {}
-        self.patterns: dict[bytes, None] = {}
+        self.channels: dict[bytes, float] = {}
+        self.patterns: dict[bytes, float] = {}
         self.held_bytes = 0
 
     @property
     def count(self) -> int:
         """Return the number of the connection's channels and patterns together."""
         return len(self.channels) + len(self.patterns)
+
+    @property
+    def since_s(self) -> float:
+        """Return the time of the connection's oldest subscription."""
+        return min(next(iter(it.values())) for it in (self.channels, self.patterns) if it)
 
     @property
     def has_only_events(self) -> bool:
@@ -108,15 +97,17 @@ class Subscriber:
 class PubSub:
     """Delivers messages in the order of their arrival, and only so many in one turn of the loop.
 
+    Args:
+        links, wake, clock_s, may_summarize: as in `Broadcast`.
+
     Attributes:
         channels, patterns: the subscribers of each name on this node.
         subscribers: all connections that have subscriptions.
         call_soon: calls a function in the next turn; None: all work is done at once.
-        links: the connections to the other nodes, or None.
-        wake: has the bytes that were queued for other nodes sent soon.
+        broadcast: carries messages to and from the other nodes; None without links.
         log: writes an event and its fields to the node's log.
         evicted_count: the subscribers that were closed because they did not read.
-        interrupted_count: those that were closed because they may have missed messages.
+        interrupted_count: those that were closed because they have missed messages.
     """
 
     def __init__(
@@ -125,23 +116,27 @@ class PubSub:
         links: Links | None,
         wake: Callable[[], None],
         log: Callable[..., object],
+        presence: Presence,
+        clock_s: Callable[[], float],
+        may_summarize: Callable[[], bool],
     ) -> None:
-        self.call_soon, self.links, self.wake, self.log = call_soon, links, wake, log
+        self.call_soon, self.log, self._presence, self._clock_s = call_soon, log, presence, clock_s
+        self.broadcast = (
+            None
+            if links is None
+            else Broadcast(links, wake, clock_s, may_summarize, self._deliver, self.interrupt)
+        )
         self.channels: dict[bytes, dict[Subscriber, None]] = {}
         self.patterns: dict[bytes, dict[Subscriber, None]] = {}
         self.subscribers: dict[Subscriber, None] = {}
         self.evicted_count = self.interrupted_count = 0
-        self._matchers: dict[bytes, Callable[[bytes], object]] = {}
         #: The work that is left for later turns, each with its memory.
         self._backlog: deque[tuple[_Work, int]] = deque()
         self._backlog_bytes = 0
         self._work_left = PUBSUB_TURN_WORK
-        self._is_working = self._is_renewing = self._is_interrupting = False
-        #: How many messages this node has published, and the count that each node was last sent.
-        self._count = 0
-        self._told: dict[str, int] = {}
-        #: The incarnation of each node, and the last count that it has sent.
-        self._heard: dict[str, tuple[int, int]] = {}
+        self._is_working = self._is_renewing = False
+        #: The channels of the messages that were dropped, because the backlog was full.
+        self._dropped: dict[bytes | None, None] = {}
 
     # --- subscriptions --------------------------------------------------------------------------
 
@@ -154,9 +149,8 @@ class PubSub:
             client.update_is_plain()
         own = subscriber.patterns if is_pattern else subscriber.channels
         if name not in own:
-            if is_pattern and name not in self._matchers:
-                self._matchers[name] = matcher(name)
-            own[name] = None
+            own[name] = self._clock_s()
+            self._presence.add(PATTERNS if is_pattern else CHANNELS, name, 1)
             subscriber.held_bytes += len(name) + 4 * _OVERHEAD_BYTES
             (self.patterns if is_pattern else self.channels).setdefault(name, {})[subscriber] = None
 
@@ -193,40 +187,39 @@ class PubSub:
         del index[name][subscriber]
         if not index[name]:
             del index[name]
-            if is_pattern:
-                del self._matchers[name]
+        self._presence.add(PATTERNS if is_pattern else CHANNELS, name, -1)
 
     # --- messages -------------------------------------------------------------------------------
 
     def publish(self, channel: bytes, message: bytes) -> int:
-        """Send a message to all nodes, and return how many subscriptions on this node it matches.
+        """Send a message to all nodes, and return how many subscriptions it matches.
 
         The caller has checked the channel (`check_channel`) and the feature level. A message
         that poses as an event of Sentinel is dropped, because it would send clients to any host.
         """
         if channel in SENTINEL_EVENTS:
             return 0
-        self._count += 1
-        links = self.links
-        if links is not None and (names := links.names):
-            data = b"".join((_HEAD.pack(PREFIX, self._count, len(channel)), channel, message))
-            for name in names:
-                # The rest of the queue is left to consensus. The count tells of what was dropped.
-                has_room = links.queued_bytes(name, PREFIX) < PUBSUB_PEER_BYTES_MAX
-                if has_room and links.send_data(name, data):
-                    self._told[name] = self._count
-            self.wake()
-        patterns = [pattern for pattern, matches in self._matchers.items() if matches(channel)]
-        count = len(self.channels.get(channel, ()))
-        count += sum(len(self.patterns[pattern]) for pattern in patterns)
+        if self.broadcast is not None:
+            self.broadcast.send(channel, message)
+        count = self._presence.receivers(channel)
         if count:
-            self._deliver(channel, message, patterns)
+            self._deliver(channel, message)
         return count
 
-    def publish_event(self, channel: bytes, message: bytes) -> None:
-        """Send an event of Sentinel to the subscribers of this node."""
+    def publish_event(self, channel: bytes, message: bytes, wants: _Filter) -> None:
+        """Send an event of Sentinel to some subscribers of this node."""
         if self.subscribers:
-            self._deliver(channel, message, None)
+            self._add(self._delivering(channel, message, wants), 0)
+
+    def note_committing(self, channels: list[bytes], difference: int) -> None:
+        """Tell the other nodes that a transaction with these messages begins (1) or has ended (-1).
+
+        If this node dies in between, the transaction may commit without its messages.
+        """
+        for channel in channels:
+            self._presence.add(COMMITTING, channel, difference)
+        if difference > 0:
+            self._presence.flush()  # ahead of the transaction
 
     @property
     def is_behind(self) -> bool:
@@ -242,32 +235,48 @@ class PubSub:
 
         self._add(calling(), 0)
 
-    def _deliver(self, channel: bytes, message: bytes, patterns: list[bytes] | None) -> None:
-        if self._backlog_bytes > PUBSUB_BACKLOG_BYTES_MAX:
-            self.interrupt("messages arrive faster than this node can deliver them")
-        else:
+    def _deliver(self, channel: bytes, message: bytes) -> None:
+        if not (self.patterns or channel in self.channels) or channel in SENTINEL_EVENTS:
+            return
+        if self._backlog_bytes <= PUBSUB_BACKLOG_BYTES_MAX:
             size = len(channel) + len(message) + 4 * _OVERHEAD_BYTES
-            self._add(self._delivering(channel, message, patterns), size)
+            self._add(self._delivering(channel, message, None), size)
+            return
+        is_first = not self._dropped
+        self._dropped[channel if len(self._dropped) < PUBSUB_SUMMARY_CHANNELS_MAX else None] = None
+        if is_first:
+            self._add(self._ending_overflow(), 0)
 
-    def _delivering(self, channel: bytes, message: bytes, patterns: list[bytes] | None) -> _Work:
-        """Pass a message to its subscribers. `patterns` are those that match, if that is known."""
-        if patterns is None:
-            patterns = [pattern for pattern, matches in self._matchers.items() if matches(channel)]
-            yield 1 + len(self._matchers) * (1 + len(channel) // 128)
+    def _ending_overflow(self) -> _Work:
+        losses, self._dropped = [Loss(channel) for channel in self._dropped], {}
+        yield from self._interrupting(
+            "messages arrive faster than this node can deliver them", losses
+        )
+
+    def _matching(self, channel: bytes) -> Generator[int, None, list[bytes]]:
+        """Return the patterns on this node that match a channel."""
+        if not self.patterns:
+            return []
+        yield 1 + len(self.patterns) * (1 + len(channel) // 128)
+        return self._presence.own.matching(channel)
+
+    def _delivering(self, channel: bytes, message: bytes, wants: _Filter) -> _Work:
+        """Pass a message to its subscribers."""
         if channel in self.channels:
-            yield from self._pushing(self.channels[channel], Push((b"message", channel, message)))
-        for pattern in patterns:
+            push = Push((b"message", channel, message))
+            yield from self._pushing(self.channels[channel], push, wants)
+        for pattern in (yield from self._matching(channel)):
             push = Push((b"pmessage", pattern, channel, message))
-            yield from self._pushing(self.patterns.get(pattern, {}), push)
+            yield from self._pushing(self.patterns.get(pattern, {}), push, wants)
 
-    def _pushing(self, subscribers: dict[Subscriber, None], push: Push) -> _Work:
+    def _pushing(self, subscribers: dict[Subscriber, None], push: Push, wants: _Filter) -> _Work:
         data: dict[int, bytes] = {}
         is_pattern, name = push[0] == b"pmessage", push[1]
         work = 1 + len(push[-1]) // _WORK_BYTES
         for subscriber in list(subscribers):
             client = subscriber.client
             own = subscriber.patterns if is_pattern else subscriber.channels
-            if client is None or name not in own:
+            if client is None or name not in own or (wants and not wants(client)):
                 continue
             if client.pushed_bytes > PUBSUB_UNREAD_BYTES_MAX:
                 self.evicted_count += 1
@@ -284,23 +293,43 @@ class PubSub:
             client.push(data[client.protocol])
             yield work + waking
 
-    def interrupt(self, why: str) -> None:
-        """Close all subscribers, because they may have missed messages."""
-        if self.subscribers and not self._is_interrupting:
-            self._is_interrupting = True
-            self._add(self._interrupting(why), 0)
+    # --- lost messages ---------------------------------------------------------------------------
 
-    def _interrupting(self, why: str) -> _Work:
-        self._is_interrupting = False
-        subscribers = [it for it in self.subscribers if not it.has_only_events]
-        if subscribers:
-            event = "closed the subscribers, because they may have missed messages"
-            self.log(event, reason=why, count=len(subscribers))
-        for subscriber in subscribers:
-            if subscriber.client is not None:
-                self.interrupted_count += 1
-                subscriber.client.kill()
-                yield PUBSUB_WAKE_WORK
+    def interrupt(self, why: str, losses: list[Loss]) -> None:
+        """Close the subscribers that should have got one of these lost messages."""
+        if self.subscribers:
+            self._add(self._interrupting(why, losses), _OVERHEAD_BYTES * len(losses))
+
+    def interrupt_for_lost_nodes(self) -> None:
+        """Close the subscribers that await the messages of a lost node's transactions."""
+        for name, table in self._presence.copies.items():
+            if (channels := table.counts[COMMITTING]) and table not in self._presence.tables:
+                why = f"{name} was lost while it committed a transaction with a message"
+                self.interrupt(why, [Loss(channel) for channel in channels])
+                channels.clear()
+
+    def _interrupting(self, why: str, losses: list[Loss]) -> _Work:
+        count = 0
+        for channel, at_s in losses:
+            if channel is None:
+                missed = [
+                    it for it in self.subscribers if it.since_s <= at_s and not it.has_only_events
+                ]
+            else:
+                patterns = yield from self._matching(channel)
+                found = [(it, it.channels.get(channel)) for it in self.channels.get(channel, ())]
+                for pattern in patterns:
+                    found += ((it, it.patterns.get(pattern)) for it in self.patterns[pattern])
+                missed = [it for it, since_s in found if since_s is not None and since_s <= at_s]
+            for subscriber in missed:
+                if subscriber.client is not None:
+                    count += 1
+                    self.interrupted_count += 1
+                    subscriber.client.kill()
+                    yield PUBSUB_WAKE_WORK
+            yield 1
+        if count:
+            self.log("closed the subscribers that have missed messages", reason=why, count=count)
 
     # --- turns ----------------------------------------------------------------------------------
 
@@ -332,41 +361,3 @@ class PubSub:
         self._work_left = PUBSUB_TURN_WORK
         if self._backlog:
             self._work()
-
-    # --- other nodes ----------------------------------------------------------------------------
-
-    def receive(self, peer: str, data: bytes) -> None:
-        """Handle a message or a count that another node has sent. Malformed data is ignored."""
-        is_message = len(data) != _COUNT.size
-        end = 0
-        if is_message:
-            length = _HEAD.unpack_from(data)[2] if len(data) >= _HEAD.size else len(data)
-            end = _HEAD.size + length
-            if length > PUBSUB_CHANNEL_BYTES_MAX or end > len(data):
-                return
-        count = _COUNT.unpack_from(data)[1]
-        incarnation = 0 if self.links is None else self.links.incarnation(peer)
-        sender, heard = self._heard.get(peer, (incarnation, 0))
-        if count <= heard and sender == incarnation:
-            return  # it was sent again after a switch of the connection
-        self._heard[peer] = incarnation, count
-        if count != heard + is_message:
-            self.interrupt(f"messages from {peer} were lost")
-        if is_message and self.subscribers:
-            channel = data[_HEAD.size : end]
-            if (self.patterns or channel in self.channels) and channel not in SENTINEL_EVENTS:
-                self._deliver(channel, data[end:], None)
-
-    def link_changed(self) -> None:
-        """Close the subscribers, because a link to another node has broken or returned."""
-        self.interrupt("a link to another node has broken or returned")
-        self._told.clear()
-
-    def announce(self) -> None:
-        """Send this node's count to each node that may have missed its last message."""
-        if self.links is not None:
-            for name in self.links.names:
-                is_due = self._told.get(name) != self._count
-                if is_due and self.links.send_data(name, _COUNT.pack(PREFIX, self._count)):
-                    self._told[name] = self._count
-                    self.wake()

@@ -29,7 +29,6 @@ from typing import Any, Final, Protocol, cast, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
-    BLOCKING_RETRY_SECONDS,
     CLIENT_BACKLOG_MAX,
     CLIENT_DRAIN_SECONDS,
     CLIENT_HANDSHAKE_SECONDS,
@@ -45,6 +44,9 @@ from ringleader.limits import (
     CLIENTS_BYTES_MAX,
     CLIENTS_CLOSED_PER_TURN,
     CLIENTS_MAX,
+    CLOSE_IDLE_S,
+    CLOSE_POLL_S,
+    CLOSE_WAIT_S_MAX,
 )
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
@@ -224,6 +226,7 @@ class RedisServer:
             log=self.log_info,
             call_soon=self._call_soon,
             stopwatch_s=host.budget_s,
+            random_bytes=host.random_bytes,
             node=node,
         )
         settings.users.listeners.append(partial(follow_users, self.state))
@@ -417,25 +420,56 @@ class RedisServer:
         if self._memory.is_due:
             self._memory.check_all()
 
-    async def drain(self) -> None:
+    async def drain(self, is_graceful: bool = False) -> None:
         """Stop accepting, answer all received commands, and close each connection.
 
         Returns when all are closed, at the latest after `drain_s_max`. A blocking command that
         still waits gets no reply.
+
+        Args:
+            is_graceful: clients have another node to go to. So each connection first gets some time
+                to reach a moment at which its client notices nothing (`graceful.py`).
         """
-        self.is_draining = True
-        await self._close_listener()
-        self._all_closed = asyncio.Event()
         blocking = self.state.blocking
-        blocking.stop()
-        for connection in list(self.connections.values()):
-            connection.end()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.settings.drain_s_max):
-                if self.connections:
-                    await self._all_closed.wait()
-                while blocking.unsettled_count:  # an element may have to be pushed back
-                    await asyncio.sleep(BLOCKING_RETRY_SECONDS)
+                if is_graceful:
+                    await self._close_gracefully()
+                self.is_draining = True
+                await self._close_listener()
+                blocking.stop()
+                for connection in list(self.connections.values()):
+                    connection.end()
+                # Elements may have to be pushed back, or their delivery be confirmed.
+                while self.connections or blocking.unsettled_count or blocking.redelivery.unsettled:
+                    # A connection that lies in a client's pool never answers the closing of TLS.
+                    flushed = [it for it in self.connections.values() if it.is_flushed]
+                    await asyncio.sleep(CLOSE_POLL_S)
+                    for connection in flushed:
+                        connection.abort()
+
+    async def _close_gracefully(self) -> None:
+        """Stop accepting, and wait a while until only subscribers and sentinels' clients are left.
+
+        Those are closed last, because a library that loses one may drop its other connections.
+        """
+        shaking = [it for it in self._listeners if isinstance(it, TlsListener)]
+        for listener in self._listeners:
+            (listener.stop_accepting if isinstance(listener, TlsListener) else listener.close)()
+        began_s, is_any_open = self.loop.time(), True
+        while is_any_open and (waited_s := self.loop.time() - began_s) < CLOSE_WAIT_S_MAX:
+            is_any_open = waited_s < CLOSE_IDLE_S and any(it.unfinished_count for it in shaking)
+            rest = deque(self.connections.values())
+            while rest:
+                for connection in pop_for_turn(rest):
+                    session = connection.session
+                    if session is None or session.subscriber or session.is_for_sentinel:
+                        continue
+                    if not connection.is_flushed and (closer := connection.close_gracefully()):
+                        is_any_open = closer.is_stopping = True
+                        closer.close_if_idle()
+                await asyncio.sleep(0)
+            await asyncio.sleep(CLOSE_POLL_S * is_any_open)
 
     async def stop(self) -> None:
         """Close the listeners and all connections at once, without waiting for replies."""

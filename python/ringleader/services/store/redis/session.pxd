@@ -50,7 +50,8 @@ cdef class RedisSession:
     cdef object _pending
     cdef list _out
     cdef int64_t _out_bytes
-    cdef int64_t _answered_count
+    cdef public int64_t answered_count
+    cdef public object receipts
     cdef int64_t _reads_left
     cdef int64_t _reads_max
     cdef public object blocker
@@ -71,6 +72,8 @@ cdef class RedisSession:
     cdef object _chunks
     cdef int64_t _unanswered_bytes
     cdef bint _is_blocked
+    cdef bint _is_tracked
+    cdef bint _has_asked_sentinel
     cdef bint _large
     cdef bint _ending
 

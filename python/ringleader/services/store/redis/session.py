@@ -80,6 +80,7 @@ from ringleader.services.store.machine.commands import (
     keys_of,
 )
 from ringleader.services.store.machine.cross_shard import CROSSSLOT
+from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.machine.rights import Rights, rights_of
 from ringleader.services.store.redis.access import no_permission, refusal_of
 from ringleader.services.store.redis.blocked import BlockedCommand
@@ -103,6 +104,7 @@ from ringleader.services.store.redis.dispatch import (
 )
 from ringleader.services.store.redis.long_reply import LongReply
 from ringleader.services.store.redis.pubsub import Subscriber
+from ringleader.services.store.redis.receipts import Receipts
 from ringleader.services.store.redis.requests import RequestParser
 from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.redis.waiters import (
@@ -199,6 +201,8 @@ class RedisSession:
         long_reply_bytes: the memory of the long reply that is partly sent.
         pushed_bytes: the memory of the pushed messages that `take` has not returned yet.
         taken_count: the number of commands that have arrived.
+        answered_count: the number of replies that had to wait, and have been encoded.
+        receipts: follows the replies to pops, once one was made with `redeliver on`.
         blocker: the blocking command whose reply is not sent yet, or None.
         closing: True if nothing more is executed. Close the connection when `is_finished`.
         is_full: True if no more should be read from the client for now.
@@ -207,15 +211,16 @@ class RedisSession:
     """
 
     __slots__ = (
-        "_answered_count",
         "_backlog",
         "_backlog_bytes",
         "_chunks",
         "_clock_s",
         "_ending",
         "_execute",
+        "_has_asked_sentinel",
         "_held",
         "_is_blocked",
+        "_is_tracked",
         "_large",
         "_leased_reader",
         "_long_rest",
@@ -234,6 +239,7 @@ class RedisSession:
         "_unanswered_bytes",
         "_users",
         "address",
+        "answered_count",
         "blocked_output",
         "blocker",
         "closing",
@@ -260,6 +266,7 @@ class RedisSession:
         "origin",
         "protocol",
         "pushed_bytes",
+        "receipts",
         "replying",
         "rights",
         "shards",
@@ -296,6 +303,7 @@ class RedisSession:
         self.watched: dict[bytes, int] = {}
         self.watches_in_flight = 0
         self.has_refused_watch = self.is_readonly = False
+        self._has_asked_sentinel = self._is_tracked = False
         self.subscriber: Subscriber | None = None
         self.database = self.watched_database = 0
         self.shards: Sequence[int] = state.router.shard_of_slot
@@ -324,7 +332,7 @@ class RedisSession:
         self.pushed_bytes = 0
         #: The slot for the rest of the last long reply.
         self._long_rest: ReplySlot | None = None
-        self._answered_count = 0
+        self.answered_count = 0
         #: The limit of reads in flight, and how many more may begin now.
         self._reads_max = self._reads_left = CLIENT_READS_FIRST
         self.is_on_second_port = local_address.endswith(f":{state.second_port}")
@@ -342,7 +350,7 @@ class RedisSession:
         self._backlog: deque[list[bytes]] = deque()
         #: The size of the chunks of input that the backlog came from.
         self._backlog_bytes = 0
-        #: For each unanswered chunk of input: `_answered_count` when it is done, and its size.
+        #: For each unanswered chunk of input: `answered_count` when it is done, and its size.
         self._chunks: deque[tuple[int, int]] = deque()
         self._unanswered_bytes = 0
         #: True if the first command of the backlog waits for the commands in flight.
@@ -354,6 +362,7 @@ class RedisSession:
         self.closing = False
         self._ending = False
         self.taken_count = 0
+        self.receipts: Receipts | None = None
         self.blocker: BlockedCommand | None = None
 
     # --- called by the transport ----------------------------------------------------------------
@@ -403,7 +412,7 @@ class RedisSession:
 
     def _count_unanswered(self, taken: int) -> None:
         """Count `taken` bytes as held until all commands now in flight are answered."""
-        self._chunks.append((self._answered_count + len(self._pending), taken))
+        self._chunks.append((self.answered_count + len(self._pending), taken))
         self._unanswered_bytes += taken
 
     def _begin_all(self, commands: list[list[bytes]]) -> None:
@@ -463,7 +472,7 @@ class RedisSession:
         if self.blocker is not None and not self._pending:
             self.blocker, self.last_s = None, self.state.clock_s()
         chunks = self._chunks
-        while chunks and chunks[0][0] <= self._answered_count:
+        while chunks and chunks[0][0] <= self.answered_count:
             self._unanswered_bytes -= chunks.popleft()[1]
         if begins:
             self._begin_waiting()
@@ -505,7 +514,7 @@ class RedisSession:
         self.origin.is_closed = True
         self.state.unauthenticated.pop(self.id, None)
         self.is_awake = True  # so that `wake` is not called any more
-        self._pending.clear()
+        self._drop_replies()
         self._drop_input()
         self._chunks.clear()
         self._out.clear()
@@ -586,6 +595,11 @@ class RedisSession:
         self._drop_input()
         self.state.pubsub.drop(self)
 
+    def _drop_replies(self) -> None:
+        self._pending.clear()
+        if self.receipts is not None:
+            self.receipts.broke()
+
     def _drop_input(self) -> None:
         self._backlog.clear()
         self._backlog_bytes = 0
@@ -630,7 +644,18 @@ class RedisSession:
             and self.replying
             and not self.skips_next
             and self.shards is not NO_SHARDS
+            and not self._is_tracked
         )
+
+    def track_commands(self) -> None:
+        """Leave the fast path for good, so that `last_command` is that of every later command."""
+        self._is_tracked = True
+        self.update_is_plain()
+
+    @property
+    def is_for_sentinel(self) -> bool:
+        """Return whether the client uses this connection to ask a sentinel, or for its events."""
+        return self.subscriber.has_only_events if self.subscriber else self._has_asked_sentinel
 
     def select(self, database: int) -> None:
         """Send later commands to a database, which need not exist yet."""
@@ -737,7 +762,7 @@ class RedisSession:
                 break
         answered = count - len(pending)
         if answered:
-            self._answered_count += answered
+            self.answered_count += answered
             self._adjust_read_limit(answered, self._out_bytes - bytes_before)
 
     def _adjust_read_limit(self, answered: int, size: int) -> None:
@@ -804,7 +829,7 @@ class RedisSession:
             reply = or_disconnect(reply)
         if type(reply) is Disconnect:
             self.state.count_unanswered(self.address, reply.text)
-            self._pending.clear()
+            self._drop_replies()
             self.finish()
             return False
         start = len(out)
@@ -826,7 +851,7 @@ class RedisSession:
                 self._reads_left = 0
         except CommandError:  # RESP cannot take back half a reply
             self.state.failed_connections += 1
-            self._pending.clear()
+            self._drop_replies()
             self.finish()
         self._out_bytes += sum(map(len, out[start:]))
         return False
@@ -1096,6 +1121,7 @@ class RedisSession:
             if local is not None:
                 if local.is_barrier and self._pending:
                     return BLOCKED
+                self._has_asked_sentinel |= local.name == b"SENTINEL"
                 return local.run(self, args, waiter)
             assert command is not None
             return self.route(command, args, waiter)
@@ -1198,6 +1224,13 @@ class RedisSession:
             check_sizes(command, args)
         if shard == NO_SHARD:
             return read_empty(args)
+        if self.database and command.name in POPS and type(waiter) is ReplySlot:
+            redelivery = self.state.blocking.redelivery
+            if self.database in redelivery.databases:
+                position = self.answered_count + len(self._pending) + 1
+                return self._execute(
+                    self.origin, *redelivery.wrap(self, position, args, shard, waiter)
+                )
         if old_count:
             router = self.state.router
             return execute_deferred(router, old_count, self.origin, command, args, shard, waiter)

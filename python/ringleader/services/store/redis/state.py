@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import zlib
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
@@ -15,20 +16,25 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply
+from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
+from ringleader.runtime.host import SYSTEM
 from ringleader.runtime.users import Users
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.keys import KeyCounts
+from ringleader.services.store.machine.supervisor import KILL, Supervisor
 from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
-from ringleader.services.store.redis.failover import Sentinel
-from ringleader.services.store.redis.pubsub import Links, PubSub
+from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.presence import Presence
+from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
 from ringleader.services.store.redis.replication_waits import ReplicationWaits
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.script_cache import ScriptCache
+from ringleader.services.store.redis.sentinel import Sentinel
 from ringleader.services.store.redis.turn import TurnBudget
 from ringleader.services.store.transactions.coordinator import Coordinator
 
@@ -54,6 +60,7 @@ class NodeHooks(NamedTuple):
         links, wake: as in `PubSub`.
         request_run: as in `Timers`, for `BlockedCommands.tick`.
         on_deferred: as in `Sender`.
+        supervisor: watches the scripts that run on the node.
     """
 
     sandbox: Sandbox | None = None
@@ -61,6 +68,7 @@ class NodeHooks(NamedTuple):
     wake: Callable[[], None] = ignore
     request_run: Callable[[float], None] = ignore
     on_deferred: Callable[[], None] | None = None
+    supervisor: Supervisor | None = None
 
 
 NO_NODE: Final = NodeHooks()
@@ -96,6 +104,7 @@ class ServerState(Generic[S]):
         transactions: coordinates and recovers the transactions across shards.
         last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
         stable_shards: the shards that cannot be split before this node has prepared for it.
+        presence: what this node and the others know of each other's clients.
         pubsub: the subscriptions of all connections.
         sentinel: names the master for the clients of Redis Sentinel.
         held_bytes: memory held for all clients, as of the last check.
@@ -124,6 +133,7 @@ class ServerState(Generic[S]):
         call_soon: Callable[[Callable[[], None]], object] | None = None,
         clock_s: Callable[[], float] = time.time,
         stopwatch_s: Callable[[], float] = time.monotonic,
+        random_bytes: Callable[[int], bytes] = SYSTEM.random_bytes,
         node: NodeHooks = NO_NODE,
     ) -> None:
         self.router = router
@@ -143,15 +153,27 @@ class ServerState(Generic[S]):
         self.clock_s = clock_s
         self._warn = warn
         self._warned_s = self._unanswered_s = 0.0
+        self._whole_table = table
         self.table = dict(table)  # `commands.gates` changes it
         self.scripts = ScriptCache(node.sandbox or Sandbox())
+        self.supervisor = node.supervisor or Supervisor()
+        router.leader_calls.handlers[KILL] = lambda _, args, answer: answer(self.supervisor.kill())
         self.version = REDIS_VERSION
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}
         self.unauthenticated: dict[int, S] = {}
-        self.pubsub = PubSub(call_soon, node.links, node.wake, log)
-        self.sentinel = Sentinel(cluster, router, self.pubsub, clock_s)
-        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run)
+        self.presence = Presence(node.links, call_soon, node.wake, router.clock.now_s)
+        self.pubsub = PubSub(
+            call_soon,
+            node.links,
+            node.wake,
+            log,
+            self.presence,
+            router.clock.now_s,
+            lambda: cluster.level.active >= level.PRESENCE,
+        )
+        self.sentinel = Sentinel(cluster, router, self.pubsub, self.presence, clock_s)
+        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run, random_bytes)
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router, node.on_deferred)
         self.last_on_slot: dict[int, DeferredReply] = {}
@@ -160,7 +182,8 @@ class ServerState(Generic[S]):
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
         self.reset_counts()
-        self._last_id = 0
+        # CLIENT LIST shows the ids of all nodes, and JavaScript reads integers of up to 53 bits.
+        self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
 
     def refuse_web_page(self, address: str) -> None:
         """Count and log a client that is closed because it sent HTTP."""
@@ -180,6 +203,12 @@ class ServerState(Generic[S]):
         if now_s - self._unanswered_s >= CLIENT_WARNING_SECONDS:
             self._unanswered_s = now_s
             self._warn("client closed: its command got no answer", address=address, error=error)
+
+    def redeliver_in(self, databases: frozenset[int]) -> None:
+        """Turn redelivery on in exactly these databases, and take pops off the fast path for it."""
+        if databases != self.blocking.redelivery.databases:
+            self.blocking.redelivery.databases = databases
+            self.table.update(self._whole_table)
 
     def new_id(self) -> int:
         """Return a connection id that this server has not used before."""

@@ -6,6 +6,7 @@ from collections.abc import Generator
 from functools import partial
 from typing import Any, Final, cast
 
+from ringleader.limits import SCRIPT_PIECE_WRITES
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups import request_ids
 from ringleader.services.store.lua.sandbox import Sandbox
@@ -70,6 +71,7 @@ class RedisProcess(Process):
     """One run of a simulated node that serves Redis clients."""
 
     store_type = ObservedStore
+    piece_writes = SCRIPT_PIECE_WRITES
 
     def __init__(self, computer: Computer, scripts: PythonScripts) -> None:
         super().__init__(computer)
@@ -77,7 +79,7 @@ class RedisProcess(Process):
 
     def make_store(self) -> StoreService:
         """Return the real service, with observed stores and with scripts in Python."""
-        return StoreService(partial(self.store_type, self), self._scripts)
+        return StoreService(partial(self.store_type, self), self._scripts, self.piece_writes)
 
     @property
     def state(self) -> ServerState[RedisSession]:

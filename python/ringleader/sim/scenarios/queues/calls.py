@@ -60,6 +60,7 @@ class QueueCall(Call):
         is_alone: no other call of its connection was unanswered when it was sent, or was sent at
             the same moment.
         may_lose: the store may lose an element that this call has popped.
+        is_abandoned: its client has broken the connection, before or after the reply.
     """
 
     kind: Kind
@@ -67,6 +68,7 @@ class QueueCall(Call):
     after: QueueCall | None = None
     is_alone: bool = False
     may_lose: bool = False
+    is_abandoned: bool = False
 
     @property
     def title(self) -> str:

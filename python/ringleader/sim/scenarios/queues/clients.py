@@ -60,6 +60,12 @@ class QueueConnection(Connection[QueueCall]):
             reply = reply[0] if type(reply[0]) is ReplyError else reply
         super().answer(call, reply)
 
+    def close(self) -> None:
+        """Break the connection."""
+        for call in self.calls:
+            call.is_abandoned = True
+        super().close()
+
     def given_up(self, call: QueueCall) -> None:
         """Check that the node had a reason to give up a call."""
         self.clients.check_timeout(call)

@@ -11,10 +11,12 @@ from ringleader.runtime.membership.planner import requests
 from ringleader.sim.runner import Settings
 from ringleader.sim.scenarios.cluster.checker import GroupText
 from ringleader.sim.scenarios.frontend.scenario import RedisScenario
+from ringleader.sim.scenarios.queues.calls import QueueCall
 from ringleader.sim.scenarios.queues.clients import QUEUES, QueueClients
 from ringleader.sim.scenarios.queues.faults import QueueNemesis
-from ringleader.sim.scenarios.queues.history import Histories
-from ringleader.sim.scenarios.queues.process import QueueProcess
+from ringleader.sim.scenarios.queues.history import Histories, QueueHistory
+from ringleader.sim.scenarios.queues.process import DraftProcess, QueueProcess
+from ringleader.sim.scenarios.queues.redelivery import check_redelivery
 
 
 class QueueScenario(RedisScenario):
@@ -57,4 +59,44 @@ class QueueScenario(RedisScenario):
                     checker.violate(6, f"{GroupText(shard)} ends with {held} in {queue}")
         self.clients.excuse_losses()
         for queue in QUEUES:
-            histories[queue.key].check([it for it in self.clients.calls if it.queue == queue])
+            self._check_calls(
+                histories[queue.key], [it for it in self.clients.calls if it.queue == queue]
+            )
+
+    def _check_calls(self, history: QueueHistory, calls: list[QueueCall]) -> None:
+        history.check(calls)
+
+
+class DraftScenario(QueueScenario):
+    """The same run with scripts that take several log entries: `ringleader simulate --machine
+    drafts`."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        self.site.make_process = partial(DraftProcess, self.histories)
+
+
+class RedeliveryScenario(QueueScenario):
+    """The same run with `redeliver on` in database 1: `ringleader simulate --machine
+    redelivery`."""
+
+    def _unready(self) -> Iterator[str]:
+        """Ask for the database with its setting, and yield a reason if some node lacks either."""
+        if not self.operator.open and not self.checker.map.databases:
+            self.operator.ask(requests.SetDatabase(QUEUES[0].database, redeliver=True))
+        yield from super()._unready()
+
+    def _unsettled(self) -> Iterator[str]:
+        """Yield also the deliveries that are neither confirmed nor returned."""
+        yield from super()._unsettled()
+        for node in self.site.running():
+            if node.id in self.checker.map.nodes and any(
+                it.machine.deliveries for it in node.process.shards.values()
+            ):
+                yield f"{node.id} has unsettled deliveries"
+
+    def _check_calls(self, history: QueueHistory, calls: list[QueueCall]) -> None:
+        if history.queue.database:
+            check_redelivery(history, calls, has_faults=bool(self.settings.decisions()))
+        else:
+            history.check(calls)

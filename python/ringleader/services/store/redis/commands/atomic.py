@@ -13,7 +13,7 @@ shard with a replica on this node, and with no split announced. A split waits fo
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import partial
+from functools import partial, wraps
 from itertools import chain, count, pairwise, starmap
 from typing import Final, TypeAlias, final
 
@@ -43,6 +43,7 @@ from ringleader.services.store.machine.cross_shard import (
 from ringleader.services.store.machine.internal import Watch
 from ringleader.services.store.machine.scripts import DONE, transaction_args, unwrapped
 from ringleader.services.store.machine.two_phase import encoding_part, with_time
+from ringleader.services.store.redis.dispatch import Run
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
 
@@ -84,6 +85,28 @@ def answering(session: RedisSession, steps: Steps[Reply], waiter: ReplyWaiter) -
         waiter.resolve(ReplyError("UNCERTAIN internal error"))
         raise
     waiter.resolve(reply)
+
+
+def in_steps(run: Callable[[RedisSession, list[bytes]], Steps[Reply]]) -> Run[RedisSession]:
+    """Turn a generator into a barrier command, during which its connection begins no other one.
+
+    The command is answered at once, unless the generator pauses or has to wait.
+    """
+
+    @wraps(run)
+    def begin(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+        """Return the reply, or PENDING."""
+        steps = run(session, args)
+        try:
+            while (awaited := next(steps)) is not None and awaited.is_done:
+                pass
+        except StopIteration as stop:
+            return stop.value
+        session.pause_commands()
+        session.state.router.scheduler.add(chain([awaited], answering(session, steps, waiter)))
+        return PENDING
+
+    return begin
 
 
 def _was_split(session: RedisSession, shard_count: int, reply: Reply) -> bool:

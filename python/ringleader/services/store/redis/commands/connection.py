@@ -1,4 +1,4 @@
-"""The commands about a client's own connection, such as PING, HELLO, AUTH, CLIENT and READONLY.
+"""The commands about a client's own connection, such as PING, HELLO, AUTH and READONLY.
 
 Semantics and error texts are those of Redis 7 (https://redis.io/docs/latest/commands/).
 """
@@ -13,13 +13,13 @@ from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
-from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
+from ringleader.services.store.redis.dispatch import LocalCommand, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
 
 SYNTAX: Final = "ERR syntax error"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 _INTEGER: Final = re.compile(rb"(?:0|-?[1-9][0-9]{0,18})\Z")
-_PRINTABLE: Final = re.compile(rb"[!-~]*\Z")
+PRINTABLE: Final = re.compile(rb"[!-~]*\Z")
 _WRONGPASS: Final = "WRONGPASS invalid username-password pair or user is disabled."
 _HELLO_NOAUTH: Final = (
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO "
@@ -179,7 +179,7 @@ def hello(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
             credentials = (args[position + 1], args[position + 2])
             position += 3
         elif option == b"SETNAME" and position + 1 < len(args):
-            name = _checked_name(args[position + 1])
+            name = checked_name(args[position + 1])
             position += 2
         else:
             raise CommandError(f"ERR Syntax error in HELLO option '{text_of(args[position])}'")
@@ -203,259 +203,13 @@ def hello(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
     }
 
 
-# --- CLIENT ------------------------------------------------------------------------------------
-
-
-def _checked_name(name: bytes) -> bytes:
-    if len(name) > CLIENT_NAME_BYTES_MAX or not _PRINTABLE.match(name):
+def checked_name(name: bytes) -> bytes:
+    if len(name) > CLIENT_NAME_BYTES_MAX or not PRINTABLE.match(name):
         raise CommandError(
             "ERR Client names cannot contain spaces, newlines or special characters."
         )
     return name
 
-
-def _is_on(value: bytes) -> bool:
-    if value.upper() not in (b"ON", b"OFF"):
-        raise CommandError(SYNTAX)
-    return value.upper() == b"ON"
-
-
-def client_id(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT ID: return this connection's id."""
-    return session.id
-
-
-def client_getname(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT GETNAME: return this connection's name, or None."""
-    return session.name or None
-
-
-def client_setname(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT SETNAME: give this connection a name for CLIENT LIST."""
-    session.name = _checked_name(args[2])
-    return OK
-
-
-def client_setinfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT SETINFO: record the name or the version of the client's library."""
-    option = args[2].upper()
-    value = args[3]
-    if option not in (b"LIB-NAME", b"LIB-VER"):
-        raise CommandError(f"ERR Unrecognized option '{text_of(args[2])}'")
-    if len(value) > CLIENT_NAME_BYTES_MAX or not _PRINTABLE.match(value):
-        shown = option.decode().lower()
-        raise CommandError(f"ERR {shown} cannot contain spaces, newlines or special characters.")
-    if option == b"LIB-NAME":
-        session.library = value
-    else:
-        session.library_version = value
-    return OK
-
-
-def _line(session: RedisSession) -> str:
-    """Return the line that describes a connection in CLIENT LIST and CLIENT INFO."""
-    now_s = session.state.clock_s()
-    transaction, subscriber = session.transaction, session.subscriber
-    flags = "x" if transaction is not None else "r" if session.is_readonly else ""
-    fields = {
-        "id": session.id,
-        "addr": session.address,
-        "laddr": session.local_address,
-        "fd": -1,  # as for Redis's clients without a socket
-        "name": text_of(session.name),
-        "age": int(now_s - session.created_s),
-        "idle": int(now_s - session.last_s),
-        "flags": ("P" if subscriber else "") + ("b" if session.blocker else "") + flags or "N",
-        "db": session.database,
-        "sub": len(subscriber.channels) if subscriber else 0,
-        "psub": len(subscriber.patterns) if subscriber else 0,
-        "ssub": 0,
-        "multi": -1 if transaction is None else transaction.command_count,
-        "watch": len(session.watched),
-        "qbuf": session.buffered_bytes,
-        "qbuf-free": 0,
-        "argv-mem": session.unanswered_bytes,
-        "multi-mem": 0 if transaction is None else transaction.held_bytes,
-        "rbs": 0,
-        "rbp": 0,
-        "obl": 0,
-        "oll": 0,
-        "omem": session.long_reply_bytes + session.pushed_bytes,
-        "tot-mem": session.working_bytes + session.waiting_bytes,
-        "unanswered": session.unanswered_count,
-        "events": "r",
-        "cmd": text_of(session.last_command[:64]).lower() or "NULL",
-        "user": session.user,
-        "redir": -1,
-        "resp": session.protocol,
-        "lib-name": text_of(session.library),
-        "lib-ver": text_of(session.library_version),
-    }
-    return " ".join(f"{key}={value}" for key, value in fields.items())
-
-
-def _encoded(text: str) -> bytes:
-    return text.encode(errors="surrogateescape")
-
-
-def client_info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT INFO: return a line that describes this connection."""
-    return _encoded(_line(session) + "\n")
-
-
-def client_list(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT LIST: describe this node's connections, optionally filtered by id or type."""
-    sessions = session.state.sessions
-    chosen = list(sessions.values())
-    if len(args) > 3 and args[2].upper() == b"ID":
-        wanted = [integer(arg, "ERR Invalid client ID") for arg in args[3:]]
-        chosen = [sessions[number] for number in wanted if number in sessions]
-    elif len(args) == 4 and args[2].upper() == b"TYPE":
-        chosen = _of_type(chosen, args[3])
-    elif len(args) != 2:
-        raise CommandError(SYNTAX)
-    return _encoded("".join(_line(other) + "\n" for other in chosen))
-
-
-def _of_type(sessions: list[RedisSession], text: bytes) -> list[RedisSession]:
-    kind = text.lower()
-    if kind not in (b"normal", b"master", b"replica", b"slave", b"pubsub"):
-        raise CommandError(f"ERR Unknown client type '{text_of(text)}'")
-    return [it for it in sessions if kind == (b"pubsub" if it.subscriber else b"normal")]
-
-
-def client_kill(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT KILL: close this node's connections that match an address or some filters."""
-    everyone = list(session.state.sessions.values())
-    if len(args) == 3:
-        address = text_of(args[2])
-        for other in everyone:
-            if other.address == address:
-                _kill(session, other)
-                return OK
-        raise CommandError("ERR No such client")
-    if len(args) % 2:
-        raise CommandError(SYNTAX)
-    skips_me = True
-    for option, value in zip(args[2::2], args[3::2], strict=True):
-        name = option.upper()
-        if name == b"ID":
-            number = integer(value, "ERR client-id should be greater than 0")
-            if number <= 0:
-                raise CommandError("ERR client-id should be greater than 0")
-            everyone = [other for other in everyone if other.id == number]
-        elif name == b"ADDR":
-            everyone = [other for other in everyone if other.address == text_of(value)]
-        elif name == b"LADDR":
-            everyone = [other for other in everyone if other.local_address == text_of(value)]
-        elif name == b"TYPE":
-            everyone = _of_type(everyone, value)
-        elif name == b"USER":
-            if text_of(value) not in session.state.users.all:
-                raise CommandError(f"ERR No such user '{text_of(value)}'")
-            everyone = [other for other in everyone if other.user == text_of(value)]
-        elif name == b"SKIPME":
-            if value.upper() not in (b"YES", b"NO"):
-                raise CommandError(SYNTAX)
-            skips_me = value.upper() == b"YES"
-        elif name == b"MAXAGE":
-            age_s = integer(value)
-            now_s = session.state.clock_s()
-            everyone = [other for other in everyone if now_s - other.created_s >= age_s]
-        else:
-            raise CommandError(SYNTAX)
-    killed = [other for other in everyone if other is not session or not skips_me]
-    for other in killed:
-        _kill(session, other)
-    return len(killed)
-
-
-def _kill(session: RedisSession, other: RedisSession) -> None:
-    """Close a connection: another client's at once, the caller's after the reply."""
-    if other is session:
-        other.finish()
-    else:
-        other.kill()
-
-
-def client_no_evict(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT NO-EVICT: choose whether this client is closed last when memory runs short."""
-    session.evictable = not _is_on(args[2])
-    return OK
-
-
-def client_no_touch(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT NO-TOUCH: record the flag, which has no effect as accesses are not tracked."""
-    session.touches = not _is_on(args[2])
-    return OK
-
-
-def client_reply(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT REPLY: turn this connection's replies on or off, or skip the next one."""
-    mode = args[2].upper()
-    if mode == b"ON":
-        session.enable_replies()
-        return OK
-    if mode == b"OFF":
-        return session.disable_replies()
-    if mode == b"SKIP":
-        return session.skip_next()
-    raise CommandError(SYNTAX)
-
-
-def client_tracking(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT TRACKING: accept only OFF, because client-side caching is not supported."""
-    if len(args) == 3 and args[2].upper() == b"OFF":
-        return OK
-    raise CommandError("ERR client-side caching is not supported: CLIENT TRACKING stays off")
-
-
-def client_trackinginfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT TRACKINGINFO: report that client-side caching is off."""
-    return {b"flags": [b"off"], b"redirect": -1, b"prefixes": []}
-
-
-def client_getredir(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run CLIENT GETREDIR: return -1, which means that client-side caching is off."""
-    return -1
-
-
-_CLIENT: Final = Subcommands(
-    "CLIENT",
-    {
-        "ID": (2, client_id),
-        "GETNAME": (2, client_getname),
-        "SETNAME": (3, client_setname),
-        "SETINFO": (4, client_setinfo),
-        "INFO": (2, client_info),
-        "LIST": (-2, client_list),
-        "KILL": (-3, client_kill),
-        "NO-EVICT": (3, client_no_evict),
-        "NO-TOUCH": (3, client_no_touch),
-        "REPLY": (3, client_reply),
-        "TRACKING": (-3, client_tracking),
-        "TRACKINGINFO": (2, client_trackinginfo),
-        "GETREDIR": (2, client_getredir),
-    },
-    (
-        "ID",
-        "    Return the ID of the current connection.",
-        "GETNAME",
-        "    Return the name of the current connection.",
-        "INFO",
-        "    Return information about the current client connection.",
-        "KILL <ip:port> | <option> <value> [<option> <value> ...]",
-        "    Kill connections. Options: ID, ADDR, LADDR, TYPE, USER, SKIPME, MAXAGE.",
-        "LIST [TYPE <type> | ID <id> [<id> ...]]",
-        "    Return information about client connections.",
-        "REPLY (ON|OFF|SKIP)",
-        "    Control the replies sent to the current connection.",
-        "SETINFO (LIB-NAME|LIB-VER) <value>",
-        "    Set the library's name or version.",
-        "SETNAME <name>",
-        "    Assign a name to the current connection.",
-    ),
-)
 
 COMMANDS: Final = (
     LocalCommand("PING", -1, ping, "fast"),
@@ -465,7 +219,6 @@ COMMANDS: Final = (
     LocalCommand("RESET", 1, reset, "fast open immediate barrier"),
     LocalCommand("AUTH", -2, auth, "fast open alone"),
     LocalCommand("HELLO", -1, hello, "fast open alone barrier"),
-    LocalCommand("CLIENT", -2, _CLIENT.run, "admin alone barrier"),
     LocalCommand("READONLY", -1, readonly, "fast barrier"),
     LocalCommand("READWRITE", 1, readwrite, "fast"),
     LocalCommand("ASKING", 1, asking, "fast"),

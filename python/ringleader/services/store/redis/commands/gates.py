@@ -2,7 +2,7 @@
 
 The session's fast path does neither. So such a command starts as a `LocalCommand`. A level never
 falls, so after the first call that it allows, the node's table gets the command's ordinary row,
-if that is all it needs.
+if that is all it needs. A pop needs more while a database has `redeliver on`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from ringleader.services.store.machine.commands import (
     as_logged,
     check_level,
 )
+from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.redis.dispatch import LocalCommand, fast_count
 from ringleader.services.store.redis.session import RedisSession
 
@@ -32,7 +33,9 @@ def _gate(command: DataCommand) -> LocalCommand[RedisSession]:
         check_level(command, level := session.state.cluster.level.active)
         if len(args) <= command.first_key:
             return command.run(None, args)
-        if is_ordinary:
+        if is_ordinary and not (
+            command.name in POPS and session.state.blocking.redelivery.databases
+        ):
             table, name = session.state.table, command.name
             table[name] = table[name.lower()] = (command, fast_count(command), None)
         return session.route(*as_logged(command, args, level), waiter)

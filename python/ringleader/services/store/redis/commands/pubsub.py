@@ -1,12 +1,11 @@
 """Serves PUBLISH, the commands that subscribe and unsubscribe, and PUBSUB.
 
-All but PUBSUB wait for the connection's earlier commands. So a message never overtakes the writes
+All wait for the connection's earlier commands. So a message never overtakes the writes
 that its publisher sent before it, and a subscription is confirmed in the order of the replies.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -18,15 +17,16 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
 )
 from ringleader.runtime.base.replies import CommandError, Push, Reply, encoded
-from ringleader.runtime.base.scheduler import Job
-from ringleader.runtime.base.streams import listing
+from ringleader.runtime.base.scheduler import Job, Steps, yield_point
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
 from ringleader.services.store.machine.arguments import check_channel, shown
 from ringleader.services.store.machine.commands import LevelError
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.rights import SENTINEL_EVENTS
+from ringleader.services.store.redis.commands.atomic import in_steps
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
+from ringleader.services.store.redis.presence import CHANNELS, PATTERNS
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import NO_REPLY
 
@@ -51,7 +51,7 @@ def check_publish(args: list[bytes], active_level: int) -> None:
 
 
 def publish(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run PUBLISH: send a message to all nodes, and return how many receivers this node has.
+    """Run PUBLISH: send a message to all nodes, and return how many receivers they have.
 
     While this node is behind with its deliveries, the reply waits, which slows the publisher down.
     """
@@ -140,34 +140,54 @@ def change(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     return session.run_alone(job())
 
 
-def _channels(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run PUBSUB CHANNELS: list the channels with subscribers on this node that match a pattern."""
+def _counts(session: RedisSession, kind: int) -> Steps[list[dict[bytes, int]]]:
+    """Return the current subscriptions of each node.
+
+    A cluster client adds up the replies of all masters, so the second port has none, as for keys.
+    """
+    if session.is_on_second_port:
+        return []
+    yield session.state.presence.ask([])
+    return [table.counts[kind] for table in session.state.presence.tables]
+
+
+@in_steps
+def _channels(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
+    """Run PUBSUB CHANNELS: list the channels that have subscribers, and match a pattern."""
     if len(args) > 3:
         name = shown(args[1])
         raise CommandError(
             f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
         )
     matches = matcher(args[2]) if len(args) == 3 else None
-    names, step = [*session.state.pubsub.channels], STORE_STEP_ITEMS // 16
+    found: dict[bytes, None] = {}
+    for counts in (yield from _counts(session, CHANNELS)):
+        for at, channel in enumerate(list(counts)):
+            if matches is None or matches(channel):
+                found[channel] = None
+            yield from yield_point(at, STORE_STEP_ITEMS // 16)
+    return list(found)
 
-    def parts() -> Iterator[list[Reply]]:
-        for at in range(0, len(names) + 1, step):
-            yield [name for name in names[at : at + step] if matches is None or matches(name)]
 
-    return listing(parts)
-
-
-def _numsub(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run PUBSUB NUMSUB: return each channel with the number of its subscribers on this node."""
+@in_steps
+def _numsub(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
+    """Run PUBSUB NUMSUB: return each channel with the number of its subscribers."""
     if len(args) - 2 > PUBSUB_SUBSCRIPTIONS_MAX:
         raise CommandError(f"ERR one command may name at most {PUBSUB_SUBSCRIPTIONS_MAX} channels")
-    channels = session.state.pubsub.channels
-    return [item for name in args[2:] for item in (name, len(channels.get(name, ())))]
+    tables = yield from _counts(session, CHANNELS)
+    reply: list[Reply] = []
+    for at, channel in enumerate(args[2:]):
+        reply += channel, sum(counts.get(channel, 0) for counts in tables)
+        yield from yield_point(at, STORE_STEP_ITEMS // 16)
+    return reply
 
 
-def _numpat(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run PUBSUB NUMPAT: return the number of different patterns on this node."""
-    return len(session.state.pubsub.patterns)
+@in_steps
+def _numpat(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
+    """Run PUBSUB NUMPAT: return the number of different patterns."""
+    return len(
+        {pattern for counts in (yield from _counts(session, PATTERNS)) for pattern in counts}
+    )
 
 
 _PUBSUB: Final = Subcommands(
@@ -175,11 +195,11 @@ _PUBSUB: Final = Subcommands(
     {"CHANNELS": (-2, _channels), "NUMSUB": (-2, _numsub), "NUMPAT": (2, _numpat)},
     (
         "CHANNELS [<pattern>]",
-        "    Return the channels that have subscribers on this node.",
+        "    Return the channels that have subscribers.",
         "NUMPAT",
-        "    Return the number of different patterns on this node.",
+        "    Return the number of different patterns.",
         "NUMSUB [<channel> ...]",
-        "    Return the number of this node's subscribers for each channel.",
+        "    Return the number of subscribers of each channel.",
     ),
 )
 _CHANGE: Final = "pubsub noscript no_multi barrier"
@@ -190,5 +210,5 @@ COMMANDS: Final = (
     LocalCommand("PSUBSCRIBE", -2, change, _CHANGE),
     LocalCommand("UNSUBSCRIBE", -1, change, _CHANGE),
     LocalCommand("PUNSUBSCRIBE", -1, change, _CHANGE),
-    LocalCommand("PUBSUB", -2, _PUBSUB.run, "pubsub alone"),
+    LocalCommand("PUBSUB", -2, _PUBSUB.run, "pubsub alone barrier"),
 )

@@ -12,8 +12,9 @@ from functools import partial
 from typing import Final
 
 from ringleader.runtime.base.replies import OK, CommandError, Reply
-from ringleader.runtime.base.scheduler import Steps
+from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.datadir.level import LONG_SCRIPTS
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import scripts
@@ -23,6 +24,7 @@ from ringleader.services.store.machine.commands import (
     LevelError,
     check_sizes,
 )
+from ringleader.services.store.machine.supervisor import KILL
 from ringleader.services.store.redis.commands import atomic, known_scripts, spanning_scripts
 from ringleader.services.store.redis.commands.known_scripts import NOSCRIPT, eval_keys
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
@@ -143,18 +145,38 @@ def script_flush(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) 
     return OK
 
 
+def _killing(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
+    """Run SCRIPT KILL: stop the long scripts on this node, and on the leaders of all shards."""
+    state, router = session.state, session.state.router
+    count, answers = state.supervisor.kill(), []
+    if state.cluster.level.active >= LONG_SCRIPTS:
+        for shard in (*router.slot_shards, *router.shard_of_database.values()):
+            answers.append(DeferredReply())
+            router.leader_calls.call(KILL, shard, [], router.timeout_s, answers[-1].resolve)
+            yield None
+    yield from answers
+    if count or any(answer.reply for answer in answers):
+        return OK
+    if any(answer.reply is None for answer in answers):
+        raise CommandError("TRYAGAIN no script was killed, but a shard's leader did not answer")
+    raise CommandError("NOTBUSY No scripts in execution right now.")
+
+
 _SCRIPT: Final = Subcommands(
     "SCRIPT",
     {
         "LOAD": (3, script_load),
         "EXISTS": (-3, script_exists),
         "FLUSH": (-2, script_flush),
+        "KILL": (2, atomic.in_steps(_killing)),
     },
     (
         "EXISTS <sha1> [<sha1> ...]",
         "    Return which of the scripts are loaded on this node.",
         "FLUSH [ASYNC|SYNC]",
         "    Forget the scripts that are loaded on this node.",
+        "KILL",
+        "    Stop the scripts that have run for long. They change nothing.",
         "LOAD <script>",
         "    Load a script on this node, and return its SHA1.",
     ),

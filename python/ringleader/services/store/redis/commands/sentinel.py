@@ -1,7 +1,7 @@
 """The commands SENTINEL and ROLE, by which a client of Redis Sentinel finds and checks its master.
 
-They follow https://redis.io/docs/latest/develop/reference/sentinel-clients. `failover.py` decides
-which node is the master.
+They follow https://redis.io/docs/latest/develop/reference/sentinel-clients. `../sentinel.py`
+decides which node is the master.
 """
 
 from __future__ import annotations
@@ -12,25 +12,26 @@ from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.redis.cluster_info import NodeView
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
+from ringleader.services.store.redis.sentinel import Service
 from ringleader.services.store.redis.session import RedisSession
 
 
-def _database(session: RedisSession, name: bytes) -> int:
-    """Return the database that a service name stands for.
+def _service(session: RedisSession, name: bytes) -> Service:
+    """Return what a service name stands for.
 
     Raises:
         CommandError: there is no such service.
     """
-    database = session.state.sentinel.services().get(name)
-    if database is None:
-        own = session.state.cluster.cluster_name
-        raise CommandError(f"ERR No such master with that name: use the cluster's name, '{own}'")
-    return database
+    services = session.state.sentinel.services()
+    if name not in services:
+        known = ", ".join(f"'{key.decode()}'" for key, it in services.items() if not it.database)
+        raise CommandError(f"ERR No such master with that name: use one of {known}")
+    return services[name]
 
 
 def _unready(session: RedisSession, database: int, code: str) -> CommandError:
-    """Return the error that says why this node is not the master of a database."""
-    why = "; ".join(session.state.cluster.why_unready(database))
+    """Return the error that says why this node names no master of a database."""
+    why = "; ".join(session.state.cluster.why_unready(database)) or "it has just connected"
     return CommandError(f"{code} this node is not ready, so ask another one: {why}")
 
 
@@ -66,8 +67,8 @@ def _master(session: RedisSession, name: bytes, node: NodeView, is_up: bool = Tr
 def get_master_address(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run SENTINEL GET-MASTER-ADDR-BY-NAME: return the master's host and port, or a null."""
     sentinel = session.state.sentinel
-    database = sentinel.services().get(args[2])
-    node = None if database is None else sentinel.master(database, session.address)
+    service = sentinel.services().get(args[2])
+    node = None if service is None else sentinel.any_master(service, session.address)
     return NULL_ARRAY if node is None else [node.host.encode(), b"%d" % node.port]
 
 
@@ -76,21 +77,28 @@ def master(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
 
     Without a master this is an error, because node-redis asks the next sentinel only after one.
     """
-    database = _database(session, args[2])
-    node = session.state.sentinel.master(database, session.address)
+    service = _service(session, args[2])
+    node = session.state.sentinel.any_master(service, session.address)
     if node is None:
-        raise _unready(session, database, "MASTERDOWN")
+        raise _unready(session, service.database, "MASTERDOWN")
     return _master(session, args[2], node)
 
 
 def masters(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run SENTINEL MASTERS: describe this node as the master of each service, up or down."""
+    """Run SENTINEL MASTERS: describe the master of each service, or this node as one that is down.
+
+    redis-py keeps asking the last sentinel that had a master. So under the cluster's name, a client
+    that should go to another node is made to ask that node.
+    """
     sentinel = session.state.sentinel
-    own = sentinel.own()
-    return [
-        _master(session, name, own, is_up=sentinel.names_itself(database, session.address))
-        for name, database in sentinel.services().items()
-    ]
+    own, described = sentinel.own(), []
+    for name, service in sentinel.services().items():
+        node = sentinel.master(service, session.address)
+        if node is None or (service.dc is None and node != own):
+            described.append(_master(session, name, own, is_up=False))
+        else:
+            described.append(_master(session, name, node))
+    return described
 
 
 def replicas(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
@@ -98,7 +106,7 @@ def replicas(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> R
 
     Any other node would pass a read on to the same leader.
     """
-    _database(session, args[2])
+    _service(session, args[2])
     return []
 
 
@@ -107,7 +115,7 @@ def sentinels(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> 
 
     None is marked as disconnected: clients would forget it, although it may be this node that is.
     """
-    _database(session, args[2])
+    _service(session, args[2])
     dc = session.state.cluster.dc
     others = sorted(session.state.sentinel.others(), key=lambda node: node.dc != dc)
     return [_fields(session, node, "sentinel") for node in others]
@@ -115,7 +123,7 @@ def sentinels(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> 
 
 def check_quorum(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run SENTINEL CKQUORUM: report whether this node is ready, and how many nodes it reaches."""
-    database = _database(session, args[2])
+    database = _service(session, args[2]).database
     if session.state.cluster.why_unready(database):
         raise _unready(session, database, "NOQUORUM")
     return f"OK {sum(node.answers for node in session.state.cluster.nodes())} usable Sentinels"
@@ -150,7 +158,7 @@ _SENTINEL: Final = Subcommands(
         "CKQUORUM <name>",
         "    Check that this node is ready to be the master.",
         "GET-MASTER-ADDR-BY-NAME <name>",
-        "    Return the host and port of the master. <name> is the cluster's name.",
+        "    Return the host and port of the master. <name> is CLUSTER-DATACENTER.",
         "MASTER <name>",
         "    Describe the master.",
         "MASTERS",
@@ -163,6 +171,7 @@ _SENTINEL: Final = Subcommands(
         "    Describe the other nodes.",
     ),
 )
+
 
 COMMANDS: Final = (
     LocalCommand("SENTINEL", -2, _SENTINEL.run, "alone"),

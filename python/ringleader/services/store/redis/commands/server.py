@@ -213,6 +213,7 @@ def _sections(state: ServerState[RedisSession], database: int) -> dict[str, dict
             "timed_out_connections": state.timed_out_connections,
             "evicted_connections": state.evicted_connections,
             "pushed_back_elements": state.blocking.pushed_back_count,
+            "redelivered_pops": state.blocking.redelivery.returned_count,
             "maybe_lost_elements": state.blocking.lost_count,
             "evicted_clients": state.memory_evicted_connections,
             "pubsub_channels": len(state.pubsub.channels),

@@ -141,7 +141,22 @@ class _Attempt:
             empty, lambda command, args: None, self._calling, state.users.denials.add
         )
         self.writes = calls.writes
-        return (yield from calls.running(state.scripts.sandbox.run, run, run[-2]))
+        steps = calls.running(state.scripts.sandbox.run, run, run[-2])
+        steps = state.supervisor.watching(calls, steps)
+        try:
+            while True:
+                yield next(steps)
+                if state.router.is_overdue(self._deadline_s):
+                    calls.stop_error = CommandError(_TOO_SLOW.text)
+        except StopIteration as end:
+            return end.value
+        except CommandError as error:
+            state.supervisor.report(run[-3], error)
+            if error is calls.stop_error:
+                raise _AttemptError(error.reply) from None
+            raise
+        finally:
+            steps.close()
 
     def _check(self, reply: Reply) -> None:
         """End the attempt if its time is up, or a shard was split or has refused a command."""

@@ -7,6 +7,7 @@ from typing import Final
 from ringleader.services.store.redis.commands import (
     acl,
     blocking,
+    client,
     cluster,
     conditional,
     connection,
@@ -26,6 +27,7 @@ TABLE: Final[dict[bytes, Entry]] = build_table(
     [
         *gates.COMMANDS,  # first, so that a command with a handler of its own keeps that
         *connection.COMMANDS,
+        *client.COMMANDS,
         *acl.COMMANDS,
         *server.COMMANDS,
         *cluster.COMMANDS,

@@ -86,10 +86,10 @@ class Transaction:
     __slots__ = (
         "_asked",
         "_bytes",
+        "_channels",
         "_data",
         "_has_keyless",
         "_has_slow_commands",
-        "_message_count",
         "_order",
         "_planned",
         "_rights",
@@ -117,7 +117,9 @@ class Transaction:
         self._has_keyless = False
         #: True if the commands that are not in `_data` must run in steps.
         self._has_slow_commands = False
-        self._bytes = self._message_count = 0
+        #: The channels of the queued PUBLISH commands.
+        self._channels: list[bytes] = []
+        self._bytes = 0
 
     @property
     def command_count(self) -> int:
@@ -153,12 +155,14 @@ class Transaction:
         if local is not None and local.name == b"SELECT":
             if integer(args[1]) != self._session.database:
                 raise CommandError(_ONE_DATABASE)
-        elif local is not None and "no_multi" in local.flags:
+        elif local is not None and (
+            "no_multi" in local.flags or (local.name == b"SCRIPT" and args[1].upper() == b"KILL")
+        ):
             raise CommandError(_NOT_HERE)
         elif local is not None and local.name == b"PUBLISH":
             check_publish(args, level)
-            self._message_count += 1
-            if self._message_count > TRANSACTION_MESSAGES_MAX:
+            self._channels.append(args[1])
+            if len(self._channels) > TRANSACTION_MESSAGES_MAX:
                 raise CommandError(
                     f"ERR a transaction may have at most {TRANSACTION_MESSAGES_MAX} PUBLISH "
                     "commands: send the others after EXEC"
@@ -232,6 +236,24 @@ class Transaction:
             CommandError: the database is not available, or the feature level allows no transaction
                 across these shards.
         """
+        if not (self._channels and self._data):
+            return self._execute(waiter)
+        note = partial(self._session.state.pubsub.note_committing, self._channels)
+
+        def ended(reply: Reply) -> Reply:
+            """Note that the messages are sent, or that the transaction has not run."""
+            note(-1)
+            return reply
+
+        note(1)
+        mapped = MappedWaiter(waiter, ended)
+        try:
+            return mapped.answer(self._execute(mapped))
+        except CommandError:
+            note(-1)
+            raise
+
+    def _execute(self, waiter: ReplyWaiter) -> Reply:
         session = self._session
         watched = session.watched
         if session.rights is not None and session.rights is not self._rights:
@@ -239,7 +261,7 @@ class Transaction:
         check_watched_database(session)
         if session.has_refused_watch:
             return NULL_ARRAY
-        if self._message_count and session.is_waiting:
+        if self._channels and session.is_waiting:
             return BLOCKED  # a message must not overtake earlier writes to another shard
         needs_shard = session.shards is NO_SHARDS and (self._data or self._planned)
         if needs_shard and not session.await_database(True):

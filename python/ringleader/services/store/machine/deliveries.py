@@ -1,0 +1,163 @@
+"""Keeps popped elements until their delivery is confirmed, in a database with `redeliver on`.
+
+    POP.DELIVER id pop...       runs a pop or a move, and keeps what it took as a *delivery*
+    POP.SETTLE acks nacks       forgets the deliveries `acks`, and returns those in `nacks`
+
+POP.SETTLE also returns the deliveries that are overdue by the log's time, so they need no living
+node. It is idempotent. `redis/redelivery.py` decides when a delivery is confirmed.
+
+An element returns to the end from which it was popped. The latest returns first, which restores the
+order of the queue. A moved element returns only if it is still in its destination.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from itertools import takewhile
+from types import GeneratorType
+from typing import Final, NamedTuple, Protocol, final
+
+import msgspec
+
+from ringleader.limits import CLOCK_MS_MAX, REDELIVERY_MS, STORE_STEP_ITEMS
+from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError
+from ringleader.runtime.base.streams import ValueStream
+from ringleader.services.store.machine.internal import Steps
+from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.snapshot_reader import ARRAY, NUMBER, Reader, invalid
+
+DELIVER, SETTLE = b"POP.DELIVER", b"POP.SETTLE"
+ID_BYTES: Final = 16
+#: For each pop, the command that puts its elements back. That of a move depends on its arguments.
+_PUSHES: Final = {b"LPOP": b"LPUSH", b"RPOP": b"RPUSH", b"ZPOPMIN": b"ZADD", b"ZPOPMAX": b"ZADD"}
+POPS: Final = frozenset(
+    blocking + name for name in (*_PUSHES, b"LMOVE", b"RPOPLPUSH") for blocking in (b"", b"B")
+)
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Delivery(NamedTuple):
+    """The log's time of a pop, and the commands that undo it. They end at an LREM without a
+    match."""
+
+    popped_ms: int
+    undo: list[list[bytes]]
+
+
+@final
+class Deliveries(dict[bytes, Delivery]):
+    """The unconfirmed deliveries of a shard by their ids, oldest first. It is a part of
+    snapshots."""
+
+    def is_overdue(self, now_ms: int) -> bool:
+        """Return whether the oldest delivery has waited too long for its confirmation."""
+        return bool(self) and next(iter(self.values())).popped_ms + REDELIVERY_MS <= now_ms
+
+    def copy(self) -> Deliveries:
+        """Return an independent copy, which has about the pops of one second."""
+        return Deliveries(self)
+
+    def pieces(self, size: int) -> Iterator[bytes]:
+        """Yield the encoded deliveries, a command at a time."""
+        yield b"\xdd" + len(self).to_bytes(4)
+        for id, (popped_ms, undo) in self.items():
+            yield _encode(id) + _encode(popped_ms) + b"\xdd" + len(undo).to_bytes(4)
+            yield from map(_encode, undo)
+
+
+def read_deliveries(reader: Reader) -> Generator[None, None, Deliveries]:
+    """Read what `Deliveries.pieces` wrote, in short steps."""
+    deliveries = Deliveries()
+    for _ in range(reader.number(ARRAY, reader.left)):
+        id = yield from reader.string()
+        delivery = deliveries[id] = Delivery(reader.number(NUMBER, CLOCK_MS_MAX), [])
+        for _ in range(reader.number(ARRAY, reader.left)):
+            args = []
+            for _ in range(reader.number(ARRAY, STORE_STEP_ITEMS + 3)):
+                args.append((yield from reader.string()))
+            if not args or args[0] not in (b"LREM", *_PUSHES.values()):
+                raise invalid("a delivery has an unknown command")
+            delivery.undo.append(args)
+            yield
+    return deliveries
+
+
+class Executor(Protocol):
+    """The part of `Store` that these commands use."""
+
+    keys: Keys
+    deliveries: Deliveries
+
+    def begin(self, args: list[bytes]) -> Reply:
+        """Begin a command, and return its reply or its remaining steps."""
+
+
+def has_elements(reply: Reply) -> bool:
+    """Return whether a pop with this reply has taken something."""
+    return not (reply is None or reply is NULL_ARRAY or reply == [] or type(reply) is ReplyError)
+
+
+def _running(store: Executor, args: list[bytes]) -> Steps:
+    reply = store.begin(args)
+    try:
+        return (yield from reply) if type(reply) is GeneratorType else reply
+    except CommandError as error:
+        return error.reply
+
+
+def deliver(store: Executor, args: list[bytes]) -> Steps:
+    """Run POP.DELIVER, and return the reply of its pop."""
+    id, pop = args[1], args[2:]
+    if len(id) != ID_BYTES or id in store.deliveries or pop[0].upper() not in POPS:
+        raise CommandError("ERR invalid delivery")
+    reply = yield from _running(store, pop)
+    if has_elements(reply):
+        store.deliveries[id] = Delivery(store.keys.now, (yield from _undoing(pop, reply)))
+    return reply
+
+
+def _undoing(pop: list[bytes], reply: Reply) -> Generator[None, None, list[list[bytes]]]:
+    """Return the commands that undo a pop with this reply."""
+    name, key = pop[0].upper(), pop[1]
+    push = _PUSHES.get(name.removeprefix(b"B"))
+    if push is None:
+        source, destination = map(bytes.upper, pop[3:5] if len(pop) > 4 else (b"R", b"LEFT"))
+        remove = [b"LREM", pop[2], b"1" if destination == b"LEFT" else b"-1", reply]
+        return [remove, [source[:1] + b"PUSH", key, reply]]
+    if name.startswith(b"B"):
+        key, *reply = reply
+    items: list[Reply] = []
+    for part in reply.parts() if isinstance(reply, ValueStream) else [reply]:
+        if items:
+            yield
+        for item in [part] if type(part) is bytes else part:
+            items.append(item if type(item) is bytes else repr(item).encode())
+    items.reverse()  # which also puts each score before its member
+    head = [push, key, b"NX"] if push == b"ZADD" else [push, key]
+    return [
+        head + items[at : at + STORE_STEP_ITEMS] for at in range(0, len(items), STORE_STEP_ITEMS)
+    ]
+
+
+def settle(store: Executor, args: list[bytes]) -> Steps:
+    """Run POP.SETTLE, and return the number of deliveries that it has undone."""
+    deliveries, now_ms = store.deliveries, store.keys.now
+    acks, nacks = (
+        {it[at : at + ID_BYTES] for at in range(0, len(it), ID_BYTES)} for it in args[1:]
+    )
+    for id in acks:
+        deliveries.pop(id, None)
+    if deliveries.is_overdue(now_ms):
+        # Those of one failure return together, or the later pops would get ahead in the queue.
+        old_ms = now_ms - REDELIVERY_MS // 2
+        nacks.update(takewhile(lambda id: deliveries[id].popped_ms <= old_ms, deliveries))
+    count = 0
+    for id in [id for id in reversed(deliveries) if id in nacks] if nacks else ():
+        for command in deliveries.pop(id).undo:
+            reply = yield from _running(store, command)
+            yield
+            if command[0] == b"LREM" and reply != 1:
+                break
+        else:
+            count += 1
+    return count

@@ -1,0 +1,78 @@
+"""Stops the scripts of a node at their budget of time or on request, and reports each stop."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from typing import Final, final
+
+from ringleader.limits import SCRIPT_KILL_SECONDS
+from ringleader.runtime.base.replies import CommandError
+from ringleader.services.store.machine.internal import Steps
+from ringleader.services.store.machine.script_calls import ScriptCalls
+from ringleader.services.store.machine.scripts import stopped
+
+#: The name of the call that makes a leader run `Supervisor.kill`.
+KILL: Final = b"SCRIPT.KILL"
+_KILLED: Final = "ERR Script killed by user with SCRIPT KILL. It has changed nothing."
+
+
+@final
+class Supervisor:
+    """Counts the CPU time of the scripts that run on one node.
+
+    Args:
+        budget_s: the CPU time of one script, with its calls.
+        cpu_s: returns the CPU time of this thread.
+        warn: writes a line to the node's log.
+
+    Attributes:
+        stopped_count: the scripts that a limit or SCRIPT KILL has stopped.
+    """
+
+    def __init__(
+        self,
+        budget_s: float = math.inf,
+        cpu_s: Callable[[], float] = lambda: 0.0,
+        warn: Callable[..., object] = lambda event, **fields: None,
+    ) -> None:
+        self._budget_s, self._cpu_s, self._warn = budget_s, cpu_s, warn
+        self._used_s: dict[ScriptCalls, float] = {}
+        self.stopped_count = 0
+
+    def watching(self, calls: ScriptCalls, steps: Steps) -> Steps:
+        """Run the steps of `calls.running`, and return their result.
+
+        The clock costs a system call. Most scripts have only one step, so the first is not counted.
+
+        Raises:
+            CommandError: the script was stopped.
+        """
+        used_s = 0.0
+        try:
+            step = next(steps)
+            while True:
+                yield step
+                began_s = self._cpu_s()
+                step = next(steps)
+                used_s = self._used_s[calls] = used_s + self._cpu_s() - began_s
+                if used_s > self._budget_s:
+                    why = f"it ran for more than {self._budget_s:g} s (limits.script_ms_max)"
+                    calls.stop_error = stopped(why)
+        except StopIteration as end:
+            return end.value
+        finally:
+            self._used_s.pop(calls, None)
+            steps.close()
+
+    def kill(self) -> int:
+        """Stop the scripts that have run for long, and return their number."""
+        long = [calls for calls, used_s in self._used_s.items() if used_s >= SCRIPT_KILL_SECONDS]
+        for calls in long:
+            calls.stop_error = CommandError(_KILLED)
+        return len(long)
+
+    def report(self, sha: bytes, error: CommandError) -> None:
+        """Count and log a script that was stopped."""
+        self.stopped_count += 1
+        self._warn("script stopped", sha1=sha.decode(errors="replace"), error=error.reply.text)

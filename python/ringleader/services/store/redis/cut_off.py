@@ -1,0 +1,127 @@
+"""Closes the connections to a database from which this node is cut off, so that their clients go to
+another node without waiting for a timeout."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from typing import Protocol, final
+
+from ringleader.limits import CLIENTS_CHECKED_PER_TURN
+from ringleader.services.store.redis.pubsub import Subscriber
+
+
+class Session(Protocol):
+    """The part of a `RedisSession` that decides whether its client is sent away."""
+
+    database: int
+    id: int
+    is_readonly: bool
+    subscriber: Subscriber | None
+
+    @property
+    def blocker(self) -> object:
+        """Return the blocking command that waits, or None."""
+
+    @property
+    def unanswered_count(self) -> int:
+        """Return the number of commands that have arrived and are not answered."""
+
+
+class Connection(Protocol):
+    """The part of a `RedisConnection` that sends a client away."""
+
+    uses_sentinel: bool
+
+    @property
+    def session(self) -> Session | None:
+        """The connection's session, or None once it has closed."""
+
+    def abort(self) -> None:
+        """Close the connection at once."""
+
+    def end(self) -> None:
+        """Answer the received commands, and then close."""
+
+
+@final
+class CutOffClients:
+    """Closes the connections to the databases from which this node is cut off.
+
+    1. A connection that was open when the node was cut off is closed. In database 0, its commands
+       in flight are answered first, because a client that repeats them could apply them twice.
+    2. A client of Sentinel can go elsewhere, so it is closed at once. If it arrives later, it is
+       closed when it waits for something, unless the node would name itself as the master again.
+    3. Other clients that connect later have no other address. Their commands wait for a leader.
+    4. READONLY connections stay, and so do the subscribers of Sentinel's events.
+
+    Args:
+        connections: the open connections, by the ids of their sessions, which only grow.
+        expire_abandoned: keeps the waiting commands of closed connections from being sent. Their
+            clients repeat them elsewhere, and go on to newer writes.
+        call_soon: calls a function in the next iteration of the event loop.
+        log: writes an event and its fields to the node's log.
+    """
+
+    def __init__(
+        self,
+        is_cut_off: Callable[[int], bool],
+        connections: Mapping[int, Connection],
+        expire_abandoned: Callable[[], None],
+        call_soon: Callable[[Callable[[], None]], object],
+        log: Callable[..., object],
+    ) -> None:
+        self._is_cut_off = is_cut_off
+        self._connections = connections
+        self._expire_abandoned = expire_abandoned
+        self._call_soon = call_soon
+        self._log = log
+        #: For each database from which the node is cut off: the id of the last session before that.
+        #: A node starts without a leader, which sends nobody away.
+        self._last_ids = {0: 0}
+        self._known: tuple[int, ...] = (0,)
+        self._rest: deque[Connection] = deque()
+
+    def poll(self, databases: tuple[int, ...]) -> None:
+        """Begin to look at all connections, if a rule may apply in one of these databases."""
+        before, self._known = self._last_ids, databases
+        self._last_ids = {
+            it: before[it] if it in before else max(self._connections, default=0)
+            for it in databases
+            if self._is_cut_off(it)
+        }
+        if begun := sorted(self._last_ids.keys() - before.keys()):
+            event = "closing clients, because this node reaches no leader of their database"
+            self._log(event, databases=",".join(map(str, begun)))
+        is_looking = bool(self._rest)
+        if begun or (0 in self._last_ids and not is_looking):
+            self._rest = deque(self._connections.values())
+            if not is_looking:
+                self._close_some()
+
+    def _close_some(self) -> None:
+        """Look at the next few connections, and leave the others to the next turn."""
+        for _ in range(min(len(self._rest), CLIENTS_CHECKED_PER_TURN)):
+            self._close(self._rest.popleft())
+        if self._rest:
+            self._call_soon(self._close_some)
+        elif self._last_ids:
+            self._expire_abandoned()
+
+    def _close(self, connection: Connection) -> None:
+        """Close a connection if the rules say so."""
+        session = connection.session
+        if session is None or session.is_readonly:
+            return
+        last_id = self._last_ids.get(session.database if session.database in self._known else 0)
+        subscriber = session.subscriber
+        if last_id is None or (subscriber is not None and subscriber.has_only_events):
+            return
+        if session.id > last_id:
+            is_waiting = subscriber is not None or session.unanswered_count
+            if connection.uses_sentinel and is_waiting and 0 in self._last_ids:
+                connection.abort()
+        elif connection.uses_sentinel or session.database or session.blocker is not None:
+            connection.abort()
+        else:
+            connection.end()

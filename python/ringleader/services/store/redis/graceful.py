@@ -1,0 +1,167 @@
+"""Closes a client's connection at a moment at which that costs no error, and repeats no command.
+
+RESP cannot ask a client to reconnect, and a command that crosses the closing gets no reply. But a
+pool looks whether a connection is closed before it uses that connection again. So these rules hold:
+
+1. Every command that was executed is answered. A client may safely send the others again.
+2. A connection is closed in the same packet as the reply that ends an *exchange*. That is a command
+   on data, after which no pipeline, transaction or watch goes on. The reply is held back for a
+   moment, in case more of a pipeline is on its way.
+3. ioredis and Lettuce never wait for a reply, but send the unanswered commands again. Their further
+   commands are ignored, and the connection is closed a moment after the last reply. A reset could
+   otherwise destroy replies that the client has not read yet.
+4. Only a node that stops also closes a connection that is idle, subscribes or has just waited in a
+   blocking command. A subscriber would miss messages, and a worker of Celery puts its running jobs
+   back when the connection for its pops closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable
+from typing import Final, final
+
+from ringleader.limits import (
+    CLOSE_HOLD_S,
+    CLOSE_IDLE_S,
+    CLOSE_LINGER_S,
+    FAILBACK_HOLD_S,
+    FAILBACK_RETRY_S,
+)
+from ringleader.services.store.redis.databases import uses_database
+from ringleader.services.store.redis.session import RedisSession
+
+#: How the libraries of rule 3 name themselves in CLIENT SETINFO.
+_RESENDING: Final = (b"ioredis", b"iovalkey", b"Lettuce")
+#: The option that keeps a socket from sending a packet that is not full, on Linux.
+_CORK: Final[int | None] = getattr(socket, "TCP_CORK", None)
+#: An event loop may write only at the end of its iteration.
+_UNCORK_S: Final = 0.002
+
+
+@final
+class GracefulClose:
+    """Waits for the moment at which one connection may be closed, and ends its session then.
+
+    Args:
+        update: writes the session's replies to the socket, and closes it after the last one.
+        on_close: is called when that moment has come.
+
+    Attributes:
+        is_stopping: True if the node stops.
+    """
+
+    def __init__(
+        self,
+        session: RedisSession,
+        transport: asyncio.Transport,
+        loop: asyncio.AbstractEventLoop,
+        update: Callable[[], None],
+        on_close: Callable[[], None],
+    ) -> None:
+        self._session, self._transport, self._loop = session, transport, loop
+        self._update, self._on_close = update, on_close
+        self.is_stopping = False
+        self._is_holding = self._is_ended = False
+        #: No reply is held back before this time, because the client has not paused the last time.
+        self._next_hold_s = 0.0
+        #: How long the socket stays open after the last reply, and the timer for that.
+        self._linger_s = 0.0
+        self._lingering: asyncio.TimerHandle | None = None
+        session.track_commands()
+
+    def withholds(self) -> bool:
+        """Return whether the session's replies must not be written yet. Call this before each
+        write."""
+        session = self._session
+        if self._is_ended or session.closing or not session.has_output():
+            return False
+        if session.library.startswith(_RESENDING):
+            if self._follows_data() and session.blocker is None:
+                self.end()
+            return False
+        if not self._ends_exchange() or self._loop.time() < self._next_hold_s:
+            return False
+        if not self._is_holding:
+            self._is_holding = True
+            hold_s = CLOSE_HOLD_S if self.is_stopping else FAILBACK_HOLD_S
+            self._loop.call_later(hold_s, self._release, hold_s)
+        return True
+
+    def _is_between_commands(self) -> bool:
+        """Return whether the client has not begun anything that needs this very connection."""
+        session = self._session
+        is_bound = session.transaction is not None or session.watched or session.watches_in_flight
+        return not (is_bound or session.buffered_bytes or session.is_partial or session.subscriber)
+
+    def _follows_data(self) -> bool:
+        """Return whether the client's last command was on data. After any other, such as SELECT or
+        PING, a library goes on without a look at the connection."""
+        name = self._session.last_command.upper()
+        entry = self._session.state.table.get(name)
+        if entry is None or not self._is_between_commands():
+            return False
+        return name in (b"EXEC", b"PUBLISH") or uses_database(entry[0], entry[2])
+
+    def _ends_exchange(self) -> bool:
+        """Return whether rules 2 and 4 allow to close the connection with its waiting replies."""
+        session = self._session
+        if session.unanswered_count or not session.has_output() or not self._follows_data():
+            return False
+        command = session.state.table[session.last_command.upper()][0]
+        return self.is_stopping or command is None or "blocking" not in command.flags
+
+    def _release(self, hold_s: float) -> None:
+        """Write the replies that were held back, and close the connection if the client waits."""
+        session, self._is_holding = self._session, False
+        if not session.closing and self._ends_exchange() and self._quiet_s() >= hold_s / 2:
+            self._cork(True)
+            self._loop.call_later(_UNCORK_S, self._cork, False)
+            if session.library.startswith(b"redis-py"):
+                # With asyncio, a busy pool would not see the closing in time. But it also discards
+                # a connection with unread data, and any reader takes half a reply for a closing.
+                session.push(b"$")
+            session.finish()
+            self._on_close()
+        else:
+            self._next_hold_s = self._loop.time() + (
+                hold_s if self.is_stopping else FAILBACK_RETRY_S
+            )
+        self._update()
+
+    def _quiet_s(self) -> float:
+        return abs(self._session.state.clock_s() - self._session.last_s)
+
+    def _cork(self, is_on: bool) -> None:
+        sock = self._transport.get_extra_info("socket")
+        if _CORK is not None and sock is not None:
+            with contextlib.suppress(OSError):  # it has closed meanwhile
+                sock.setsockopt(socket.IPPROTO_TCP, _CORK, is_on)
+
+    def close_if_idle(self) -> None:
+        """Close the connection if its client has not used it for a while."""
+        session = self._session
+        is_busy = session.unanswered_count or session.has_output() or session.closing
+        if not is_busy and self._quiet_s() >= CLOSE_IDLE_S and self._is_between_commands():
+            session.finish()
+            self._update()
+
+    def end(self) -> None:
+        """Answer the commands that have arrived, ignore any further ones, and close as in rule
+        3."""
+        if not (self._is_ended or self._session.closing):
+            self._is_ended, self._linger_s = True, CLOSE_LINGER_S
+            self._session.end()
+            self._on_close()
+
+    def lingers(self) -> bool:
+        """Return whether the socket must stay open for now, although all replies are written."""
+        if self._linger_s and self._lingering is None:
+            self._lingering = self._loop.call_later(self._linger_s, self._end_linger)
+        return bool(self._linger_s)
+
+    def _end_linger(self) -> None:
+        self._linger_s = 0.0
+        self._update()
