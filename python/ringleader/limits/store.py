@@ -145,6 +145,8 @@ SENTINEL_STOP_S: Final = 0.2
 #: further seconds. That number is a prime, because it divides the connections by their ids.
 FAILBACK_DELAY_S: Final = 5.0
 FAILBACK_SPREAD_S: Final = 11
+#: A client that was closed for that is referred to its datacenter if it asks within this time.
+FAILBACK_REFERRAL_S: Final = 30.0
 #: The last reply of a connection waits this long for more of a pipeline, in a stop and from another
 #: datacenter. If more does come from there, no reply waits for FAILBACK_RETRY_S.
 CLOSE_HOLD_S: Final = 0.05
@@ -280,9 +282,14 @@ PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
 PUBSUB_BACKLOG_BYTES_MAX: Final = 2**26
 #: While this much waits to be sent to a node, messages for it are dropped.
 PUBSUB_PEER_BYTES_MAX: Final = 2**24
+#: If a node is lost while more than this waits to be sent to another, that one closes all its
+#: subscribers.
+PUBSUB_BEHIND_BYTES: Final = 2**18
 #: The channels of which a node remembers its last message. If more have lost a message on one link,
 #: the receiver closes all its subscribers.
 PUBSUB_SUMMARY_CHANNELS_MAX: Final = 2**12
+#: The scripts of which a node remembers whether they name PUBLISH.
+SCRIPT_VERDICTS_MAX: Final = 2**12
 #: The counts of subscribers and clients that a node sends to another in one turn.
 PRESENCE_STEP_COUNTS: Final = 2**9
 #: PUBSUB and CLIENT LIST leave out a connected node that has not answered within this time.

@@ -118,6 +118,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             self.runtime.users.denials.add,
             self.server.state.supervisor,
             self._piece_writes,
+            self.server.state.presence.receivers,
         )
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
@@ -333,11 +334,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
 
         A peer that connects may also report another host for clients, which redirects must name.
         """
-        self._peering.poll()
+        self._peering.link_changed()
         if is_connected:
             self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
-        else:
-            self._peering.link_broke()
 
     # --- reports --------------------------------------------------------------------------------
 

@@ -126,6 +126,7 @@ class FakeRouter:
         beside: FakeRouter | None = None,
     ) -> None:
         self.supervisor = Supervisor()
+        self.receivers: Callable[[bytes], int] = lambda channel: 0
         self.routers = [self] if beside is None else beside.routers
         if beside is not None:
             self.routers.append(self)
@@ -227,7 +228,13 @@ class FakeRouter:
         if any(args[-1] is ATTACHED for args in commands):
             store = self.stores[number]
             store.level = lambda: self.level.active
-            trial = Trial(store, SANDBOX.run, self.no_space_error, supervisor=self.supervisor)
+            trial = Trial(
+                store,
+                SANDBOX.run,
+                self.no_space_error,
+                supervisor=self.supervisor,
+                receivers=self.receivers,
+            )
             commands = finish(trial.rewriting(IdleChain(), self.now_ms, commands))
         [replies] = self.stores[number].apply([(self._index, encode_batch(self.now_ms, commands))])
         assert replies is not None

@@ -25,12 +25,15 @@ class Node:
         self.net, self.name, self.life = net, name, life
         self.names = tuple(it for it in NAMES if it != name)
         self.queued, self.is_draining, self.connections = 0, False, {}
+        #: The nodes on whose links `queued` bytes wait.
+        self.slow = self.names
         router = self.router = FakeRouter(deferred=True)
         router.name, router.dc, router.leader_dcs = name, name[:2], ("eu", "us")
         router.level, router.nodes = Level(net.level), self.views
         router.clock = SimpleNamespace(now_s=lambda: net.now_s)
         self.state = Talk(router, node=NodeHooks(links=self), clock_s=lambda: net.now_s).state
         self.state.sessions.clear()
+        router.receivers = self.state.presence.receivers
         self.peering = Peering(self.state, self.connections, self)
 
     def views(self):
@@ -54,7 +57,7 @@ class Node:
         return SimpleNamespace(connects=0)
 
     def queued_bytes(self, name, prefix):
-        return self.queued
+        return self.queued * (name in self.slow)
 
     def send_data(self, name, data):
         if self.connected(name):
@@ -84,13 +87,18 @@ class Net(dict):
 
     def cut(self, name, *others):
         self.cuts |= {frozenset((name, it)) for it in others or self[name].names}
+        self._changed(name, others)
+
+    def _changed(self, name, others):
+        for each in (name, *(others or self[name].names)):
+            self[each].peering.link_changed()
         self.wait(0.1)
 
     def heal(self, name, *others):
         self.cuts -= {frozenset((name, it)) for it in others or self[name].names}
         for node in self.values():
             node.counters = partial(lambda at, name: SimpleNamespace(connects=at), self.now_s)
-        self.wait(0.1)
+        self._changed(name, others)
 
     def stop(self, name):
         self[name].is_draining = True

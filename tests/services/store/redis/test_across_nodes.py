@@ -6,10 +6,22 @@ from __future__ import annotations
 import random
 
 import pytest
-from services.store.redis.linked import AP, EU, NAMES, US, Net, messages
+from services.store.redis.linked import AP, EU, NAMES, US, Net, Node, messages
 
 from ringleader import limits
+from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.groups.routing import PENDING
+from ringleader.runtime.routing.pending import UNCERTAIN
 from ringleader.services.store.redis import broadcast
+
+#: The commands of writes that publish on the channel "c", and whether a node knows that channel.
+WRITES = {
+    "transaction": (["MULTI", "SET k v", "PUBLISH c m", "EXEC"], True),
+    "across shards": (["MULTI", "MSET a 1 b 1 c 1", "PUBLISH c m", "EXEC"], True),
+    "script": (["EVAL redis.call('Publish','c','m') 1 k"], False),
+    "script as in Redisson": (["EVAL redis.call(ARGV[1],'c','m') 1 k PUBLISH"], False),
+    "queued script": (["MULTI", "EVAL redis.call('publish','c','m') 1 k", "EXEC"], False),
+}
 
 
 @pytest.fixture
@@ -81,12 +93,12 @@ def test_clients_are_listed_and_killed_on_all_nodes(net):
 @pytest.mark.parametrize("fault", [Net.stop, Net.cut])
 def test_the_restart_of_another_node_closes_no_subscriber(net, fault):
     talk = net.client(EU, "SUBSCRIBE c")
-    for text in "12":
+    sent = [b"%d" % number for number in range(40)]
+    for text in map(bytes.decode, sent):
         net.client(AP, "MULTI", "SET k v", f"PUBLISH c {text}", "EXEC")
         fault(net, AP)
-        net[EU].peering.link_broke()
         net.start(AP)
-    assert (messages(talk), talk.session.closing) == ([b"1", b"2"], False)
+    assert (messages(talk), talk.session.closing) == (sent, False)
 
 
 @pytest.mark.parametrize("cause", ["broken", "in flight", "full"])
@@ -119,13 +131,139 @@ def test_all_are_closed_if_the_sender_has_forgotten_a_channel(net, monkeypatch):
     assert (talk.session.closing, events.session.closing) == (True, False)
 
 
-def test_a_node_that_dies_between_a_commit_and_its_message_closes_those_who_await_it(net):
-    waiter, worker = net.client(EU, "SUBSCRIBE result"), net.client(EU, "SUBSCRIBE control")
-    net.client(AP, "MULTI", "SET result 1", "PUBLISH result 1").send("EXEC")
+def begin(net, name, write):
+    """Send a write that does not commit, and return the waiter for its reply."""
+    (*before, last), waiters = WRITES[write][0], []
+
+    def execute(*arguments):
+        waiters.append(next(it for it in arguments if hasattr(it, "resolve")))
+        return PENDING
+
+    net[name].router.execute = net[name].state.transactions.execute = execute
+    talk = net.client(name, *before)
+    talk.send(*last.split())
+    talk.commit()
     net.wait(0.1)
+    return waiters.pop()
+
+
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize("link", ["whole", "broken"])
+def test_a_node_that_dies_during_a_write_closes_those_who_await_its_message(net, write, link):
+    waiter, worker = net.client(EU, "SUBSCRIBE c"), net.client(EU, "SUBSCRIBE control")
+    if link == "broken":
+        net.cut(AP, EU)
+    unanswered = begin(net, AP, write)
     assert not waiter.session.closing
     net.cut(AP)
-    assert (waiter.session.closing, worker.session.closing) == (True, False)
+    assert (waiter.session.closing, worker.session.closing) == (True, not WRITES[write][1])
+    unanswered.resolve(UNCERTAIN)  # which ends its job
+
+
+def test_a_node_that_dies_during_a_script_without_messages_closes_nobody(net):
+    talk = net.client(EU, "SUBSCRIBE c")
+    net.client(AP).send("EVAL", "redis.call('set', KEYS[1], 1)", 1, "k")
+    net.wait(0.1)
+    net.cut(AP)
+    assert not talk.session.closing
+
+
+def test_a_restart_is_noticed_before_the_old_link_has_broken(net):
+    talk = net.client(EU, "SUBSCRIBE c")
+    net.cut(AP, US)
+    net.client(AP, "MULTI", "SET k v", "PUBLISH c m").send("EXEC")
+    net.deliver()
+    net[AP] = Node(net, AP, 2)
+    net[AP].peering.poll()
+    net.deliver()
+    assert talk.session.closing
+
+
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize("level", [7, 8])
+@pytest.mark.parametrize("error", [UNCERTAIN, ReplyError("CLUSTERDOWN it was not executed")])
+def test_a_write_whose_outcome_is_unknown_closes_those_who_await_its_message(write, level, error):
+    net = Net(level)
+    waiters = [net.client(name, "SUBSCRIBE c") for name in NAMES]
+    worker = net.client(EU, "SUBSCRIBE control")
+    begin(net, AP, write).resolve(error)
+    net.wait(0.1)
+    is_lost = error is UNCERTAIN
+    assert [it.session.closing for it in waiters] == [is_lost] * 3
+    assert worker.session.closing == (is_lost and (level == 7 or not WRITES[write][1]))
+
+
+@pytest.mark.parametrize("count", [10, 1000, 100_000])
+@pytest.mark.parametrize("comes_back", [True, False])
+def test_a_node_that_has_dropped_a_message_and_dies_does_not_hide_that(net, count, comes_back):
+    missed, other = net.client(EU, "SUBSCRIBE c"), net.client(EU, "SUBSCRIBE d")
+    witness = net.client(US, "SUBSCRIBE c")
+    net.ask(AP, "PUBLISH d before")
+    net.cut(AP, EU)
+    for number in range(count):
+        net[AP].state.pubsub.publish(b"%d" % number, b"m")
+    net.ask(AP, "PUBLISH c lost")
+    if comes_back:
+        net.cut(EU, US)
+        net.cut(AP)
+        net.start(AP)
+        net.ask(AP, "PUBLISH d after")
+        net.heal(EU)
+    else:
+        net.cut(AP)
+    is_forgotten = count > limits.PUBSUB_SUMMARY_CHANNELS_MAX
+    assert [it.session.closing for it in (missed, other, witness)] == [True, is_forgotten, False]
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+def test_a_message_that_a_third_node_reports_may_still_arrive(net, arrives):
+    talk = net.client(EU, "SUBSCRIBE c")
+    net.client(AP).line("PUBLISH c m")
+    [late] = [it for it in net.wire if it[1] == EU]
+    net.wire.remove(late)
+    net.deliver()
+    net.cut(AP, US)
+    assert not talk.session.closing
+    net.wire += [late] * arrives
+    net.deliver()
+    net.cut(AP)
+    assert (messages(talk), talk.session.closing) == ([b"m"] * arrives, not arrives)
+
+
+@pytest.mark.parametrize("queued", [limits.PUBSUB_BEHIND_BYTES + 1, limits.PUBSUB_PEER_BYTES_MAX])
+@pytest.mark.parametrize("lines", [["PUBLISH x m"], WRITES["transaction"][0]])
+@pytest.mark.parametrize("has_caught_up", [True, False])
+def test_a_node_that_dies_while_messages_queue_closes_their_receivers(
+    net, queued, lines, has_caught_up
+):
+    behind, other = net.client(EU, "SUBSCRIBE d"), net.client(US, "SUBSCRIBE d")
+    net[AP].queued, net[AP].slow = queued, [EU]
+    net.client(AP, *lines)
+    net[AP].queued *= not has_caught_up
+    net.wait(0.1)
+    net.cut(AP)
+    assert (behind.session.closing, other.session.closing) == (not has_caught_up, False)
+
+
+def test_nothing_piles_up_for_a_full_link(net):
+    victim, talk = net.client(EU), net.client(AP)
+    net[AP].queued = limits.PUBSUB_PEER_BYTES_MAX
+    for number in range(1000):
+        talk.line(f"SUBSCRIBE {number}"), talk.line("UNSUBSCRIBE")
+    talk.send("CLIENT", "KILL", "ID", victim.session.id)
+    net.client(EU).send("CLIENT", "LIST")
+    net.wait(limits.PRESENCE_QUERY_S_MAX + 1)
+    assert talk.commit() == [0]
+    net[AP].queued, net.sent = 0, []
+    net.wait(0.5)
+    assert (net.sent, victim.session.closing) == ([], False)
+
+
+@pytest.mark.parametrize("keys", ["0", "3 a b c"])
+def test_publish_in_a_script_counts_the_subscribers_of_all_nodes(net, keys):
+    talks = [net.client(name, "SUBSCRIBE c") for name in NAMES]
+    assert net.ask(EU, f"EVAL return(redis.call('publish','c','m')) {keys}") == 3
+    assert [messages(it) for it in talks] == [[b"m"]] * 3
 
 
 def test_what_is_sent_again_after_a_switch_of_the_connection_is_skipped(net):
@@ -142,18 +280,27 @@ def test_during_an_upgrade_only_the_released_messages_are_sent():
     talk = net.client(EU, "SUBSCRIBE c")
     assert net.ask(AP, "PUBLISH c m") == 0
     assert {data for *_, data in net.sent} == {b"p" + bytes(8), b"p\1\0\0\0\0\0\0\0\1\0\0\0cm"}
-    net.stop(AP)
-    net[EU].peering.link_broke()
-    net.start(AP)
     assert (messages(talk), talk.session.closing) == ([b"m"], False)
     net[AP].queued = limits.PUBSUB_PEER_BYTES_MAX
     net.ask(AP, "PUBLISH c lost")
     net.wait(0.1)
     assert talk.session.closing
-    talk = net.client(EU, "SUBSCRIBE c")
-    net.cut(AP)
-    net[EU].peering.link_broke()
-    assert talk.session.closing
+    for change in (net.cut, net.start):  # a released node does not say what it has dropped
+        talk = net.client(EU, "SUBSCRIBE c")
+        change(AP)
+        assert talk.session.closing
+    assert not any(data[9:12] in (b"\xfe\xff\xff", b"\xff" * 3) for *_, data in net.sent)
+
+
+def test_the_rise_of_the_level_disturbs_no_subscriber():
+    net = Net(level=7)
+    talks = [net.client(name, "SUBSCRIBE c +switch-master") for name in NAMES]
+    net.ask(AP, "PUBLISH c 1")
+    for node in net.values():
+        node.router.level.raise_to(8)
+    net.wait(20)
+    assert net.ask(AP, "PUBLISH c 2") == 3
+    assert [messages(it) for it in talks] == [[b"1", b"2"]] * 3
 
 
 def test_damaged_messages_of_a_node_raise_nothing(net):
@@ -162,6 +309,7 @@ def test_damaged_messages_of_a_node_raise_nothing(net):
     )
     net.client(AP, "PSUBSCRIBE [a-c]*")
     net.wait(1)
+    net.cut(AP, US)
     net.heal(AP)
     rng, samples = random.Random(1), sorted({data for *_, data in net.sent})
     for _ in range(3000):

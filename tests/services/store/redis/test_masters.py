@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from services.store.redis.linked import AP, EU, NAMES, US, Net, messages
 
-from ringleader.limits import FAILBACK_DELAY_S, FAILBACK_SPREAD_S
+from ringleader.limits import FAILBACK_DELAY_S, FAILBACK_REFERRAL_S, FAILBACK_SPREAD_S
 
 ASK, LISTEN = "SENTINEL get-master-addr-by-name", "SUBSCRIBE +switch-master"
 IOREDIS = "CLIENT SETINFO LIB-NAME ioredis"
@@ -54,7 +54,7 @@ def test_a_node_whose_links_return_one_by_one_names_no_other_master(net, comes_b
     comes_back(net, AP, US)
     after = net.client(AP, LISTEN)
     net.wait(1.5)
-    assert master(net, AP, "demo-eu") is master(net, AP, "demo-eu") is None
+    assert master(net, AP, "demo-eu") == EU
     net.heal(AP)
     net.wait(5)
     assert (master(net, AP, "demo-eu"), events(before), events(after)) == (EU, [], [])
@@ -66,7 +66,50 @@ def test_a_planned_switch_is_published_at_once_but_not_to_ioredis(net):
     assert events(jedis) == [AWAY]
     net.wait(5)
     net.start(EU)
+    net.wait(20)
     assert (events(jedis), events(ioredis)) == ([BACK], [])
+
+
+def test_subscribers_are_called_home_a_few_at_a_time(net):
+    net.stop(EU)
+    listeners = [net.client(AP, LISTEN) for _ in range(2 * FAILBACK_SPREAD_S)]
+    net.start(EU)
+    net.wait(FAILBACK_DELAY_S - 0.5)
+    told = []
+    for _ in range(FAILBACK_SPREAD_S + 2):
+        told.append(sum(events(it).count(BACK) for it in listeners))
+        net.wait(1)
+    assert told == [0, *[2] * FAILBACK_SPREAD_S, 0]
+
+
+def test_the_failure_of_a_former_master_is_told_to_those_who_still_use_it(net):
+    net.stop(EU)
+    connect(net, AP, host="stays"), connect(net, AP, host="moved")
+    stays, jedis = net.client(AP, IOREDIS, LISTEN, host="stays"), net.client(AP, LISTEN)
+    elsewhere = net.client(AP, IOREDIS, LISTEN, host="elsewhere")
+    net.start(EU)
+    net.wait(20)
+    moved = net.client(AP, IOREDIS, LISTEN, host="moved")
+    assert events(jedis) == [BACK]
+    net.cut(US)
+    net.wait(5)
+    assert [events(it) for it in (stays, jedis, moved, elsewhere)] == [[BACK], [BACK], [], []]
+
+
+def test_a_broken_link_does_not_make_sentinels_disagree(net):
+    net.wait(20)  # until the switches of the cluster's start are over
+    listeners = [net.client(name, LISTEN) for name in NAMES]
+    net.cut(AP, EU)
+    for _ in range(10):
+        for node in NAMES:
+            assert {master(net, it, f"demo-{node[:2]}") for it in NAMES} == {node}
+        net.wait(0.5)
+    assert [messages(it) for it in listeners] == [[]] * 3
+
+
+def test_a_node_that_has_just_lost_all_links_does_not_name_itself(net):
+    net.cut(AP)
+    assert master(net, AP, "demo-eu") is None
 
 
 def test_a_failure_is_published_once_it_has_lasted(net):
@@ -84,9 +127,10 @@ def test_a_failure_is_published_once_it_has_lasted(net):
 
 def test_an_answer_from_a_short_outage_is_corrected(net):
     jedis = net.client(AP, LISTEN)
-    net.cut(AP, EU)
+    net.cut(EU)
     assert master(net, AP, "demo-eu") == US
-    net.heal(AP)
+    net.heal(EU)
+    net.wait(20)
     assert events(jedis) == [BACK]
 
 
@@ -162,3 +206,9 @@ def test_under_the_clusters_name_a_moved_client_is_referred_home_once(net):
     assert master(net, US, "demo", "in-us") == US
     assert b"master,s_down,o_down" in net.ask(net.client(US), "SENTINEL MASTERS")[0]
     assert [master(net, US, "demo", "app") for _ in range(2)] == [EU, US]
+
+
+def test_a_referral_expires(net):
+    net[US].state.sentinel.refer(b"app", "eu")
+    net.wait(FAILBACK_REFERRAL_S + 1)
+    assert b"master,s_down,o_down" not in net.ask(net.client(US), "SENTINEL MASTERS")[0]

@@ -44,6 +44,8 @@ Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
 Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes]], Run]
 #: Returns the error for a write for which there is no room, or None.
 Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
+#: Returns how many subscriptions in the cluster match a channel, which is the reply of PUBLISH.
+Receivers: TypeAlias = Callable[[bytes], int]
 #: Records a call that a user may not make (`runtime.users.DenialLog.add`).
 OnDenied: TypeAlias = Callable[[str, str, str, bytes, str], None]
 
@@ -112,6 +114,7 @@ class ScriptCalls:
         "_message_bytes",
         "_messages",
         "_piece_writes",
+        "_receivers",
         "_refusal_of",
         "_rights",
         "_slots",
@@ -130,6 +133,7 @@ class ScriptCalls:
         begin: Callable[[list[bytes]], Reply] | None = None,
         on_denied: OnDenied | None = None,
         piece_writes: int = 0,
+        receivers: Receivers = lambda channel: 0,
     ) -> None:
         self._begin_call = begin or store.begin
         self._store = store
@@ -143,6 +147,7 @@ class ScriptCalls:
         #: The bytes of `writes`, and of the messages.
         self._bytes = self._message_bytes = 0
         self._piece_writes = piece_writes
+        self._receivers = receivers
         self.pieces: list[bytes] = []
         self.stop_error: CommandError | None = None
         self.writes: list[list[bytes]] = []
@@ -265,7 +270,7 @@ class ScriptCalls:
         self._messages += args[1:]
         self._message_bytes += len(args[1]) + len(args[2]) + 2 * ARGUMENT_BYTES
         self._check_room()
-        return 0
+        return self._receivers(args[1])
 
     def _end_piece(self) -> None:
         """Move the writes so far into a piece, and stop the script if it has written too much."""

@@ -39,6 +39,7 @@ from ringleader.services.store.machine.script_calls import (
     ARGUMENT_BYTES,
     TOO_LARGE,
     OnDenied,
+    Receivers,
     Refusal,
     Runner,
     ScriptCalls,
@@ -113,6 +114,7 @@ class Trial:
         on_denied: OnDenied | None = None,
         supervisor: Supervisor | None = None,
         piece_writes: int = SCRIPT_PIECE_WRITES,
+        receivers: Receivers = lambda channel: 0,
     ) -> None:
         self._store = store
         self._on_denied = on_denied
@@ -121,6 +123,7 @@ class Trial:
         self._clock_s = clock_s
         self._supervisor = supervisor or Supervisor()
         self._piece_writes = piece_writes
+        self._receivers = receivers
         self._copy: Store | None = None
         self._copied_s = 0.0
         #: The error of a write in the current script or transaction for which there is no room.
@@ -301,7 +304,9 @@ class Trial:
     ) -> _Tried:
         """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
         piece_writes = 0 if pieces is None else self._piece_writes
-        calls = ScriptCalls(copy, self._refusal_of, None, self._on_denied, piece_writes)
+        calls = ScriptCalls(
+            copy, self._refusal_of, None, self._on_denied, piece_writes, self._receivers
+        )
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()
         try:

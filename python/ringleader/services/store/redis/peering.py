@@ -13,7 +13,7 @@ from ringleader.services.store.redis.commands.client import answering_query
 from ringleader.services.store.redis.connection import RedisConnection
 from ringleader.services.store.redis.failback import Failback
 from ringleader.services.store.redis.links import HEAD, UPDATE, Links
-from ringleader.services.store.redis.presence import ASKED, CLIENTS, READY
+from ringleader.services.store.redis.presence import ASKED, CLIENTS, SERVING
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import ServerState
 
@@ -34,35 +34,36 @@ class Peering:
         self._now_s = state.router.clock.now_s
 
     def poll(self) -> None:
-        """Do the periodic work. Call this also when a link has broken or returned."""
+        """Do the periodic work."""
         state, now_s = self._state, self._now_s()
+        state.sentinel.poll(self._links, now_s)
         if state.cluster.level.active >= level.PUBSUB:
             self._broadcast.poll()
         if state.cluster.level.active >= level.PRESENCE:
             state.presence.poll()
-            state.pubsub.interrupt_for_lost_nodes()
-        state.sentinel.poll(self._links, now_s)
+            state.pubsub.interrupt_for_lost_nodes(state.cluster.name)
         self._failback.poll(now_s)
 
-    def link_broke(self) -> None:
-        """Close all subscribers if a node has failed that did not say what it was publishing."""
-        links = self._links
-        if self._state.cluster.level.active < level.PRESENCE and not all(
-            links.connected(name) or links.draining(name) for name in links.names
-        ):
-            self._state.pubsub.interrupt("a link to another node has broken", [Loss(None)])
+    def link_changed(self) -> None:
+        """Note that a link has broken or returned."""
+        self.poll()
+        if self._state.cluster.level.active < level.PRESENCE:  # no node says what was lost
+            self._state.pubsub.interrupt("a link to a node has broken or returned", [Loss(None)])
 
     def receive(self, name: str, data: bytes) -> None:
         """Handle what another node's Redis server has sent."""
         state = self._state
         if len(data) < HEAD.size or HEAD.unpack_from(data)[2] != UPDATE:
             self._broadcast.receive(name, data)
-        elif update := state.presence.receive(name, data):
+            return
+        if state.presence.current(name) is None:
+            self.poll()  # the update may replace the table of a process that has died
+        if update := state.presence.receive(name, data):
             kinds = {kind for kind, _, _ in update.counts}
             for kind, host, count in update.counts if ASKED in kinds else ():
                 if kind == ASKED and count:
                     state.sentinel.note_named(host, is_now=not update.is_first)
-            if READY in kinds or update.is_first:
+            if SERVING in kinds or update.is_first:
                 self.poll()
             if CLIENTS in kinds and name not in state.sentinel.serving:
                 self._failback.note_displaced()

@@ -11,6 +11,7 @@ have every change from before the call.
 from __future__ import annotations
 
 import itertools
+from collections import deque
 from collections.abc import Callable
 from typing import Annotated, Final, TypeAlias, final
 
@@ -26,18 +27,21 @@ from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.redis.links import HEAD, PREFIX, UPDATE, Links, has_room, link_id
 
-#: Has the empty name, and is 1 while the node is ready.
-READY: Final = 0
+#: Is 1 for this node while it is ready, and for each node that it hears say the same.
+SERVING: Final = 0
+#: Is 1 for each node for which published messages queue up (`broadcast.py`).
+BEHIND: Final = 1
+#: For each channel, the messages of the transactions and scripts that are being committed.
+COMMITTING: Final = 2
 #: The subscribers of each channel, and of each pattern.
-CHANNELS: Final = 1
-PATTERNS: Final = 2
-#: For each channel, the messages of the transactions that are being committed.
-COMMITTING: Final = 3
+CHANNELS: Final = 3
+PATTERNS: Final = 4
 #: For each host that this node has sent to a master, the Unix time in seconds at which it last did.
-ASKED: Final = 4
+ASKED: Final = 5
 #: Is 1 for "HOST DATACENTER" if a client of Sentinel from there has a connection (`failback.py`).
-CLIENTS: Final = 5
-_KINDS: Final = range(6)
+CLIENTS: Final = 6
+#: The changes of the first kinds are sent first.
+_KINDS: Final = range(7)
 
 _Kind: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=len(_KINDS))]
 _Name: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=PUBSUB_CHANNEL_BYTES_MAX)]
@@ -92,10 +96,12 @@ class _Unsent:
     def __init__(self, link: tuple[int, int], own: Table) -> None:
         self.link = link
         self.is_first = True
-        #: For each kind, the names whose counts have changed.
-        self.names = [counts.copy() for counts in own.counts]
-        self.queries: list[tuple[int, list[bytes]]] = []
-        self.answers: list[tuple[int, bytes | int]] = []
+        #: For each kind, the names whose counts differ from the node's copy, with its values.
+        self.names = [dict.fromkeys(counts, 0) for counts in own.counts]
+        #: The arguments of the queries that are still awaited, by their ids.
+        self.queries: dict[int, list[bytes]] = {}
+        #: The time at which the node gives each of its queries up, the id and the answer.
+        self.answers: deque[tuple[float, int, bytes | int]] = deque()
 
     def __bool__(self) -> bool:
         return bool(self.is_first or any(self.names) or self.queries or self.answers)
@@ -110,9 +116,9 @@ class _Unsent:
         is_first, self.is_first = self.is_first, False
         if any(self.names):
             return Update(is_first, counts, [], [])
-        update = Update(is_first, counts, self.queries, self.answers[:1])
-        self.queries, self.answers = [], self.answers[1:]
-        return update
+        queries, self.queries = list(self.queries.items()), {}
+        answers = [self.answers.popleft()[1:]] if self.answers else []
+        return Update(is_first, counts, queries, answers)
 
 
 @final
@@ -162,11 +168,18 @@ class Presence:
 
     def set(self, kind: int, name: bytes, count: int) -> None:
         """Change one of this node's counts, and have it sent to the other nodes soon."""
-        if count != self.own.counts[kind].get(name, 0):
+        if count != (before := self.own.counts[kind].get(name, 0)):
             self.own.set(kind, name, count)
             for unsent in self._unsent.values():
-                unsent.names[kind][name] = 0
+                if unsent.names[kind].setdefault(name, before) == count:
+                    del unsent.names[kind][name]
             self._flush_soon()
+
+    def set_at_once(self, node: str, kind: int, name: bytes) -> None:
+        """Set a count to 1, and send that to one node now, even if its link is full."""
+        self.set(kind, name, 1)
+        if (unsent := self._unsent.get(node)) and name in unsent.names[kind]:
+            self._send(node, unsent)
 
     def add(self, kind: int, name: bytes, difference: int) -> None:
         """Add to one of this node's counts."""
@@ -181,10 +194,12 @@ class Presence:
                 count += sum(table.counts[PATTERNS][it] for it in table.matching(channel))
         return count
 
-    def is_ready(self, name: str) -> bool:
-        """Return whether another node is connected, and has said that it is ready."""
-        table = self.copies.get(name)
-        return table is not None and bool(table.counts[READY]) and table in self.tables
+    def current(self, name: str) -> Table | None:
+        """Return the copy of a node's table, if the process that has sent it is connected."""
+        links, table = self._links, self.copies.get(name)
+        if links is None or table is None or not links.connected(name):
+            return None
+        return table if self._heard[name][0] == links.incarnation(name) else None
 
     # --- queries --------------------------------------------------------------------------------
 
@@ -197,19 +212,19 @@ class Presence:
         id = next(self._numbers)
         query = self._queries[id] = _Query(names, self._clock_s() + PRESENCE_QUERY_S_MAX)
         for name in names:
-            self._unsent[name].queries.append((id, args))
+            self._unsent[name].queries[id] = args
         self._end_if_answered(id)
         self._flush_soon()
         return query.result
 
     def answerer(self, name: str, id: int) -> Callable[[bytes | int], None]:
         """Return the function that answers a query which has just arrived from a node."""
-        unsent = self._unsent.get(name)
+        unsent, due_s = self._unsent.get(name), self._clock_s() + PRESENCE_QUERY_S_MAX
 
         def answer(value: bytes | int) -> None:
             """Send the answer, unless the link has broken meanwhile."""
             if unsent is not None:
-                unsent.answers.append((id, value))
+                unsent.answers.append((due_s, id, value))
                 self._flush_soon()
 
         return answer
@@ -217,6 +232,8 @@ class Presence:
     def _end_if_answered(self, id: int) -> None:
         if not self._queries[id].missing:
             query = self._queries.pop(id)
+            for unsent in self._unsent.values():
+                unsent.queries.pop(id, None)
             query.result.resolve([query.answers[name] for name in sorted(query.answers)])
 
     # --- other nodes ----------------------------------------------------------------------------
@@ -230,12 +247,11 @@ class Presence:
         for name in filter(links.connected, names):
             link = link_id(links, name)
             is_same = name in before and before[name].link == link
-            self._unsent[name] = before[name] if is_same else _Unsent(link, self.own)
+            unsent = self._unsent[name] = before[name] if is_same else _Unsent(link, self.own)
+            while unsent.answers and unsent.answers[0][0] <= self._clock_s():
+                unsent.answers.popleft()
         self.copies = {name: self.copies[name] for name in names if name in self.copies}
-        self.tables = [self.own]
-        for name, table in self.copies.items():
-            if name in self._unsent and self._heard[name][0] == links.incarnation(name):
-                self.tables.append(table)
+        self.tables = [self.own, *filter(None, map(self.current, self.copies))]
         for id, query in list(self._queries.items()):
             is_in_time = self._clock_s() < query.due_s
             query.missing = {it for it in query.missing if is_in_time and links.answers(it)}
@@ -254,16 +270,20 @@ class Presence:
         self._is_flush_due = has_more = False
         for name, unsent in self._unsent.items():
             if unsent and self._links and has_room(self._links, name):
-                head = HEAD.pack(PREFIX, next(self._numbers), UPDATE)
-                if self._links.send_data(
-                    name, head + msgspec.msgpack.encode(unsent.take(self.own))
-                ):
-                    has_more |= bool(unsent)
-                    self._wake()
-                else:
-                    unsent.link = (-1, -1)  # so that `poll` sends the whole table again
+                has_more |= self._send(name, unsent) and bool(unsent)
         if has_more:
             self._flush_soon()
+
+    def _send(self, name: str, unsent: _Unsent) -> bool:
+        """Send a node one update, and return False if it was dropped."""
+        assert self._links is not None
+        head = HEAD.pack(PREFIX, next(self._numbers), UPDATE)
+        data = head + msgspec.msgpack.encode(unsent.take(self.own))
+        if is_sent := self._links.send_data(name, data):
+            self._wake()
+        else:
+            unsent.link = (-1, -1)  # so that `poll` sends the whole table again
+        return is_sent
 
     def receive(self, name: str, data: bytes) -> Update | None:
         """Apply and return another node's update. Return None if it is malformed or a repeat."""

@@ -9,7 +9,7 @@ subscriptions.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final, Protocol, final
 
 from ringleader.limits import (
@@ -23,8 +23,16 @@ from ringleader.runtime.base.replies import Push, encoded
 from ringleader.services.store.machine.rights import SENTINEL_EVENTS
 from ringleader.services.store.redis.broadcast import Broadcast, Loss
 from ringleader.services.store.redis.links import Links
-from ringleader.services.store.redis.presence import CHANNELS, COMMITTING, PATTERNS, Presence
+from ringleader.services.store.redis.presence import (
+    BEHIND,
+    CHANNELS,
+    COMMITTING,
+    PATTERNS,
+    Presence,
+)
 
+#: Stands for the channels of a script, which are unknown until it has run.
+ANY_CHANNEL: Final = b""
 #: What a subscription, a message or a queued job costs in memory, besides its bytes.
 _OVERHEAD_BYTES: Final = 128
 #: Copying or matching this many bytes is one unit of work.
@@ -39,6 +47,7 @@ class Client(Protocol):
 
     address: str
     created_s: float
+    id: int
     library: bytes
     protocol: int
     is_awake: bool
@@ -124,7 +133,9 @@ class PubSub:
         self.broadcast = (
             None
             if links is None
-            else Broadcast(links, wake, clock_s, may_summarize, self._deliver, self.interrupt)
+            else Broadcast(
+                links, presence, wake, clock_s, may_summarize, self._deliver, self.interrupt
+            )
         )
         self.channels: dict[bytes, dict[Subscriber, None]] = {}
         self.patterns: dict[bytes, dict[Subscriber, None]] = {}
@@ -211,15 +222,23 @@ class PubSub:
         if self.subscribers:
             self._add(self._delivering(channel, message, wants), 0)
 
-    def note_committing(self, channels: list[bytes], difference: int) -> None:
-        """Tell the other nodes that a transaction with these messages begins (1) or has ended (-1).
+    def begin_commit(self, channels: list[bytes]) -> None:
+        """Tell the other nodes, ahead of a transaction or a script, on which channels it publishes.
 
-        If this node dies in between, the transaction may commit without its messages.
+        If this node dies before `end_commit`, it may commit without its messages.
         """
+        if self.broadcast is not None:
+            self.broadcast.check_queues()
         for channel in channels:
-            self._presence.add(COMMITTING, channel, difference)
-        if difference > 0:
-            self._presence.flush()  # ahead of the transaction
+            self._presence.add(COMMITTING, channel, 1)
+        self._presence.flush()
+
+    def end_commit(self, channels: list[bytes], is_uncertain: bool) -> None:
+        """Note that its messages are sent, that it has not run, or that nobody knows."""
+        if is_uncertain:
+            self._lose("the outcome of a write with a message is unknown", channels)
+        for channel in channels:
+            self._presence.add(COMMITTING, channel, -1)
 
     @property
     def is_behind(self) -> bool:
@@ -300,13 +319,22 @@ class PubSub:
         if self.subscribers:
             self._add(self._interrupting(why, losses), _OVERHEAD_BYTES * len(losses))
 
-    def interrupt_for_lost_nodes(self) -> None:
-        """Close the subscribers that await the messages of a lost node's transactions."""
+    def interrupt_for_lost_nodes(self, own_name: str) -> None:
+        """Close the subscribers of the messages that a lost node had yet to send."""
         for name, table in self._presence.copies.items():
-            if (channels := table.counts[COMMITTING]) and table not in self._presence.tables:
-                why = f"{name} was lost while it committed a transaction with a message"
-                self.interrupt(why, [Loss(channel) for channel in channels])
-                channels.clear()
+            if self._presence.current(name) is None:
+                if table.counts[BEHIND].pop(own_name.encode(), 0):
+                    self.interrupt(f"{name} was lost while messages queued there", [Loss(None)])
+                if channels := table.counts[COMMITTING]:
+                    table.counts[COMMITTING] = {}
+                    self._lose(f"{name} was lost during a write with a message", channels)
+
+    def _lose(self, why: str, channels: Iterable[bytes]) -> None:
+        """Close the subscribers of these channels on all nodes."""
+        lost = [None if it == ANY_CHANNEL else it for it in dict.fromkeys(channels)]
+        self.interrupt(why, [Loss(channel) for channel in lost])
+        if self.broadcast is not None:
+            self.broadcast.lose(lost)
 
     def _interrupting(self, why: str, losses: list[Loss]) -> _Work:
         count = 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import final
 
+from ringleader.limits import SCRIPT_VERDICTS_MAX
 from ringleader.runtime.base.replies import CommandError
 from ringleader.runtime.groups.attachments import TextCache
 from ringleader.services.store.lua.sandbox import Sandbox, script_sha
@@ -21,6 +22,7 @@ class ScriptCache:
     def __init__(self, sandbox: Sandbox) -> None:
         self.sandbox = sandbox
         self.texts = TextCache()
+        self._names_publish: dict[bytes, bool] = {}
 
     def load(self, text: bytes) -> bytes:
         """Keep a script, and return its SHA1.
@@ -34,6 +36,14 @@ class ScriptCache:
                 raise CommandError(error.text)
             self.texts.put(sha, text)
         return sha
+
+    def names_publish(self, sha: bytes, text: bytes) -> bool:
+        """Return whether a script's text has the word PUBLISH, in any case."""
+        if (found := self._names_publish.get(sha)) is None:
+            if len(self._names_publish) >= SCRIPT_VERDICTS_MAX:
+                self._names_publish.clear()
+            found = self._names_publish[sha] = b"publish" in text.lower()
+        return found
 
     def clear(self) -> None:
         """Forget all scripts."""

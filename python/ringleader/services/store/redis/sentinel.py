@@ -9,6 +9,9 @@ Every node is a sentinel, and takes any command. `commands/sentinel.py` has the 
     orders-db3    The same for one database. Most clients log in at a sentinel without choosing a
                   database, and a node that is cut off from all others may still serve this one.
 
+A node *serves* if it says that it is ready. Of a node that it does not hear, a sentinel believes
+what the others have heard. So a broken link does not make sentinels disagree.
+
 A client asks again when its connection breaks or times out, or when it gets `+switch-master`. At
 that event, ioredis drops its connection without waiting for replies, and sends those commands
 again. So it gets the event only if its own master has failed. Otherwise that node closes its
@@ -18,16 +21,24 @@ connection.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple, TypeVar, final
 
-from ringleader.limits import SENTINEL_CONNECT_S_MAX, SENTINEL_DOWN_S_MIN, SENTINEL_HOSTS_MAX
+from ringleader.limits import (
+    FAILBACK_DELAY_S,
+    FAILBACK_REFERRAL_S,
+    FAILBACK_SPREAD_S,
+    SENTINEL_CONNECT_S_MAX,
+    SENTINEL_DOWN_S_MIN,
+    SENTINEL_HOSTS_MAX,
+)
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.services.store.redis.cluster_info import ClusterInfo, NodeView, has_majority
 from ringleader.services.store.redis.links import Links
-from ringleader.services.store.redis.presence import ASKED, CLIENTS, READY, Presence
+from ringleader.services.store.redis.presence import ASKED, CLIENTS, SERVING, Presence
 from ringleader.services.store.redis.pubsub import Client, PubSub
 
 _T = TypeVar("_T")
@@ -48,12 +59,25 @@ class _Outage(NamedTuple):
     wall_s: float
 
 
+@dataclass
+class _Replacement:
+    """When a master that still serves was replaced, by both clocks as in `_Outage`.
+
+    Attributes:
+        told_count: how many of the FAILBACK_SPREAD_S groups of subscribers have been told.
+    """
+
+    since_s: float
+    wall_s: float
+    told_count: int = 0
+
+
 @final
 class Sentinel:
     """Names the master of each service, and publishes `+switch-master` to this node's clients.
 
     Attributes:
-        serving: the nodes that were ready and answered at the last `poll`, this one included.
+        serving: the nodes that served at the last `poll`, this one included.
         displaced: the datacenter of each host that cannot be served there (`failback.py`).
     """
 
@@ -73,16 +97,20 @@ class Sentinel:
         #: in a row this node has named none. The latest host comes last.
         self._named_s: dict[bytes, float] = {}
         self._refusals: dict[bytes, int] = {}
-        #: For each host: its datacenter, and how many of its questions are yet to be passed there.
-        self._referrals: dict[bytes, tuple[str, int]] = {}
+        #: For each host: its datacenter, how many of its questions are yet to be passed there, and
+        #: until when.
+        self._referrals: dict[bytes, tuple[str, int, float]] = {}
         #: The nodes that no longer serve, until the subscribers are told.
         self._outages: dict[str, _Outage] = {}
-        #: For each datacenter: the nodes that clients may take for its master.
-        self._named: dict[str, set[str]] = {}
-        #: Whether this node hears most nodes, and when that last changed. For a short time then, it
-        #: awaits the nodes that it has not heard since, because the fault may be its own.
-        self._is_in_majority, self._changed_s = True, -math.inf
-        self._awaited: set[str] = set()
+        #: For each datacenter: the nodes that clients may use as its master. A node stays until it
+        #: ceases to serve, because subscribers do not leave it when it is replaced.
+        self._named: dict[str, dict[str, _Replacement | None]] = {}
+        self._has_news = False
+        #: The nodes of which this one knew at first hand whether they serve, at the last `poll`.
+        self._known: frozenset[str] = frozenset()
+        #: Whether this node hears most nodes. After that has changed, it reports no failure before
+        #: `_settled_s`, because the fault may be its own.
+        self._is_in_majority, self._settled_s = True, -math.inf
 
     def services(self) -> dict[bytes, Service]:
         """Return all services by their names."""
@@ -120,7 +148,7 @@ class Sentinel:
         host = host_of(address)
         if service.dc is not None:
             if node := self._master_of(service.dc):
-                self._named.setdefault(service.dc, set()).add(node.name)
+                self._note_master(service.dc, node.name)
         elif service.database or not (node := self._referral(host)):
             node = None if self._cluster.why_unready(service.database) else self.own()
         if node is not None and (not service.database or node.name in self.serving):
@@ -152,8 +180,13 @@ class Sentinel:
             return None
         node = others[refusals // 2 % len(others)]
         if service.dc is not None:
-            self._named.setdefault(service.dc, set()).add(node.name)
+            self._note_master(service.dc, node.name)
         return node
+
+    def _note_master(self, dc: str, name: str) -> None:
+        """Note that clients may use a node as the master of a datacenter."""
+        if name not in (named := self._named.setdefault(dc, {})):
+            named[name], self._has_news = None, True
 
     def _in_order(self, dc: str | None, nodes: tuple[NodeView, ...]) -> list[NodeView]:
         """Return the nodes of a datacenter, then those near the leaders, and then the others."""
@@ -164,28 +197,31 @@ class Sentinel:
 
     def _master_of(self, dc: str) -> NodeView | None:
         """Return the master of a datacenter's service, or None if this node cannot tell."""
-        nodes, name = self._cluster.nodes(), self._cluster.name
-        if name in self.serving or has_majority(nodes):
-            for node in self._in_order(dc, nodes):
-                if node.name in self.serving:
-                    return node
-                if node.name in self._awaited:
-                    break
-        return None
+        is_settled = self._router.clock.now_s() >= self._settled_s
+        if not (self._is_in_majority or (is_settled and self._cluster.name in self.serving)):
+            return None
+        nodes = self._in_order(dc, self._cluster.nodes())
+        return next((it for it in nodes if it.name in self.serving), None)
 
     def refer(self, host: bytes, dc: str) -> None:
-        """Send a host to its datacenter the next time that it asks under the cluster's name."""
-        remember(self._referrals, host, (dc, self._referrals.get(host, (dc, 0))[1] + 1))
+        """Send a host to its datacenter, if it soon asks under the cluster's name."""
+        until_s = self._router.clock.now_s() + FAILBACK_REFERRAL_S
+        remember(self._referrals, host, (dc, self._take_referrals(host)[1] + 1, until_s))
+
+    def _take_referrals(self, host: bytes) -> tuple[str, int, float]:
+        """Remove and return a host's referrals. Those that have expired count as none."""
+        dc, count, until_s = self._referrals.pop(host, ("", 0, 0.0))
+        return dc, count * (self._router.clock.now_s() < until_s), until_s
 
     def _referral(self, host: bytes) -> NodeView | None:
         """Use up one of a host's referrals, and return the node in its datacenter, if one
         serves."""
-        dc, count = self._referrals.pop(host, ("", 0))
+        dc, count, until_s = self._take_referrals(host)
         node = self._master_of(dc) if count else None
         if node is None or node.dc != dc:
             return None
         if count > 1:
-            self._referrals[host] = dc, count - 1
+            self._referrals[host] = dc, count - 1, until_s
         return node
 
     def note_named(self, host: bytes, is_now: bool = True) -> None:
@@ -205,84 +241,129 @@ class Sentinel:
     def poll(self, links: Links, now_s: float) -> None:
         """Find out which nodes serve, and publish the switches that are due. Call this
         periodically, and whenever that may have changed."""
-        before, name, presence = self.serving, self._cluster.name, self._presence
-        names, has_awaited = links.names, bool(self._awaited)
-        heard = [it for it in names if links.answers(it)]
-        if self._is_in_majority != (2 * len(heard) >= len(names)):
-            self._is_in_majority, self._changed_s = not self._is_in_majority, now_s
-            self._awaited = set(names)
-        if now_s - self._changed_s >= 2 * self.down_after_s:
-            self._awaited.clear()
-        else:
-            self._awaited.difference_update(it for it in heard if it in presence.copies)
-        serving = [it for it in heard if not links.draining(it)]
-        if self._cluster.level.active >= level.PRESENCE:
-            serving = [it for it in serving if presence.is_ready(it)]
-        if not self._cluster.why_unready(0):
-            serving.append(name)
-        self.serving = frozenset(serving)
-        presence.set(READY, b"", int(name in self.serving))
-        if self.serving != before or self._outages or has_awaited:
+        before, name = self.serving, self._cluster.name
+        heard, self.serving = self._survey(links)
+        if self._is_in_majority != (2 * heard >= len(links.names)):
+            self._is_in_majority = not self._is_in_majority
+            self._settled_s = now_s + self.down_after_s * (1 if self._is_in_majority else 2)
+        if self.serving != before or self._outages or self._has_news:
             gone = dict.fromkeys(before - self.serving - {name}, _Outage(now_s, self._clock_s()))
             outages = self._outages | gone
             self._outages = {it: outages[it] for it in sorted(outages.keys() - self.serving)}
             self._publish_switches(links, now_s)
 
+    def _survey(self, links: Links) -> tuple[int, frozenset[str]]:
+        """Return how many other nodes this one hears, and all nodes that serve. Tell the others
+        of which it knows that at first hand."""
+        presence, own = self._presence, self._cluster.name
+        has_tables = self._cluster.level.active >= level.PRESENCE
+        is_ready, reported = {own: not self._cluster.why_unready(0)}, set()
+        for name in filter(links.answers, links.names):
+            if table := presence.current(name):
+                is_ready[name] = name.encode() in table.counts[SERVING] and not links.draining(name)
+                reported |= table.counts[SERVING].keys()
+            elif not has_tables or (name in self._known and name not in presence.copies):
+                is_ready[name] = not links.draining(name)  # or the level has only just risen
+        self._known = frozenset(is_ready)
+        serving = [name for name in is_ready if is_ready[name]]
+        counts = dict.fromkeys(map(str.encode, serving), 1)
+        for key, count in (dict.fromkeys(presence.own.counts[SERVING], 0) | counts).items():
+            presence.set(SERVING, key, count)
+        serving += (it for it in links.names if it not in is_ready and it.encode() in reported)
+        return len(is_ready) - 1, frozenset(serving)
+
     def _publish_switches(self, links: Links, now_s: float) -> None:
         """Publish the switches away from each node that stops, has failed, or is no master now."""
-        nodes = {node.name: node for node in self._cluster.nodes()}
-        failed = {
-            name: outage
-            for name, outage in self._outages.items()
-            if not (links.answers(name) or links.draining(name))
+        nodes, outages = {node.name: node for node in self._cluster.nodes()}, self._outages
+        failed_s = {
+            name: outage.wall_s
+            for name, outage in outages.items()
+            if name in nodes and not (links.answers(name) or links.draining(name))
         }
         doubtful = {
             it
-            for it in failed
-            if it in self._awaited or now_s - failed[it].since_s < self.down_after_s
+            for it in failed_s
+            if now_s < max(outages[it].since_s + self.down_after_s, self._settled_s)
         }
-        due = self._outages.keys() - doubtful
-        for name, (database, dc) in self.services().items():
+        self._has_news = False
+        for service, (database, dc) in self.services().items():
+            if dc is not None:
+                if new := self._master_of(dc):
+                    for old, wants in self._switches(dc, new.name, doubtful, failed_s, now_s):
+                        self._publish(service, nodes.get(old), new, wants)
+                else:
+                    self._has_news = True
             # A node in the minority must not call the clients of the others to itself.
-            if dc is None and not self._cluster.why_unready(database):
-                new, old = nodes.get(self._cluster.name), due
-                self._outages = {it: self._outages[it] for it in doubtful}
-            elif dc is not None and (new := self._master_of(dc)):
-                named = self._named.get(dc, set())
-                old = named - doubtful - {new.name}
-                if old or not named:
-                    self._named[dc] = named - old | {new.name}
-            else:
-                continue
-            for node in (nodes[it] for it in sorted(old & nodes.keys())):
-                if new is not None:
-                    switch = f" {node.host} {node.port} {new.host} {new.port}".encode()
-                    hosts = self._hosts_of(node.name) if dc is None else None
-                    wants = partial(_wants, failed.get(node.name), hosts)
-                    self._pubsub.publish_event(b"+switch-master", name + switch, wants)
+            elif not self._cluster.why_unready(database):
+                self._outages = {it: outages[it] for it in sorted(doubtful)}
+                for old in sorted(outages.keys() - doubtful):
+                    hosts = self._hosts_of(old, ASKED, CLIENTS), self._hosts_of(old, CLIENTS)
+                    wants = partial(_wants, *hosts, failed_s.get(old, -math.inf))
+                    self._publish(service, nodes.get(old), nodes.get(self._cluster.name), wants)
 
-    def _hosts_of(self, name: str) -> tuple[set[bytes], set[bytes]] | None:
-        """Return the hosts that have asked a node, and those that use it, if they are known."""
+    def _switches(
+        self, dc: str, new: str, doubtful: set[str], failed_s: dict[str, float], now_s: float
+    ) -> Iterator[tuple[str, Callable[[Client], bool]]]:
+        """Yield the former masters of a datacenter that subscribers must leave now, each with a
+        test for those subscribers."""
+        named = self._named.setdefault(dc, {})
+        former = sorted(named.keys() - doubtful - {new})
+        if former or not named or new in named:
+            named[new] = None
+        for old in former:
+            replacement = named[old]
+            if old not in self.serving:
+                del named[old]
+                until_s, users = failed_s.get(old, -math.inf), None
+                if replacement is not None:  # most clients have left it since
+                    until_s, users = min(until_s, replacement.wall_s), self._hosts_of(old, CLIENTS)
+                yield old, partial(_wants, None, users, until_s)
+                continue
+            replacement = named[old] = replacement or _Replacement(now_s, self._clock_s())
+            count = math.ceil(now_s - replacement.since_s - FAILBACK_DELAY_S)
+            if groups := range(replacement.told_count, min(count, FAILBACK_SPREAD_S)):
+                replacement.told_count = groups.stop
+                yield old, partial(_is_due, groups)
+            self._has_news |= replacement.told_count < FAILBACK_SPREAD_S
+
+    def _publish(
+        self,
+        service: bytes,
+        old: NodeView | None,
+        new: NodeView | None,
+        wants: Callable[[Client], bool],
+    ) -> None:
+        """Publish one switch, unless one of its nodes has left the cluster."""
+        if old is not None and new is not None:
+            switch = f" {old.host} {old.port} {new.host} {new.port}".encode()
+            self._pubsub.publish_event(b"+switch-master", service + switch, wants)
+
+    def _hosts_of(self, name: str, *kinds: int) -> set[bytes] | None:
+        """Return the hosts that a node lists under these kinds, or None if they are unknown."""
         table = self._presence.copies.get(name)
         if table is None:
             return None
-        return set(table.counts[ASKED]), {it.partition(b" ")[0] for it in table.counts[CLIENTS]}
+        return {it.partition(b" ")[0] for kind in kinds for it in table.counts[kind]}
 
 
 def _wants(
-    failure: _Outage | None, hosts: tuple[set[bytes], set[bytes]] | None, client: Client
+    hosts: set[bytes] | None, users: set[bytes] | None, until_s: float, client: Client
 ) -> bool:
-    """Return whether a subscriber is told of a switch away from a node.
+    """Return whether a subscriber is told of a switch away from a node that no longer serves.
 
     Args:
-        failure: None if the node has not failed, and so closes its connections by itself.
-        hosts: the result of `_hosts_of`, or None if all clients of the service use that node.
+        hosts, users: the hosts that are told, and those whose ioredis is. None stands for all.
+        until_s: ioredis subscribes anew with each connection, so one that has subscribed after this
+            time does not use the node. It is -inf if the node closes its connections by itself.
     """
-    has_asked, is_connected = (host_of(client.address) in it for it in hosts) if hosts else (1, 1)
-    if not client.library.startswith(_IOREDIS):
-        return bool(has_asked or is_connected)
-    # It subscribes anew with each connection, so a later subscriber has left that node already.
-    return bool(is_connected and failure and client.created_s <= failure.wall_s)
+    if client.library.startswith(_IOREDIS):
+        return client.created_s <= until_s and (users is None or host_of(client.address) in users)
+    return hosts is None or host_of(client.address) in hosts
+
+
+def _is_due(groups: range, client: Client) -> bool:
+    """Return whether it is a subscriber's turn to leave a master that still serves."""
+    return client.id % FAILBACK_SPREAD_S in groups and not client.library.startswith(_IOREDIS)
 
 
 def remember(hosts: dict[bytes, _T], host: bytes, value: _T) -> bytes | None:

@@ -134,6 +134,32 @@ def _all_delivered(session: RedisSession, reply: Reply) -> Reply:
     return [delivered(session, each) for each in reply] if reply.__class__ is list else reply
 
 
+def publishing(
+    session: RedisSession,
+    channels: list[bytes],
+    start: Callable[[ReplyWaiter], Reply],
+    waiter: ReplyWaiter,
+) -> Reply:
+    """Begin a write with `start`, after which this node publishes on these channels.
+
+    Their subscribers are closed if the write may have taken effect without its messages.
+    """
+    pubsub = session.state.pubsub
+
+    def ended(reply: Reply) -> Reply:
+        is_uncertain = reply.__class__ is ReplyError and reply.text.startswith("UNCERTAIN ")
+        pubsub.end_commit(channels, is_uncertain)
+        return reply
+
+    pubsub.begin_commit(channels)
+    mapped = MappedWaiter(waiter, ended)
+    try:
+        return mapped.answer(start(mapped))
+    except CommandError as error:
+        ended(error.reply)
+        raise
+
+
 def _only_shard(session: RedisSession, slots: Collection[int]) -> int | None:
     """Return the shard that has all these slots, or None if they are in several shards."""
     shard, *others = set(map(session.shards.__getitem__, slots))

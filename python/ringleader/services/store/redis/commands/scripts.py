@@ -28,6 +28,7 @@ from ringleader.services.store.machine.supervisor import KILL
 from ringleader.services.store.redis.commands import atomic, known_scripts, spanning_scripts
 from ringleader.services.store.redis.commands.known_scripts import NOSCRIPT, eval_keys
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands
+from ringleader.services.store.redis.pubsub import ANY_CHANNEL
 from ringleader.services.store.redis.session import RedisSession
 
 _RUN: Final = INTERNAL[scripts.RUN]
@@ -96,17 +97,37 @@ def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[
         return INTERNAL[scripts.DONE], scripts.done_args([], error.reply)
 
 
+def may_publish(session: RedisSession, args: list[bytes]) -> bool:
+    """Return whether a data command is a script whose text or arguments name PUBLISH."""
+    return args[0] == scripts.RUN and (
+        session.state.scripts.names_publish(args[-3], args[-2])
+        or b"PUBLISH" in args
+        or b"publish" in args
+    )
+
+
 def eval_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run one of `EVALS` on the shard of its keys. Without keys, that is the first shard."""
     if not needs_lua(session, args):
         return known_scripts.eval_(session, args, waiter)
-    keys, shards = _keys(args), session.shards
+    keys = _keys(args)
     run = _run_args(session, args, keys)
+    if may_publish(session, run):
+        return atomic.publishing(
+            session, [ANY_CHANNEL], partial(_start, session, run, keys), waiter
+        )
+    return _start(session, run, keys, waiter)
+
+
+def _start(
+    session: RedisSession, run: list[bytes], keys: list[bytes], waiter: ReplyWaiter
+) -> Reply:
+    """Begin a SCRIPT.RUN, and return its reply or PENDING."""
     slots = set() if session.database else set(map(slot_of, keys))
     if len(slots) > 1 and atomic.stable_shard(session, slots) is None:
         check_sizes(_RUN, run)
         return session.run_alone(atomic.answering(session, _running(session, run, slots), waiter))
-    shard = shards[min(slots, default=0)]
+    shard = session.shards[min(slots, default=0)]
     is_counter = run[-3] in known_scripts.COUNTERS
     change = known_scripts.counted if is_counter else partial(atomic.delivered, session)
     mapped = MappedWaiter(waiter, change)

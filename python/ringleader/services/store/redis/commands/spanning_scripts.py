@@ -138,7 +138,11 @@ class _Attempt:
         empty = Store(lambda: state.cluster.level.active, has_time=lambda: False)
         empty.keys.now = self.time_ms or state.router.clock.wall_ms()
         calls = ScriptCalls(
-            empty, lambda command, args: None, self._calling, state.users.denials.add
+            empty,
+            lambda command, args: None,
+            self._calling,
+            state.users.denials.add,
+            receivers=state.presence.receivers,
         )
         self.writes = calls.writes
         steps = calls.running(state.scripts.sandbox.run, run, run[-2])

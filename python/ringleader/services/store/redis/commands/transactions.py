@@ -48,6 +48,7 @@ from ringleader.services.store.redis.commands.pubsub import check_publish, publi
 from ringleader.services.store.redis.commands.watches import check_watched_database
 from ringleader.services.store.redis.databases import NO_SHARDS
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
+from ringleader.services.store.redis.pubsub import ANY_CHANNEL
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.waiters import BLOCKED
 from ringleader.services.store.transactions.coordinator import ROUTE_AGAIN
@@ -89,6 +90,7 @@ class Transaction:
         "_channels",
         "_data",
         "_has_keyless",
+        "_has_publishing_script",
         "_has_slow_commands",
         "_order",
         "_planned",
@@ -119,6 +121,7 @@ class Transaction:
         self._has_slow_commands = False
         #: The channels of the queued PUBLISH commands.
         self._channels: list[bytes] = []
+        self._has_publishing_script = False
         self._bytes = 0
 
     @property
@@ -177,6 +180,7 @@ class Transaction:
             self._has_slow_commands, command = True, None
         if local is not None and (translated := self._translated(local, args, level)):
             command, args = translated
+            self._has_publishing_script |= scripts.may_publish(self._session, args)
         if command is None:
             assert local is not None
             self._order.append((local, args))
@@ -236,22 +240,10 @@ class Transaction:
             CommandError: the database is not available, or the feature level allows no transaction
                 across these shards.
         """
-        if not (self._channels and self._data):
-            return self._execute(waiter)
-        note = partial(self._session.state.pubsub.note_committing, self._channels)
-
-        def ended(reply: Reply) -> Reply:
-            """Note that the messages are sent, or that the transaction has not run."""
-            note(-1)
-            return reply
-
-        note(1)
-        mapped = MappedWaiter(waiter, ended)
-        try:
-            return mapped.answer(self._execute(mapped))
-        except CommandError:
-            note(-1)
-            raise
+        channels = self._channels + [ANY_CHANNEL] * self._has_publishing_script
+        if channels and self._data:
+            return atomic.publishing(self._session, channels, self._execute, waiter)
+        return self._execute(waiter)
 
     def _execute(self, waiter: ReplyWaiter) -> Reply:
         session = self._session
