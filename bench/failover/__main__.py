@@ -3,6 +3,7 @@
     sudo .ci/packages && .ci/frameworks --install
     sudo .venv/bin/python -m bench.failover [--write] [--client celery] [--fault silent]
 
+With `--write --fault rolling`, only the column of the rolling restart is measured and replaced.
 docs/performance.md has the method and the results. The exit status is 1 if a client of ringleader
 does not work again, or loses an acknowledged write. It needs Linux and root.
 """
@@ -26,7 +27,7 @@ from bench.__main__ import commit
 from bench.failover import clients, table, trial
 from bench.failover.clients import CLIENTS
 from bench.failover.systems import SYSTEMS
-from bench.failover.trial import FAULTS, Outcome
+from bench.failover.trial import FAULTS, ROLLING, Outcome
 from bench.page import digest, markers
 from bench.support import cases, environment, servers
 from bench.support.report import ROOT
@@ -48,8 +49,8 @@ def parse() -> argparse.Namespace:
         parser.error("--rounds must be at least 1.")
     for name, known in choices.items():
         setattr(options, name, [each for each in known if each in getattr(options, name)])
-        if options.write and getattr(options, name) != list(known):
-            parser.error(f"--write needs the whole table, so leave out --{name}.")
+        if options.write and getattr(options, name) not in (list(known), [ROLLING]):
+            parser.error(f"--write needs the whole table or `--fault {ROLLING}`: leave out --{name}.")
     return options
 
 
@@ -57,9 +58,9 @@ def origin(options: argparse.Namespace) -> str:
     """Say what is about to be measured. Only a commit without changes is published."""
     if not (measured := commit()) or measured.endswith("-dirty"):
         sys.exit("--write publishes only a commit of a Git repository. Commit your changes first.")
-    rounds = "one round" if options.rounds == 1 else f"the medians of {options.rounds} rounds"
+    rounds = "one round" if options.rounds == 1 else f"{options.rounds} rounds"
     return (
-        f"The times are {rounds} of commit {measured} on {datetime.now(UTC):%Y-%m-%d}, with round "
+        f"{rounds} of commit {measured} on {datetime.now(UTC):%Y-%m-%d}, with round "
         f"trips of {trial.ROUND_TRIP_MS} ms, on {cases.cpus()} cores "
         f"({environment.cpu_name()}), beside Redis {servers.version('Redis')}."
     )
@@ -96,9 +97,13 @@ def main() -> int:
             for client, outcome in measure(folder, system, fault, options.client).items():
                 results[system, fault, client].append(outcome)
 
-    print(text := table.text(results))
+    print(table.with_rolling(table.pauses(results), results))
     if options.write:
-        block = {"Pauses": f"{text}\n\n{measured}"}
+        text = markers.read(PAGE.read_text("utf-8"), "bench.failover")["Pauses"]
+        if options.fault != [ROLLING]:
+            medians = "the medians of " * (options.rounds > 1)
+            text = f"{table.pauses(results)}\n\nThe times are {medians}{measured}"
+        block = {"Pauses": table.with_rolling(text, results, f"The counts are of {measured}")}
         PAGE.write_text(markers.rewrite(PAGE.read_text("utf-8"), block, "bench.failover"), "utf-8")
         digest.main()
     for failure in (failures := table.failures(results)):

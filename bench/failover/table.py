@@ -29,9 +29,6 @@ def _disturbances(outcomes: Sequence[Outcome]) -> str:
 
 
 def _cell(results: Results, fault: str, client: str) -> str:
-    if fault == ROLLING:
-        found = (results.get((system, fault, client)) for system in (OURS, PEER))
-        return " / ".join(_disturbances(some) for some in found if some)
     pauses = [
         _pause(some) for system in (OURS, PEER) if (some := results.get((system, fault, client)))
     ]
@@ -69,7 +66,7 @@ def failures(results: Results) -> list[str]:
 def _beside_redis(results: Results) -> str:
     earlier, equal, later = 0, 0, []
     for (system, fault, client), outcomes in results.items():
-        if system == OURS and fault != ROLLING and (theirs := results.get((PEER, fault, client))):
+        if system == OURS and (theirs := results.get((PEER, fault, client))):
             own, other = _pause(outcomes), _pause(theirs)
             if own == other or round(abs(own - other), 1) <= INTERVAL_SECONDS:
                 equal += 1
@@ -108,13 +105,15 @@ def _totals(results: Results) -> str:
     return " ".join(sentences)
 
 
-def text(results: Results) -> str:
-    """Return the table, and the sentences that sum it up."""
+def pauses(results: Results) -> str:
+    """Return the table of all faults but the rolling restart, and the sentences that sum it up."""
+    clients = {key[2] for key in results}
+    results = {key: some for key, some in results.items() if key[1] != ROLLING}
     faults = [name for name in FAULTS if any(key[1] == name for key in results)]
     rows = [
         [client.title, *(_cell(results, fault, name) for fault in faults), _lost(results, name)]
         for name, client in CLIENTS.items()
-        if any(key[2] == name for key in results)
+        if name in clients
     ]
     is_any_down = any(_pause(outcomes) == inf for outcomes in results.values())
     sentences = (
@@ -126,3 +125,34 @@ def text(results: Results) -> str:
     )
     head = "Client", *(FAULTS[fault].title for fault in faults), "Lost"
     return paragraphs(table(head, rows), " ".join(filter(None, sentences)))
+
+
+def with_rolling(text: str, results: Results, origin: str = "") -> str:
+    """Return a text of `pauses` with the column and the paragraph of these rolling restarts, in
+    place of those that it has."""
+    results = {key: some for key, some in results.items() if key[1] == ROLLING}
+    if not results:
+        return text
+    old, *sentences = text.split("\n\n")
+    head, _, *rows = (line[2:-2].split(" | ") for line in old.splitlines())
+    kept, title = head.index("Lost") + 1, FAULTS[ROLLING].title
+    names = {client.title: name for name, client in CLIENTS.items()}
+
+    def cell(client: str) -> str:
+        found = (results.get((system, ROLLING, client)) for system in (OURS, PEER))
+        return " / ".join(_disturbances(some) for some in found if some)
+
+    totals = []
+    for system, name in ((OURS, "ringleader"), (PEER, "Redis")):
+        if every := [it for key, some in results.items() if key[0] == system for it in some]:
+            errors, repeats, lost = _disturbances(every).split(", ")
+            totals.append(
+                f"With {name}, there were {errors} errors, {repeats} repeats and {lost} losses in "
+                f"{sum(it.acknowledged for it in every):,} acknowledged writes and jobs."
+            )
+    lead = f"**{title}.**"
+    return paragraphs(
+        table([*head[:kept], title], ([*row[:kept], cell(names[row[0]])] for row in rows)),
+        *(it for it in sentences if not it.startswith(lead)),
+        " ".join(filter(None, [lead, *totals, origin])),
+    )

@@ -97,7 +97,7 @@ def test_the_table_shows_where_ringleader_falls_short() -> None:
         ("ringleader", "killed", "sidekiq"): [Outcome(1.0, 10, 1)],
         ("ringleader", "leader-link", "sidekiq"): [Outcome(1.0, 10, 0), Outcome(None, 10, 0)],
     }
-    text = table.text(results)
+    text = table.pauses(results)
     assert "| redis-py | 3.0 / 2.0 | 2.5 / down | 1 / 4 |" in text
     assert "| Sidekiq | 1.0 | down | 1 |" in text
     assert "in 1 cells, equal within 0.2 s in 0, and longer in 1: redis-py (killed)." in text
@@ -114,5 +114,11 @@ def test_a_rolling_restart_shows_errors_repeats_and_losses() -> None:
         ("ringleader", "rolling", "rq"): [Outcome(1.0, 10, 0, restarts=1, errors=1, repeats=3)],
         ("redis", "rolling", "rq"): [Outcome(1.0, 10, 4)],
     }
-    assert "| RQ | 2, 3, 0 / 0, 0, 4 | 0 / 4 |" in table.text(results)
+    earlier = table.pauses({("ringleader", "killed", "rq"): [Outcome(3.0, 10, 1)]})
+    text = table.with_rolling(earlier, results, "Its origin.")
+    assert "| Killed | Lost | Rolling restart |" in text
+    assert "| RQ | 3.0 | 1 | 2, 3, 0 / 0, 0, 4 |" in text
+    assert "With Redis, there were 0 errors, 0 repeats and 4 losses in 10 " in text
+    assert table.with_rolling(text, results, "Its origin.") == text
+    assert "| 2, 3, 0 / 0, 0, 4 |" in table.with_rolling(table.pauses(results), results)
     assert table.failures(results) == ["RQ (rolling restart) had 2 errors and 3 repeats."]
