@@ -19,7 +19,7 @@ def test_messages_reach_all_nodes_in_order_also_across_a_crash(tmp_path: Path) -
                 idle.reply()
             sent = [b"%d" % number for number in range(2000)]
             with cluster.connect("eu-1") as publisher:
-                assert publisher.call("PUBSUB", "NUMPAT") == 1
+                wait_until(lambda: publisher.call("PUBSUB", "NUMPAT"), "eu-1 hears eu-2")
                 publisher.send(*(("PUBLISH", "c", message) for message in sent))
                 assert [publisher.reply() for _ in sent] == [2] * len(sent)
                 publisher.send(["MULTI"], ["SET", "k", "v"], ["PUBLISH", "c", "k"], ["EXEC"])
@@ -29,6 +29,8 @@ def test_messages_reach_all_nodes_in_order_also_across_a_crash(tmp_path: Path) -
             cluster.kill("eu-3")
             cluster.start("eu-3")
             cluster.healthy("eu-1")
+            wait_until(lambda: cluster.call("eu-3", "PUBSUB", "NUMSUB", "c")[1], "it hears eu-1")
+            wait_until(lambda: cluster.call("eu-3", "PUBSUB", "NUMPAT"), "it hears eu-2")
             assert cluster.call("eu-3", "PUBLISH", "c", "m") == 2
             assert near.reply()[-1] == far.reply()[-1] == b"m"
 
@@ -48,5 +50,6 @@ def test_a_subscriber_is_closed_if_it_has_missed_a_message(tmp_path: Path) -> No
             cluster.resume("eu-3")
             with pytest.raises(ConnectionError):
                 missed.reply()
-            wait_until(lambda: cluster.call("eu-1", "PUBLISH", "d", "m"), "it is counted again")
+            wait_until(lambda: cluster.call("eu-1", "PUBSUB", "NUMSUB", "d")[1], "it is back")
+            assert cluster.call("eu-1", "PUBLISH", "d", "m") == 1
             assert other.reply() == [b"message", b"d", b"m"]

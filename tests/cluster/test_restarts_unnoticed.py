@@ -11,6 +11,7 @@ import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
+from functools import partial
 
 import pytest
 import redis.asyncio
@@ -69,26 +70,26 @@ def start(tmp_path, stack, has_tls):
 
 
 def wait_until_whole(cluster, ask):
-    def names(sentinel, node):
-        found = ask(sentinel, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", f"demo-{node.dc}")
-        return found and int(found[1]) == node.port
-
-    nodes = cluster.nodes
-    wait_until(lambda: all(names(it, node) for it in nodes for node in nodes.values()), "all serve")
+    """Wait until all are ready. A question for a master would count as one of the clients' host."""
+    for name in cluster.nodes:
+        wait_until(partial(ask, name, "SENTINEL", "CKQUORUM", "demo-eu"), f"{name} is ready")
 
 
 def restart_all(cluster, ask, count, has_failed):
-    """Restart each node, and wait each time until so many clients called app use eu-1."""
+    """Restart each node once so many clients called app use eu-1. Only its stop may close them."""
 
-    def are_home():
-        ends = [it["laddr"] for it in ask("ap-1", "CLIENT LIST") if it["name"] == "app"]
-        return ends.count(f"127.0.0.1:{cluster.nodes['eu-1'].port}") == count
+    def at_home():
+        home = f"127.0.0.1:{cluster.nodes['eu-1'].port}"
+        clients = [it for it in ask("eu-1", "CLIENT LIST") if it["name"] == "app"]
+        return {it["id"] for it in clients if it["laddr"] == home and int(it["age"]) >= 3}
 
     for name in cluster.nodes:
-        wait_until(lambda: has_failed() or are_home(), "the clients use eu-1", 60, step=0.5)
+        wait_until(lambda: has_failed() or len(at_home()) == count, "they use eu-1", 120, step=0.5)
+        before = at_home()
         assert cluster.stop(name) == {name: 0}
         cluster.launch(name)
         wait_until_whole(cluster, ask)
+        assert name == "eu-1" or has_failed() or at_home() == before
 
 
 @pytest.mark.parametrize(
@@ -148,7 +149,7 @@ def test_ioredis_that_never_pauses(tmp_path, has_tls):
         stack.callback(program.kill)
         restart_all(cluster, ask, 1, program.poll)
         seen = json.loads(program.communicate(timeout=60)[0])
-        assert seen == {"count": int(ask("ap-1", "GET", "count")), "errors": [], "connections": 3}
+        assert seen == {"count": int(ask("ap-1", "GET", "count")), "errors": []}
 
 
 def test_the_lock_services_own_client(tmp_path):

@@ -152,8 +152,10 @@ FAILBACK_REFERRAL_S: Final = 30.0
 CLOSE_HOLD_S: Final = 0.05
 FAILBACK_HOLD_S: Final = 0.25
 FAILBACK_RETRY_S: Final = 30.0
-#: A client that goes on sending gets this time to read its last replies.
+#: A client that goes on sending gets the end of the stream this long after its last replies, and
+#: then CLOSE_LINGER_S_MAX to read them and to close.
 CLOSE_LINGER_S: Final = 0.1
+CLOSE_LINGER_S_MAX: Final = 2.0
 #: A stopping node closes a connection that has been idle for CLOSE_IDLE_S, and all after
 #: CLOSE_WAIT_S_MAX, which outlasts one blocking pop of Sidekiq. It looks at them every
 #: CLOSE_POLL_S.

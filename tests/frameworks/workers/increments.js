@@ -7,9 +7,9 @@ const client = new Redis({
   tls, sentinelTLS: tls, enableTLSForSentinelMode: true,
   failoverDetector: true, disconnectTimeout: 100, retryStrategy: () => 200,
 });
-const seen = { count: 0, errors: [], connections: 0 };
+const seen = { count: 0, errors: [] };
 const [count, fail] = [() => seen.count++, (error) => seen.errors.push(error.message)];
-client.on("error", fail).on("ready", () => seen.connections++);
+client.on("error", fail);
 const timer = setInterval(() => {
   client.incr("count").then(count, fail);
   client.multi().incr("count").exec().then(count, fail);

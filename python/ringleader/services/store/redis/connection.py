@@ -399,8 +399,14 @@ class RedisConnection:
     def close_gracefully(self, on_close: Callable[[], None] = ignore) -> GracefulClose | None:
         """Close the connection when that costs its client nothing, and call `on_close` then."""
         if self._closer is None and self.session is not None and self._transport is not None:
+            server = self._server
             self._closer = GracefulClose(
-                self.session, self._transport, self._server.loop, self.write_replies, on_close
+                self.session,
+                self._transport,
+                server.loop,
+                self.write_replies,
+                on_close,
+                server.can_half_close,
             )
         return self._closer
 

@@ -8,8 +8,8 @@ pool looks whether a connection is closed before it uses that connection again. 
    on data, after which no pipeline, transaction or watch goes on. The reply is held back for a
    moment, in case more of a pipeline is on its way.
 3. ioredis and Lettuce never wait for a reply, but send the unanswered commands again. Their further
-   commands are ignored, and the connection is closed a moment after the last reply. A reset could
-   otherwise destroy replies that the client has not read yet.
+   commands are ignored. After the last reply the node closes only its own direction, and waits for
+   the client. A reset could otherwise destroy replies that the client has not read yet.
 4. Only a node that stops also closes a connection that is idle, subscribes or has just waited in a
    blocking command. A subscriber would miss messages, and a worker of Celery puts its running jobs
    back when the connection for its pops closes.
@@ -27,6 +27,7 @@ from ringleader.limits import (
     CLOSE_HOLD_S,
     CLOSE_IDLE_S,
     CLOSE_LINGER_S,
+    CLOSE_LINGER_S_MAX,
     FAILBACK_HOLD_S,
     FAILBACK_RETRY_S,
 )
@@ -48,6 +49,7 @@ class GracefulClose:
     Args:
         update: writes the session's replies to the socket, and closes it after the last one.
         on_close: is called when that moment has come.
+        can_half_close: False for the event loop's TLS, which does not count all its unsent bytes.
 
     Attributes:
         is_stopping: True if the node stops.
@@ -60,15 +62,17 @@ class GracefulClose:
         loop: asyncio.AbstractEventLoop,
         update: Callable[[], None],
         on_close: Callable[[], None],
+        can_half_close: bool,
     ) -> None:
         self._session, self._transport, self._loop = session, transport, loop
         self._update, self._on_close = update, on_close
+        self._can_half_close = can_half_close
         self.is_stopping = False
         self._is_holding = self._is_ended = False
         #: No reply is held back before this time, because the client has not paused the last time.
         self._next_hold_s = 0.0
-        #: How long the socket stays open after the last reply, and the timer for that.
-        self._linger_s = 0.0
+        #: Whether the socket stays open after the last reply, and the timer for that.
+        self._lingers = False
         self._lingering: asyncio.TimerHandle | None = None
         session.track_commands()
 
@@ -152,16 +156,31 @@ class GracefulClose:
         """Answer the commands that have arrived, ignore any further ones, and close as in rule
         3."""
         if not (self._is_ended or self._session.closing):
-            self._is_ended, self._linger_s = True, CLOSE_LINGER_S
+            self._is_ended = self._lingers = True
             self._session.end()
             self._on_close()
 
     def lingers(self) -> bool:
         """Return whether the socket must stay open for now, although all replies are written."""
-        if self._linger_s and self._lingering is None:
-            self._lingering = self._loop.call_later(self._linger_s, self._end_linger)
-        return bool(self._linger_s)
+        if self._lingers and self._lingering is None:
+            self._lingering = self._loop.call_later(CLOSE_LINGER_S, self._half_close)
+        return self._lingers
+
+    def _half_close(self) -> None:
+        """Send the end of the stream behind the last reply. The client's own end closes the socket.
+
+        TLS has no such state, so the TCP socket below it is shut down.
+        """
+        transport, sock = self._transport, self._transport.get_extra_info("socket")
+        if transport.is_closing() or sock is None or not self._can_half_close:
+            self._end_linger()
+        elif transport.get_write_buffer_size():
+            self._lingering = self._loop.call_later(CLOSE_LINGER_S, self._half_close)
+        else:
+            with contextlib.suppress(OSError), sock.dup() as own:  # uvloop's has no `shutdown`
+                own.shutdown(socket.SHUT_WR)
+            self._lingering = self._loop.call_later(CLOSE_LINGER_S_MAX, self._end_linger)
 
     def _end_linger(self) -> None:
-        self._linger_s = 0.0
+        self._lingers = False
         self._update()

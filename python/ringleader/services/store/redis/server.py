@@ -264,6 +264,11 @@ class RedisServer:
         """Return the port on which the server listens, once it is started."""
         return self.state.port
 
+    @property
+    def can_half_close(self) -> bool:
+        """Return False if the connections use the event loop's TLS (`graceful.py`)."""
+        return self.settings.tls is None or self._accept_tls is not None
+
     async def start(self) -> None:
         """Listen for clients on the configured address, and begin to check their timeouts.
 

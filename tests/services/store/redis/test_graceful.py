@@ -1,0 +1,78 @@
+"""A node that stops closes real sockets so that their clients get every reply, and waits for no
+idle one."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from contextlib import asynccontextmanager
+
+import pytest
+from services.store.redis.test_server import contexts, in_thread, run_here, serving, until
+from support.resp import encoded
+
+from ringleader.runtime.net.native_tls import native_accept
+from ringleader.services.store.redis import graceful
+
+
+@asynccontextmanager
+async def connected(tmp_path, has_tls):
+    """Yield a server that waits for its clients without a limit, and a blocking socket to it."""
+    ours, theirs = contexts(tmp_path) if has_tls else (None, None)
+    async with serving(tls=ours, drain_s_max=3600) as server:
+
+        def connect():
+            sock = socket.create_connection(("127.0.0.1", server.port), 60)
+            return theirs.wrap_socket(sock, server_hostname="localhost") if has_tls else sock
+
+        with await in_thread(connect) as sock:
+            await until(lambda: bool(server.connections))
+            yield server, sock
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_a_client_that_sends_on_and_reads_late_gets_every_reply(tmp_path, monkeypatch, has_tls):
+    monkeypatch.setattr(graceful, "CLOSE_LINGER_S_MAX", 3600)
+    if has_tls:
+        try:
+            native_accept()
+        except ImportError as error:
+            pytest.skip(f"the event loop's TLS cannot close one direction: {error}")
+    may_read = threading.Event()
+
+    def send_and_read(sock):
+        sock.sendall(encoded("CLIENT", "SETINFO", "LIB-NAME", "ioredis"))
+        while not may_read.wait(0.01):
+            sock.sendall(encoded("INCR", "n"))  # a reset would make this raise
+        with sock, sock.makefile("rb") as file:
+            return file.read().split()
+
+    async def main():
+        async with connected(tmp_path, has_tls) as (server, sock):
+            [session] = server.state.sessions.values()
+            replies = asyncio.create_task(in_thread(send_and_read, sock))
+            try:
+                await until(lambda: session.answered_count > 1)
+                draining = asyncio.create_task(server.drain(is_graceful=True))
+                await until(lambda: session.is_finished)
+                await asyncio.sleep(5 * graceful.CLOSE_LINGER_S)
+            finally:
+                may_read.set()
+            last = (await replies)[-1]
+            await draining
+            stored = [it.read([b"GET", b"n"]) for it in server.state.router.stores]
+            assert [b":" + it for it in stored if it] == [last]
+
+    run_here(main())
+
+
+@pytest.mark.parametrize("is_graceful", [False, True])
+def test_an_idle_client_of_tls_does_not_hold_up_a_stop(tmp_path, is_graceful):
+    async def main():
+        async with connected(tmp_path, has_tls=True) as (server, _):
+            # TLS by itself would wait 30 s for the client's answer.
+            await asyncio.wait_for(server.drain(is_graceful), 25)
+            assert not server.connections
+
+    run_here(main())
