@@ -27,6 +27,8 @@ guarantees:
 10. A command that needs a locked slot waits, and so do the later commands of its connection
     (`holds.py`). Other commands overtake them, which is the only exception to rule 4. A read that
     meets a lock at the moment it would read goes through the log, and waits there.
+11. While a batch is being rewritten, as for a script, a read goes through the log only for an
+    earlier or a later command of its own connection, for a lock, or for a key that has expired.
 
 Before a lease is trusted, `ReplicaClock.catch_up()` delivers all elapsed ticks to all drivers. So
 reads are safe however long the process was stopped.
@@ -41,7 +43,7 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any, TypeAlias, cast
 
 from ringleader.consensus.constants import LEADER, NEVER
@@ -68,6 +70,7 @@ from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.chain import Chain
+from ringleader.runtime.groups.connections import QueueIndex, connection_of
 from ringleader.runtime.groups.holds import Holds, NoHolds, Queued
 from ringleader.runtime.groups.interfaces import (
     CommandMeter,
@@ -268,6 +271,9 @@ class Replica:
         self._waiting: list[list[_Read]] = []
         #: The time at which each list in `_waiting` was begun.
         self._waiting_s: list[float] = []
+        #: The connections that have had reads in `_waiting` since the last rewriting began.
+        self._readers: set[Hashable] = set()
+        self._index = QueueIndex()
         self._arrivals = ArrivalTimes()
         self._expiring = False
         self.chain = Chain(driver, machine)
@@ -454,7 +460,7 @@ class Replica:
         command is refused.
         """
         if self._waiting:
-            self._order_reads()
+            self._order_reads(waiter, origin)
         commands = self._commands
         if not commands:
             self.on_dirty(self)
@@ -488,7 +494,7 @@ class Replica:
         if len(self._commands) + waiting_count + count > SHARD_QUEUE_COMMANDS_MAX:
             return 0
         if self._waiting:
-            self._order_reads()
+            self._order_reads(waiters[0], origin)
         if not self._commands:
             self.on_dirty(self)
         self._commands += commands
@@ -504,20 +510,40 @@ class Replica:
         self.wake_sequence = NEVER
         self.on_dirty(self)
 
-    def _order_reads(self) -> None:
-        """Send the reads that await a read index through the log, ahead of later writes."""
-        if not self._commands:
+    def _order_reads(self, waiter: ReplyWaiter, origin: Origin | None) -> None:
+        """Send the reads that await a read index through the log, ahead of the later commands of
+        this caller. During a rewriting, those of other connections wait for a new index instead."""
+        others: list[_Read] = []
+        if self.chain.rewriting is not None:
+            if (own := connection_of(waiter, origin)) not in self._readers:
+                return
+            self._readers.remove(own)
+            for reads in self._waiting:
+                others += [read for read in reads if connection_of(*read[2:]) != own]
+                reads[:] = [read for read in reads if connection_of(*read[2:]) == own]
+        if others or not self._commands:
             self.on_dirty(self)
         for reads in self._waiting:
-            for _, args, waiter, origin in reads:
-                self._commands.append(args)
-                self._waiters.append(waiter)
-                self._origins.append(origin)
-            self.sequence += len(reads)
+            self._append(read[1:] for read in reads)
             reads.clear()
-        self._waiting.clear()
         self._arrivals.note(self.sequence, self._waiting_s[0], self.settled)
-        self._waiting_s.clear()
+        self._reads = others
+        self._waiting[:] = [others] if others else []
+        del self._waiting_s[len(self._waiting) :]
+
+    def _may_have_queued(self, waiter: ReplyWaiter, origin: Origin | None) -> bool:
+        """Return whether a caller's connection may have a command without an outcome. Finding that
+        out is worth its cost only during a rewriting."""
+        if self.chain.rewriting is None or self.holds.count:
+            return True
+        runs = [(batch.last, batch.waiters, batch.origins) for batch in self._batches]
+        runs.append((self.sequence, self._waiters, self._origins))
+        return self._index.has(connection_of(waiter, origin), runs, self.settled, self.sequence)
+
+    def _end_overtaking(self) -> None:
+        """Give the reads that waited during a rewriting their place behind the queue again."""
+        self._readers.clear()
+        self._put_back([])
 
     def read(
         self,
@@ -540,7 +566,7 @@ class Replica:
         behind = after > self.settled
         if self.generation != machine.generation:
             return PENDING if self.enqueue(args, waiter, origin) else BUSY  # `flush` refuses it
-        if behind and self.settled < self.sequence:
+        if behind and self.settled < self.sequence and self._may_have_queued(waiter, origin):
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
         if self.holds.count and self.holds.has_commands_of(origin):
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
@@ -554,6 +580,8 @@ class Replica:
                 self._waiting_s.append(self.clock.now_s())
                 self.on_dirty(self)
             self._reads.append((command, args, waiter, origin))
+            if self.chain.rewriting is not None:
+                self._readers.add(connection_of(waiter, origin))
             return PENDING
         if machine.locked and self.holds.meets_lock(args):
             return PENDING if self.enqueue(args, waiter, origin) else BUSY
@@ -658,6 +686,8 @@ class Replica:
                 queued = self._commands[:SHARD_BATCH_COMMANDS_MAX]
                 chain.rewriting = self.machine.rewrite(chain, time_ms, queued)
                 self._rewriting_since_s = now_s
+                for reads in self._waiting:
+                    self._readers.update(connection_of(*read[2:]) for read in reads)
         if chain.rewriting is None:
             count, payload = self._encoded(chain.encode, chain.time_ms)
         elif (rewritten := chain.rewritten(self._has_time)) is None:
@@ -669,6 +699,8 @@ class Replica:
 
     def _propose(self, now_s: float, count: int, payload: bytes, is_linked: bool) -> None:
         """Take `count` commands from the queue, and propose `payload` as their log entry."""
+        if self._readers:
+            self._end_overtaking()
         if count == len(self._commands):
             commands, self._commands = self._commands, []
             waiters, self._waiters = self._waiters, []
@@ -693,6 +725,8 @@ class Replica:
     def _refuse_batches(self, batches: list[_Batch]) -> None:
         """Report these proposed batches, and then all queued commands, as never to take effect."""
         self._has_refused_batch = False
+        if self._readers:
+            self._end_overtaking()
         for batch in batches:
             self.meter.commands("write", "refused", len(batch.commands))
             since_s = self._arrivals.of(batch.last - len(batch.commands) + 1, batch.begun_s)
@@ -732,7 +766,7 @@ class Replica:
             return
         machine = self.machine
         wall_ms = self.time_ms()
-        for place, (command, args, waiter, _) in enumerate(taken):
+        for place, (command, args, waiter, origin) in enumerate(taken):
             if self._budget.is_spent and place:
                 # The next barrier covers the rest. A write that comes before it queues them.
                 self._waiting_s.insert(0, asked_s)
@@ -745,7 +779,7 @@ class Replica:
                 # The read goes through the log. So do later ones, which may have the same caller.
                 self._waiting_s.insert(0, asked_s)
                 waiting.insert(0, taken[place:])
-                self._order_reads()
+                self._order_reads(waiter, origin)
                 return
             self.reads += 1
             since_s = self.clock.now_s()
@@ -793,19 +827,24 @@ class Replica:
         del self._commands[at:], self._waiters[at:], self._origins[at:]
         self.sequence -= len(taken)
         self._arrivals.forget_after(self.sequence)
+        self._index.clear()
         return taken
 
-    def _put_back(self, commands: list[Queued]) -> None:
+    def _append(self, commands: Iterable[Queued]) -> None:
         """Append commands to the queue, and tell their connections their new sequence numbers."""
         for args, waiter, origin in commands:
             self._commands.append(args)
             self._waiters.append(waiter)
             self._origins.append(origin)
             self.sequence += 1
-            if args[-1] is ATTACHED:
+            if type(args) is list and args[-1] is ATTACHED:
                 self._last_attached = self.sequence
             if origin is not None:
                 origin.pending[self.number] = self.sequence
+
+    def _put_back(self, commands: list[Queued]) -> None:
+        """Append commands to the queue, ahead of the waiting reads."""
+        self._append(commands)
         last = self.projected_sequence
         for reads in self._waiting:
             for _, _, _, origin in reads:
@@ -847,6 +886,7 @@ class Replica:
                     queued = self._commands.pop(at), self._waiters.pop(at), self._origins.pop(at)
                     urgent.insert(0, queued)
             self.settled += len(urgent)
+            self._index.clear()
         self._refuse_batches([])
         if urgent:
             self._put_back(urgent)

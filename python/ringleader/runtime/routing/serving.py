@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Sequence
 from typing import Any, Final, Protocol
 
-from ringleader.consensus.constants import LEADER
+from ringleader.consensus.constants import LEADER, NEVER
 from ringleader.limits import PEER_LONG_REPLY_BYTES, STREAM_VALUE_BYTES
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.streams import StringStream
@@ -125,9 +125,11 @@ class RequestServer:
                 respond.refuse(request.id, number, epoch, "" if leader is None else str(leader))
             elif writes:
                 self._serve_pipeline(replica, writes, ServedPipeline(request, respond, len(writes)))
-            elif request.mode == "read" and not command.is_write:
+            elif not command.is_write and (
+                request.mode == "read" or replica.chain.rewriting is not None
+            ):
                 waiter = RemoteWaiter(request, respond, pack)
-                reply = replica.read(command, args, waiter)
+                reply = replica.read(command, args, waiter, 0 if request.mode == "read" else NEVER)
                 if reply is not PENDING:
                     waiter.resolve(reply)
             else:

@@ -170,8 +170,8 @@ MUTANTS = (
         "a read that waits for a barrier sees writes that its caller gave after it",
         (
             SHARD,
-            "        if self._waiting:\n            self._order_reads()\n        commands = ",
-            "        commands = ",
+            "        if self._waiting:\n            self._order_reads(waiter, origin)\n",
+            "",
         ),
         setting=_NO_LEASE,
     ),
@@ -183,7 +183,7 @@ MUTANTS = (
             SHARD,
             "                self._waiting_s.insert(0, asked_s)\n"
             "                waiting.insert(0, taken[place:])\n"
-            "                self._order_reads()\n"
+            "                self._order_reads(waiter, origin)\n"
             "                return\n",
             "                self.enqueue(args, waiter)\n                continue\n",
         ),
@@ -193,7 +193,7 @@ MUTANTS = (
         "not behind an own write",
         {16},
         "a read is answered at once though a write of its caller is under way",
-        (SHARD, "        if behind and self.settled < self.sequence:\n", "        if False:\n"),
+        (SHARD, "if behind and self.settled < self.sequence and", "if False and"),
         setting=_UNDER_LEASE,
     ),
     _mutant(

@@ -86,9 +86,9 @@ MUTANTS = {
     "rule-4-commit-waits-behind-held-commands": bug(
         (SlotHolds.admit, "is_urgent(queued[0]):",
          "is_urgent(queued[0]) and not self.connections:"),
-        (SlotHolds._examine_new, " and _connection(queued) in self.connections", ""),
-        (SlotHolds._hold, "_connection(held.queued), deque()",
-         "next(iter(self.connections), _connection(held.queued)), deque()"),
+        (SlotHolds._examine_new, " and connection_of(*queued[1:]) in self.connections", ""),
+        (SlotHolds._hold, "connection_of(waiter, origin), deque()",
+         "next(iter(self.connections), connection_of(waiter, origin)), deque()"),
         found_by="7", faults=CALM),
     "rule-5-commit-ends-with-its-watermark-or-session": bug(
         (participant._committing, "store.transactions.remember(", "(")),

@@ -20,7 +20,7 @@ from collections.abc import Callable, Collection, Generator, Hashable, Iterable
 from heapq import heapify, heappop, heappush
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final, NamedTuple, final
+from typing import Final, NamedTuple, final
 
 from ringleader.limits import (
     SHARD_BATCH_COMMANDS_MAX,
@@ -32,6 +32,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import finish
+from ringleader.runtime.groups.connections import connection_of
 from ringleader.runtime.groups.holds import Queued
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
@@ -125,16 +126,6 @@ def _name_and_key(args: list[bytes]) -> tuple[bytes, bytes]:
     if len(args) > at and args[at] == DELIVER:
         at += 2
     return (args[at], args[at + 1]) if len(args) > at + 1 else (b"", b"")
-
-
-def _connection(queued: Queued) -> Hashable:
-    """Return what identifies the client connection of a local or a forwarded command."""
-    waiter: Any = queued[1]
-    origin: Origin | None = queued[2]
-    if origin is not None:
-        return origin
-    request = getattr(waiter, "request", None)
-    return id(waiter) if request is None else (waiter.respond, request.connection)
 
 
 @final
@@ -307,7 +298,7 @@ class SlotHolds:
         held = _Held(queued, need, self._last_order, since_s)
         if need.reads_all:
             held.found = list(self._holders())
-        is_behind = bool(self.connections) and _connection(queued) in self.connections
+        is_behind = bool(self.connections) and connection_of(*queued[1:]) in self.connections
         if is_behind or not self._try(held):
             self._hold(held)
         return True
@@ -327,7 +318,7 @@ class SlotHolds:
         elif origin is not None and origin.readonly and (it := find(args[0])) and not it.is_write:
             held.wait_s, held.error = origin.lag_max_s, STALE_LOCKED
         self._by_order[held.order] = held.queued
-        self.connections.setdefault(_connection(held.queued), deque()).append(held)
+        self.connections.setdefault(connection_of(waiter, origin), deque()).append(held)
 
     def _retry(self, connection: Hashable) -> None:
         """Admit the first held command of a connection, if it need not wait any longer."""
