@@ -154,6 +154,13 @@ class Node:
     def connected(self, peer: str) -> bool:
         return self.up and self.group.nodes[peer].up and not self.group.is_cut(self.name, peer)
 
+    @property
+    def names(self) -> list[str]:
+        return [name for name in NAMES if name != self.name]
+
+    def prolong(self, peer: str, group: int, timeout_s: float) -> None:
+        """No request times out here."""
+
     def carries(self, peer: str, group: int) -> bool:
         return self.connected(peer)
 

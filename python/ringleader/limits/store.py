@@ -329,6 +329,8 @@ LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4
+#: The CPU time of a script while a node of the cluster may not know of long ones.
+SCRIPT_SHORT_SECONDS: Final = 2.0
 #: SCRIPT KILL spares the scripts that have used less CPU time.
 SCRIPT_KILL_SECONDS: Final = 0.1
 #: The encoded writes of a script, and again the data that it adds.

@@ -56,7 +56,6 @@ from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.registry import ReplicaRegistry
-from ringleader.runtime.routing import busy_notices
 from ringleader.runtime.routing.claims import decode_claims, encode_claims
 from ringleader.runtime.routing.reachability import Reachability
 from ringleader.runtime.routing.router import Router
@@ -475,7 +474,7 @@ class Runtime:
             replica.poll(expires=False)
             replica.time_out_commands(self.router.timeout_s)
             if replica.is_busy and self.level.active >= LONG_SCRIPTS:
-                busy_notices.send(self.peers, self.name, replica.number)
+                self.router.busy_notices.send(replica.number)
             replica.report_reads()
             replica.bound_log(self.host.sizes)
             if replica.failed is not None:

@@ -155,7 +155,7 @@ class CommandRouter(Protocol):
     timeout_s: float
 
     def is_overdue(self, deadline_s: float) -> bool:
-        """Return whether a command with this deadline may begin no further attempt."""
+        """Return whether a command across shards with this deadline may begin no more attempts."""
 
     @property
     def leader_calls(self) -> LeaderCaller:

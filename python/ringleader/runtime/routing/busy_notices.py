@@ -1,12 +1,15 @@
-"""Keeps forwarded commands from timing out while their leader runs a long script.
+"""Keeps commands from timing out while their shard's leader runs a long script.
 
-The leader sends `SHARD.BUSY shard leader` to all nodes at each poll. They then give their requests
-to it a new timeout. If the leader fails, the notices end, and the requests time out as usual.
+The leader sends `SHARD.BUSY shard leader` to all nodes at each poll. The timeouts of their commands
+for that shard then begin again. If the leader fails, the notices end, and the commands have their
+whole timeout to find the next one.
 """
 
 from __future__ import annotations
 
-from typing import Final
+import math
+from collections.abc import Callable, Iterable
+from typing import Final, final
 
 from ringleader.runtime.base import replies
 from ringleader.runtime.base.callbacks import ignore
@@ -19,17 +22,32 @@ REQUEST: Final = b"SHARD.BUSY"
 _BUDGET_MS: Final = 1000
 
 
-def send(peers: Peers, leader: str, number: int) -> None:
-    """Tell the other nodes that this one, `leader`, is still working on a batch of a shard."""
-    args = [REQUEST, b"%d" % number, leader.encode()]
-    for name in peers.names:
-        if peers.carries(name, number):
-            peers.call(name, PeerRequest(0, NO_SHARD, "read", args, _BUDGET_MS), ignore, number)
+@final
+class BusyNotices:
+    """Sends and receives the notices, and remembers when each shard was last busy."""
 
+    def __init__(self, name: str, peers: Peers, now_s: Callable[[], float]) -> None:
+        self._name, self._peers, self._now_s = name, peers, now_s
+        self._busy_s: dict[int, float] = {}
 
-def serve(peers: Peers, timeout_s: float, request: PeerRequest, respond: Responder) -> None:
-    """Let the requests to a busy leader wait for `timeout_s` from now on."""
-    match request.args:
-        case [_, digits, leader] if len(digits) < 10 and digits.isdigit():
-            peers.prolong(leader.decode(errors="replace"), int(digits), timeout_s)
-    respond(PeerResponse(request.id, "done", replies.pack(None)))
+    def last_s(self, numbers: Iterable[int]) -> float:
+        """Return when one of these shards was last known to be busy."""
+        if not self._busy_s:
+            return -math.inf
+        return max((self._busy_s.get(number, -math.inf) for number in numbers), default=-math.inf)
+
+    def send(self, number: int) -> None:
+        """Tell all nodes that this one is still working on a batch of a shard."""
+        self._busy_s[number] = self._now_s()
+        args, peers = [REQUEST, b"%d" % number, self._name.encode()], self._peers
+        for name in peers.names:
+            if peers.carries(name, number):
+                peers.call(name, PeerRequest(0, NO_SHARD, "read", args, _BUDGET_MS), ignore, number)
+
+    def serve(self, timeout_s: float, request: PeerRequest, respond: Responder) -> None:
+        """Note another node's notice, and let the requests to it wait for `timeout_s` from now."""
+        match request.args:
+            case [_, digits, leader] if len(digits) < 5 and digits.isdigit():
+                self._busy_s[int(digits)] = self._now_s()
+                self._peers.prolong(leader.decode(errors="replace"), int(digits), timeout_s)
+        respond(PeerResponse(request.id, "done", replies.pack(None)))

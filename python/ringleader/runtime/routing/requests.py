@@ -14,7 +14,7 @@ docs/internals/requests.md gives the reasons, and `groups/request_ids.py` the co
 from __future__ import annotations
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias, final
@@ -60,6 +60,9 @@ class RequestRouter(PendingRouter, Protocol):
 
     def generation_of(self, number: int) -> int:
         """Return the generation by which a shard's commands are routed."""
+
+    def prolonged(self, deadline_s: float, numbers: Iterable[int]) -> float:
+        """Return the deadline of a command for these shards, allowing for their long scripts."""
 
     def submit(self, pending: PendingCommand) -> None:
         """Send a command to its shard's leader as it is, or park it."""
@@ -458,7 +461,10 @@ class Requests:
         """Return a command for the shard of a request, which times out with that request."""
         router = self._router
         command = router.commands.find(args[0])
-        return PendingCommand(router, origin, command, args, request.shard, waiter, request.since_s)
+        shard, since_s = request.shard, request.since_s
+        pending = PendingCommand(router, origin, command, args, shard, waiter, since_s)
+        pending.deadline_s = router.prolonged(pending.deadline_s, (shard,))
+        return pending
 
     def _attempt(self, request: _Request) -> PendingCommand:
         """Return the command that executes a request, or gets its recorded reply."""
@@ -494,7 +500,7 @@ class Requests:
         ):
             return False
         now_s = router.clock.now_s()
-        is_overdue = now_s >= request.since_s + router.timeout_s
+        is_overdue = now_s >= router.prolonged(request.since_s + router.timeout_s, (request.shard,))
         if request.on_overdue is None:
             if is_overdue or all(origin.is_closed for origin, _ in request.members):
                 return False

@@ -27,7 +27,7 @@ A READONLY read of a shard without a local replica goes to the nearest replica (
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -150,6 +150,7 @@ class Router:
         )
         self.nearest = nearest.NearestReads(leaders, commands, self.relay.pack)
         self.leader_calls = LeaderCalls(leaders)
+        self.busy_notices = busy_notices.BusyNotices(name, peers, clock.now_s)
         self._refresher = freshness.Refresher(leaders)
         rules: Any = commands.REQUEST_RULES
         self.requests = Requests(self, rules, wake)
@@ -500,7 +501,14 @@ class Router:
 
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until its shard has a reachable leader, or the command times out."""
+        pending.deadline_s = self.prolonged(pending.deadline_s, (pending.number,))
         self._parking.add(pending)
+
+    def prolonged(self, deadline_s: float, numbers: Iterable[int]) -> float:
+        """Return the deadline of a command for these shards, allowing for their long scripts."""
+        if deadline_s <= self._given_up_s:
+            return deadline_s
+        return max(deadline_s, self.busy_notices.last_s(numbers) + self.timeout_s)
 
     def give_up_waiting(self) -> None:
         """Answer each command that has arrived by now with an error, if it is due to be sent."""
@@ -515,8 +523,9 @@ class Router:
                     pending.deadline_s = now_s
 
     def is_overdue(self, deadline_s: float) -> bool:
-        """Return whether a command with this deadline may begin no further attempt."""
-        return deadline_s <= max(self.clock.now_s(), self._given_up_s)
+        """Return whether a command across shards with this deadline may begin no more attempts."""
+        ended_s = max(self.clock.now_s(), self._given_up_s)
+        return deadline_s <= ended_s and self.prolonged(deadline_s, self.slot_shards) <= ended_s
 
     @property
     def needs_ticks(self) -> bool:
@@ -687,7 +696,7 @@ class Router:
         elif name == freshness.REQUEST:
             self._refresher.serve(request, respond)
         elif name == busy_notices.REQUEST:
-            busy_notices.serve(self.peers, self.timeout_s, request, respond)
+            self.busy_notices.serve(self.timeout_s, request, respond)
         elif name in self.leader_calls.handlers:
             self.leader_calls.serve(request, respond)
         else:

@@ -189,7 +189,12 @@ class StoreService(ShardOwner, Worker, ClusterListener):
                 runtime.wake,
                 self._set_timer,
                 self._await_command,
-                Supervisor(limits.script_ms_max / 1000, runtime.host.cpu_s, runtime.logger.warning),
+                Supervisor(
+                    limits.script_ms_max / 1000,
+                    runtime.host.cpu_s,
+                    runtime.logger.warning,
+                    lambda: runtime.level.active >= level.LONG_SCRIPTS,
+                ),
             ),
         )
         self._peering = Peering(self.server.state, self.server.connections, runtime.peers)

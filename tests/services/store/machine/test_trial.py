@@ -36,6 +36,8 @@ class Group(NodeGroup):
         super().__init__(consensus=consensus, level=5)
         self.level = leaders_level  # only the stores read it again
         self.runs: list[str] = []
+        #: While this is True, no script ends.
+        self.is_held = False
         self.stores: list[Any] = [node.shards[0].machine for node in self.nodes.values()]
         for node, machine in zip(self.nodes.values(), self.stores, strict=True):
             now_s = node.time.now_s
@@ -64,12 +66,24 @@ class Group(NodeGroup):
                 yield [b"INCR", keys[0]]
             if sha == b"stopped":
                 raise CommandError("ERR stopped")
+            while self.is_held:
+                yield None
             while sha == b"endless":
                 self[name].time.pass_s(0.5)
                 yield None
             return number
 
         return run
+
+    def hold_script(self, name: str) -> list[Any]:
+        """Send a script through a node, and keep it running on "a"."""
+        self.is_held, leader = True, self["a"].shards[0]
+        leader._has_time = lambda: False
+        leader.on_dirty = self["a"].late.append  # one step in each tick
+        answer = ask(self, name, INCR)
+        self.tick(3)
+        assert leader.chain.rewriting is not None
+        return answer
 
     def values(self) -> set[bytes | None]:
         self.tick(10)
@@ -166,6 +180,59 @@ def test_reads_go_on_while_a_script_takes_several_turns() -> None:
     write = ask(group, "a", [b"INCR", b"n"])
     assert (ask(group, "a", [b"GET", b"n"]), group.runs, script) == ([None], ["a"], [])
     assert (group.values(), script, write) == ({b"2"}, [1], [2])
+
+
+@both
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_only_its_own_connection_puts_a_read_behind_a_script(consensus: str, name: str) -> None:
+    group = Group(consensus)
+    group["a"].ask("SET", "due", "v", "PX", "100")
+    group.tick(2)
+    script, leader, node = group.hold_script("a"), group["a"].shards[0], group[name]
+    group.tick(10)
+    # Reads now wait, as they do while a piece is applied.
+    leader._budget = SimpleNamespace(is_spent=True, renew=lambda: False, charge=lambda _: None)
+    reader, mixed, late = Origin(0.0), Origin(0.0), Origin(0.0)
+    reads, own, expired = [], [], []
+    for turn in range(3):
+        if not turn:
+            expired += [node.ask("GET", key, origin=late) for key in ("due", "n")]
+        reads += [node.ask("GET", "n", origin=reader) for _ in range(2)]
+        own += [node.ask(*args, origin=mixed) for args in (("GET", "m"), ("INCR", "m"))]
+        ask(group, name, [b"INCR", b"other"])
+        group.tick(10)
+        assert reads == [[None]] * 2 * (turn + 1)
+    assert (script, own[1:], expired) == ([], [[]] * 5, [[], []])
+    group.is_held = False
+    assert (group.values(), script, expired) == ({b"1"}, [1], [[None], [b"1"]])
+    assert own == [[None], [1], [b"1"], [2], [b"2"], [3]]
+
+
+@both
+@pytest.mark.parametrize("name", ["a", "b"])
+def test_commands_that_waited_long_behind_a_script_go_to_the_next_leader(
+    consensus: str, name: str
+) -> None:
+    group = Group(consensus, 8)
+    script, write = group.hold_script(name), ask(group, name, [b"INCR", b"m"])
+    for _ in range(20):  # twice the timeout
+        group.tick(10)
+        group["a"].shards[0].time_out_commands(group["a"].router.timeout_s)
+        group["a"].router.busy_notices.send(0)
+    assert script == write == []
+    group.lead("c")
+    group.is_held = False
+    assert (group.values(), script, write, group.runs) == ({b"1"}, [1], [1], ["a", "c"])
+
+
+def test_a_script_stays_short_until_all_nodes_know_of_long_ones() -> None:
+    group = Group()
+    supervisor = Supervisor(300, group["a"].time.now_s, may_run_long=lambda: False)
+    group.stores[0].trial._supervisor = supervisor
+    stopped = ask(group, "a", ENDLESS)
+    group.settle()
+    assert "more than 2 s, which needs `ringleader cluster upgrade --finish`" in stopped[0].text
+    assert (group.values(), supervisor.stopped_count) == ({None}, 1)
 
 
 def test_a_script_that_keeps_other_writes_waiting_is_stopped() -> None:

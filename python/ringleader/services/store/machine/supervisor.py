@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable
 from typing import Final, final
 
-from ringleader.limits import SCRIPT_KILL_SECONDS
+from ringleader.limits import SCRIPT_KILL_SECONDS, SCRIPT_SHORT_SECONDS
 from ringleader.runtime.base.replies import CommandError
 from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.script_calls import ScriptCalls
@@ -15,6 +15,10 @@ from ringleader.services.store.machine.scripts import stopped
 #: The name of the call that makes a leader run `Supervisor.kill`.
 KILL: Final = b"SCRIPT.KILL"
 _KILLED: Final = "ERR Script killed by user with SCRIPT KILL. It has changed nothing."
+_NOT_UPGRADED: Final = (
+    f"it ran for more than {SCRIPT_SHORT_SECONDS:g} s, "
+    "which needs `ringleader cluster upgrade --finish`"
+)
 
 
 @final
@@ -25,6 +29,8 @@ class Supervisor:
         budget_s: the CPU time of one script, with its calls.
         cpu_s: returns the CPU time of this thread.
         warn: writes a line to the node's log.
+        may_run_long: returns whether the feature level allows more than `SCRIPT_SHORT_SECONDS`.
+            Otherwise the commands of other nodes would time out behind the script.
 
     Attributes:
         stopped_count: the scripts that a limit or SCRIPT KILL has stopped.
@@ -35,7 +41,9 @@ class Supervisor:
         budget_s: float = math.inf,
         cpu_s: Callable[[], float] = lambda: 0.0,
         warn: Callable[..., object] = lambda event, **fields: None,
+        may_run_long: Callable[[], bool] = lambda: True,
     ) -> None:
+        self._may_run_long = may_run_long
         self._budget_s, self._cpu_s, self._warn = budget_s, cpu_s, warn
         self._used_s: dict[ScriptCalls, float] = {}
         self.stopped_count = 0
@@ -59,6 +67,8 @@ class Supervisor:
                 if used_s > self._budget_s:
                     why = f"it ran for more than {self._budget_s:g} s (limits.script_ms_max)"
                     calls.stop_error = stopped(why)
+                elif used_s > SCRIPT_SHORT_SECONDS and not self._may_run_long():
+                    calls.stop_error = stopped(_NOT_UPGRADED)
         except StopIteration as end:
             return end.value
         finally:
