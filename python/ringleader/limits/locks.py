@@ -22,8 +22,10 @@ CELL_PIECE_BYTES: Final = 2**17
 #: Sequencers in one multi, and the bytes of its different ACLs. Both take long to check.
 CELL_SEQUENCERS_MAX: Final = 8
 CELL_MULTI_ACL_BYTES_MAX: Final = 2**16
-#: Bytes of the names of one znode's children. A Java client reads no more in one reply.
+#: Bytes of the names of one znode's children that a Java client reads in one reply. Below the
+#: level, that is also their limit.
 CELL_LISTING_BYTES_MAX: Final = 1_000_000
+CELL_LONG_LISTINGS_LEVEL: Final = 8
 #: Bytes of the reply to multiRead and getEphemerals.
 CELL_REPLY_BYTES_MAX: Final = 2**21
 #: Bytes of a setWatches request, and so of the watched paths of a connection.

@@ -178,3 +178,25 @@ def test_a_client_that_does_not_read(ann: Client, bob: Client) -> None:
     assert len(ann.replies()) == 1
     ann.send()
     assert len(ann.replies()) == 99
+
+
+def test_children_may_have_more_names_as_soon_as_the_level_allows_it() -> None:
+    level, fitting = 7, limits.CELL_LISTING_BYTES_MAX // 4000
+    lone = Lone(bounds=c.Bounds(listing_bytes_max=4000 * (fitting + 1)), level=lambda: level)
+    ann = lone.connect()
+    ann.do(f.create("/q"))
+    *first, more, last = (f.create(f"/q/{number:03996}") for number in range(fitting + 2))
+    ann.do(*first)
+    refused(ann, more)
+    level = limits.CELL_LONG_LISTINGS_LEVEL
+    lone.wait(1)
+    ann.do(more)
+    refused(ann, last)
+    assert len(ann.names("/q")) == fitting + 1
+    lone.restart()
+    assert lone.machine.writes.bounds.listing_bytes_max == 4000 * (fitting + 1)
+
+
+def test_the_stored_bounds_of_a_release_allow_what_a_java_client_can_list() -> None:
+    (lead,) = c.decode(c.BATCH, b"\x92\x01\x91\x93\x04\x01\x95\x01\x02\x03\x04\x05")[1]
+    assert lead == c.Lead(1, c.Bounds(1, 2, 3, 4, 5, 1_000_000))

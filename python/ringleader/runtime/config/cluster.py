@@ -133,6 +133,9 @@ class Locks:
     timeout_ms_max: int = setting(60_000, (500, 10**9), "The longest timeout of a session.")
     znodes_max: int = setting(250_000, (1, 10**7), "The number of znodes.")
     bytes_max: int = setting(2**27, (2**10, 2**31), "The size of all data, paths and ACLs.")
+    listing_bytes_max: int = setting(2**23, (2**10, 2**23), "The names of one znode's children, "
+        "with 4 bytes more for each. As with ZooKeeper, a Java client lists only 1,000,000 bytes "
+        "unless its `jute.maxbuffer` is raised.")
     sessions_max: int = setting(20_000, (1, 10**6), "The number of sessions.")
     ephemerals_max: int = setting(2_000, (1, 10**7), "The ephemeral znodes of one session.")
     watches_max: int = setting(100_000, (1, 10**7), "The watches of one session.")

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import Meta
 
 from ringleader.errors import FormatError
-from ringleader.limits import CLOCK_MS_MAX
+from ringleader.limits import CELL_LISTING_BYTES_MAX, CLOCK_MS_MAX
 
 Natural: TypeAlias = Annotated[int, Meta(ge=0, le=2**62)]
 Int32: TypeAlias = Annotated[int, Meta(ge=-(2**31), lt=2**31)]
@@ -54,6 +54,7 @@ class Bounds(ArrayStruct):
     sessions_max: Natural = 20_000
     ephemerals_max: Natural = 20_000
     cache_ms: Int32 = 3_000
+    listing_bytes_max: Natural = CELL_LISTING_BYTES_MAX
 
 
 # --- what a client's write does ------------------------------------------------------------------
@@ -177,7 +178,8 @@ class Write(ArrayStruct, tag=3):
 
 class Lead(ArrayStruct, tag=4):
     """The first command of a new leader. It sets the limits that all replicas apply, and from then
-    on the commands by which earlier leaders expire sessions are ignored."""
+    on the commands by which earlier leaders expire sessions are ignored. The leader repeats it if
+    a new feature level allows other limits."""
 
     term: int
     bounds: Bounds

@@ -259,7 +259,7 @@ class CellStateMachine:
             self.tree.zxid = max(self.tree.zxid, self.tree.now // 1000 * ZXIDS_PER_SECOND)
             for attachment in sorted(self.attached):
                 self._expire(c.Expire(attachment, self.term))
-        elif command.term > self.term:
+        elif command.term >= self.term:
             self.term, self.writes.bounds = command.term, command.bounds
 
     def _write(self, write: c.Write) -> None:

@@ -6,9 +6,12 @@ from __future__ import annotations
 import math
 from functools import partial
 
+from msgspec.structs import replace
+
 from ringleader.limits import (
     CELL_CHECKPOINT_LEVEL,
     CELL_LISTING_BYTES_MAX,
+    CELL_LONG_LISTINGS_LEVEL,
     CELL_PRUNE_DELAY_SHARE,
     CELL_PRUNE_MS,
     CELL_PRUNE_SHARE,
@@ -51,7 +54,19 @@ class SessionTracker:
         has not been applied in its term yet."""
         leader, term = self.group.leadership()
         if leader == self.settings.name and term > self.machine.term:
-            self._propose([c.Lead(term, self.settings.bounds)], self.group.now_s())
+            self._propose([c.Lead(term, self._bounds())], self.group.now_s())
+
+    def _bounds(self) -> c.Bounds:
+        """Return this node's limits, as far as the feature level allows them."""
+        if self.settings.level() >= CELL_LONG_LISTINGS_LEVEL:
+            return self.settings.bounds
+        return replace(self.settings.bounds, listing_bytes_max=CELL_LISTING_BYTES_MAX)
+
+    def _new_bounds(self) -> list[c.Lead]:
+        """Return a list with another `Lead` if the level has risen since the last, or else none."""
+        bounds = self._bounds()
+        is_logged = bounds.listing_bytes_max == self.machine.writes.bounds.listing_bytes_max
+        return [] if is_logged else [c.Lead(self._term, bounds)]
 
     def _is_active_leader(self) -> bool:
         """Return whether this replica leads and its first command (`Lead`) was applied, so that no
@@ -105,7 +120,8 @@ class SessionTracker:
         self._find_delays(now_s := self.group.now_s())
         if self._is_active_leader():
             self._deadlines.review(now_s)
-            self._propose([*self._checkpoint(now_s), *self._expiries(), *self._reaps(now_s)], now_s)
+            due = [*self._checkpoint(now_s), *self._expiries(), *self._reaps(now_s)]
+            self._propose([*due, *self._new_bounds()], now_s)
         else:
             self.propose_lead()
 
@@ -207,7 +223,8 @@ class SessionTracker:
         tree, bounds = self.machine.tree, self.machine.writes.bounds
         if len(tree.nodes) > bounds.znodes_max * share or tree.size > bounds.bytes_max * share:
             return (b"/",)
-        sizes, most = tree.listing_bytes, CELL_LISTING_BYTES_MAX * share
+        sizes = tree.listing_bytes
+        most = min(bounds.listing_bytes_max, CELL_LISTING_BYTES_MAX) * share
         if max(sizes.values()) <= most:
             return ()
         return tuple(paths.join(path, b"") for path, size in sizes.items() if size > most)

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from ringleader.limits import CELL_DELAY_MS_MAX, CELL_LISTING_BYTES_MAX, CELL_MULTI_ACL_BYTES_MAX
+from ringleader.limits import CELL_DELAY_MS_MAX, CELL_MULTI_ACL_BYTES_MAX
 from ringleader.locks import claims, jute
 from ringleader.locks.jute import Code, Op
 from ringleader.services.locks import acl, holders, paths, quotas
@@ -83,7 +83,7 @@ class Writes:
             raise self.limit_error("locks.znodes_max")
         if owner and len(tree.ephemerals.get(owner, ())) >= self.bounds.ephemerals_max:
             raise self.limit_error("locks.ephemerals_max")
-        if tree.listing_bytes.get(above, 0) + name_bytes > CELL_LISTING_BYTES_MAX:
+        if tree.listing_bytes.get(above, 0) + name_bytes > self.bounds.listing_bytes_max:
             raise self.limit_error("names in one directory")
         self._check_room(path, 1, len(op.data or b""), len(path) + len(op.acl))
         zxid, now = tree.zxid, tree.now
