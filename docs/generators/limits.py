@@ -91,7 +91,7 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "its text": "{LUA_TEXT_BYTES_MAX}",
             "its memory": "{LUA_MEMORY_BYTES_MAX}",
             "its writes, and again the data that it adds": "{SCRIPT_BYTES_MAX}",
-            "its writes in a transaction across shards": "{BATCH_COMMANDS_MAX} commands, or "
+            "its writes in a transaction across shards": "{RELEASED_COMMANDS_MAX} commands, or "
             "{TRANSACTION_BYTES_MAX}",
             "the reply to one of its calls": "{LUA_REPLY_ITEMS_MAX} elements",
             "its calls of `PUBLISH`": "{SCRIPT_MESSAGES_MAX}",
@@ -134,7 +134,6 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "the data of a znode": "{CELL_DATA_BYTES_MAX}",
             "a request": "{CELL_REQUEST_BYTES_MAX}",
             "a path": "{CELL_PATH_BYTES_MAX}",
-            "the names of one znode's children together": "{CELL_LISTING_BYTES_MAX}",
             "a transaction, which ZooKeeper calls `multi`": "{CELL_MULTI_MAX} operations, "
             "{CELL_SEQUENCERS_MAX} sequencers, {CELL_MULTI_ACL_BYTES_MAX} of ACLs, one new quota",
             "the levels of a path with a quota": "{CELL_QUOTA_DEPTH_MAX}",

@@ -105,7 +105,7 @@ CONFIRM_AFTER_S: Final = 0.5
 CONFIRM_CLOSED_S_MAX: Final = 2.0
 CONFIRM_PERIOD_S: Final = 0.1
 #: Commands and bytes that a transaction may queue.
-TRANSACTION_COMMANDS_MAX: Final = 2**16
+TRANSACTION_COMMANDS_MAX: Final = 2**18
 TRANSACTION_BYTES_MAX: Final = 2**25
 #: A transaction with more commands that touch no data, such as INFO, runs them in steps.
 TRANSACTION_LOCAL_COMMANDS: Final = 4
@@ -194,8 +194,10 @@ STORE_VALUE_BYTES_MAX: Final = 2**26
 #: Bytes of all arguments of one command, or of all commands of one transaction.
 COMMAND_BYTES_MAX: Final = 2**27
 COMMAND_ARGS_MAX: Final = 2**20
-#: Commands of one batch. A batch is one log entry.
-BATCH_COMMANDS_MAX: Final = 2**16
+#: Commands of one batch, which is one log entry, and of each list of commands in it. A node below
+#: feature level 8 decodes only the second number.
+BATCH_COMMANDS_MAX: Final = 2**18
+RELEASED_COMMANDS_MAX: Final = 2**16
 #: A batch of this size takes no more commands.
 BATCH_BYTES: Final = 2**22
 #: Nesting depth of a reply.
@@ -276,7 +278,7 @@ PUBSUB_PATTERN_BYTES_MAX: Final = 2**8
 #: The different patterns on one node. Each message is matched against all of them.
 PUBSUB_PATTERNS_MAX: Final = 2**10
 #: The subscriptions of one connection. A command with more names than a step's runs in steps.
-PUBSUB_SUBSCRIPTIONS_MAX: Final = 2**16
+PUBSUB_SUBSCRIPTIONS_MAX: Final = 2**18
 PUBSUB_STEP_NAMES: Final = 8
 #: A subscriber with more unread messages than this is closed at the next one.
 PUBSUB_UNREAD_BYTES_MAX: Final = 2**24

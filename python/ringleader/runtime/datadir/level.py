@@ -58,6 +58,8 @@ PRESENCE: Final = 8
 REDELIVERY: Final = 8
 #: From this level on, a script may write several log entries, outlast timeouts, and be killed.
 LONG_SCRIPTS: Final = 8
+#: From this level on, a transaction may have more than `RELEASED_COMMANDS_MAX` commands.
+LONG_TRANSACTIONS: Final = 8
 
 
 class Level:

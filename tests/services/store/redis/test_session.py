@@ -600,6 +600,18 @@ class TestTransactions:
             "EXECABORT Transaction discarded because of previous errors.",
         ]
 
+    @pytest.mark.parametrize(("level", "reply"), [(7, "EXECABORT"), (8, "[0, 0, 0, 0]")])
+    def test_a_long_transaction_needs_level_8(
+        self, level: int, reply: str, monkeypatch: Any
+    ) -> None:
+        monkeypatch.setattr(
+            "ringleader.services.store.redis.commands.transactions.RELEASED_COMMANDS_MAX", 3
+        )
+        talk = Talk()
+        talk.session.state.cluster.level.active = level
+        replies = [talk.line(text) for text in ("MULTI", *["DEL k"] * 4, "EXEC")]
+        assert str(replies[-1]).startswith(reply)
+
     def test_quit_and_reset_within(self) -> None:
         talk = Talk()
         assert talk.line("MULTI") == b"OK"
@@ -920,7 +932,7 @@ class TestKnownScripts:
             (f"EVALSHA {RELEASE} -1 a", "ERR Number of keys can't be negative"),
             (f"EVALSHA {RELEASE} x a", "ERR value is not an integer or out of range"),
             ("SCRIPT FLUSH x", "ERR SCRIPT FLUSH only support SYNC|ASYNC option"),
-            ("SCRIPT KILL", "ERR SCRIPT KILL is not supported"),
+            ("SCRIPT KILL", "NOTBUSY No scripts in execution right now."),
         ],
     )
     def test_refusals(self, talk: Talk, text: str, error: str) -> None:

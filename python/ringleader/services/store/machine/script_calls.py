@@ -11,7 +11,7 @@ import msgspec
 from ringleader.kernels import hashing
 from ringleader.limits import (
     BATCH_BYTES,
-    BATCH_COMMANDS_MAX,
+    RELEASED_COMMANDS_MAX,
     SCRIPT_BYTES_MAX,
     SCRIPT_MESSAGES_MAX,
     STORE_KEY_BYTES_MAX,
@@ -79,8 +79,8 @@ _ALL_KEYS: Final = (
     f"Send that command by itself, {_ELSEWHERE}"
 )
 TOO_LARGE: Final = (
-    f"its writes and its reply do not fit into one log entry, which holds {BATCH_COMMANDS_MAX} "
-    f"writes and {TRANSACTION_BYTES_MAX >> 20} MiB"
+    "its writes and its reply do not fit into one log entry, which holds "
+    f"{RELEASED_COMMANDS_MAX} writes and {TRANSACTION_BYTES_MAX >> 20} MiB"
 )
 #: A script proves that this level is active, even if its leader has not learnt that yet.
 _SCRIPTS_LEVEL: Final = INTERNAL[scripts.RUN].level
@@ -282,5 +282,8 @@ class ScriptCalls:
     def _check_room(self) -> None:
         """Stop the script if its messages and `writes` do not fit into one log entry."""
         count = len(self.writes) + len(self._messages) // 2
-        if self._bytes + self._message_bytes > TRANSACTION_BYTES_MAX or count > BATCH_COMMANDS_MAX:
+        if (
+            self._bytes + self._message_bytes > TRANSACTION_BYTES_MAX
+            or count > RELEASED_COMMANDS_MAX
+        ):
             raise stopped(TOO_LARGE)

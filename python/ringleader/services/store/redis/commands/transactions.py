@@ -22,6 +22,7 @@ from typing import Final, TypeAlias
 
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
+    RELEASED_COMMANDS_MAX,
     TRANSACTION_BYTES_MAX,
     TRANSACTION_COMMANDS_MAX,
     TRANSACTION_LOCAL_COMMANDS,
@@ -31,6 +32,7 @@ from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply,
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.base.streams import held_bytes, too_large
 from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.datadir.level import LONG_TRANSACTIONS
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import (
     INTERNAL,
@@ -146,15 +148,17 @@ class Transaction:
             CommandError: it cannot be part of a transaction, or not of this one.
         """
         self._bytes += sum(map(len, args)) + _ARGUMENT_BYTES * len(args)
-        if self._bytes > TRANSACTION_BYTES_MAX or len(self._order) >= TRANSACTION_COMMANDS_MAX:
+        level, most = self._session.state.cluster.level.active, TRANSACTION_COMMANDS_MAX
+        if level < LONG_TRANSACTIONS:
+            most = min(most, RELEASED_COMMANDS_MAX)
+        if self._bytes > TRANSACTION_BYTES_MAX or len(self._order) >= most:
             raise CommandError(
-                f"ERR the transaction is too large: at most {TRANSACTION_COMMANDS_MAX} commands "
+                f"ERR the transaction is too large: at most {most} commands "
                 f"and {TRANSACTION_BYTES_MAX} bytes"
             )
         self._asked.append(args)
         if self._session.rights is not self._rights:
             self._rights = None
-        level = self._session.state.cluster.level.active
         if local is not None and local.name == b"SELECT":
             if integer(args[1]) != self._session.database:
                 raise CommandError(_ONE_DATABASE)
