@@ -48,9 +48,11 @@ FRAMEWORKS = {"bullmq": (bullmq, True), "sidekiq": (sidekiq, False), "taskiq": (
 
 
 @contextmanager
-def running(command: Command, port: int, directory: Path) -> Iterator[subprocess.Popen[bytes]]:
+def running(
+    command: Command, port: int, directory: Path, db: int = 1
+) -> Iterator[subprocess.Popen[bytes]]:
     variables = {
-        "REDIS_URL": f"redis://127.0.0.1:{port}/1",
+        "REDIS_URL": f"redis://127.0.0.1:{port}/{db}",
         "NODE_PATH": str(NODE_MODULES),
         "PYTHONPATH": str(PROGRAMS),
     }
