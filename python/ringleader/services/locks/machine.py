@@ -259,8 +259,11 @@ class CellStateMachine:
             self.tree.zxid = max(self.tree.zxid, self.tree.now // 1000 * ZXIDS_PER_SECOND)
             for attachment in sorted(self.attached):
                 self._expire(c.Expire(attachment, self.term))
-        elif command.term >= self.term:
+        elif command.term > self.term:
             self.term, self.writes.bounds = command.term, command.bounds
+        elif command.term == self.term:
+            most = command.bounds.listing_bytes_max
+            self.writes.bounds = msgspec.structs.replace(self.writes.bounds, listing_bytes_max=most)
 
     def _write(self, write: c.Write) -> None:
         """Apply a client's write, if it is the next one of a session's current connection."""
