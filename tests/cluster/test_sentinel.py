@@ -24,6 +24,10 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 def test_clients_leave_a_node_that_dies_or_is_cut_off(cluster: Cluster) -> None:
     addresses = [(node.host, node.port) for node in cluster.nodes.values()]
     ask = ("SENTINEL", "get-master-addr-by-name", "demo")
+
+    def names_first(master: list[bytes] | None) -> bool:
+        return master is not None and int(master[1]) == addresses[0][1]
+
     with ExitStack() as stack:
         sentinel = redis.Sentinel(addresses, socket_timeout=10)
         for each in sentinel.sentinels:
@@ -39,6 +43,7 @@ def test_clients_leave_a_node_that_dies_or_is_cut_off(cluster: Cluster) -> None:
         wait_until(lambda: cluster.call("eu-1", *ask), "eu-1 is ready")
         wait_until(writes, "the client writes")
         events = stack.enter_context(cluster.connect("eu-3", seconds=30))
+        wait_until(lambda: names_first(events.call(*ask[:2], "demo-eu")), "eu-3 knows of eu-1")
         events.call("SUBSCRIBE", "+switch-master")
         cluster.kill("eu-1")
         wait_until(writes, "the client writes through another node")
