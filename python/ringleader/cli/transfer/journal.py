@@ -4,6 +4,7 @@ The journal is a SQLite file with hashes, and no values. A row is appended befor
 and another once it is confirmed. The last row of a name counts. After an interruption the target
 has the old value, the new one, some parts of the new one, or none, and that row accepts just those.
 If the journal is lost or out of date, a transfer takes its own values for somebody else's.
+docs/formats/journal.md specifies the file.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from hashlib import blake2b
 from pathlib import Path
+from types import NoneType
 from typing import Final, NamedTuple
 
 from ringleader.cli.transfer.job import Job
@@ -26,13 +28,16 @@ CONFLICTS: Final = frozenset((NOT_WRITTEN, CHANGED, DELETED))
 
 _HASH_BYTES: Final = 16
 _NEVER: Final = -1
-#: Tells a journal of this format from other SQLite files.
-_APPLICATION_ID: Final = int.from_bytes(b"RLJ1")
+#: Tells a journal from other SQLite files.
+_APPLICATION_ID: Final = int.from_bytes(b"RLTJ")
+#: The version of the table, and of all that `fingerprint` is given.
+_VERSION: Final = 1
 #: `digest` and `expiry` describe the value before any unconfirmed write. `parts` and `next_expiry`
 #: describe that write, and `parts` is NULL if there is none.
 _SCHEMA: Final = f"""
     BEGIN;
     PRAGMA application_id = {_APPLICATION_ID};
+    PRAGMA user_version = {_VERSION};
     CREATE TABLE IF NOT EXISTS written (
         scope TEXT, name BLOB, digest BLOB, expiry INTEGER, parts BLOB, next_expiry INTEGER
     );
@@ -74,25 +79,39 @@ def journal_file(job: Job, *sides: Iterable[tuple[str, int]]) -> Iterator[sqlite
     """
     if job.only_checks:
         job.journal = ""  # SQLite then uses a temporary file
-    elif job.journal:
-        Path(job.journal).touch(0o600)
-    else:
+    elif not job.journal:
         job.journal = _default_file(job, _hash(repr([*map(sorted, sides)]).encode()).hex())
+    elif not os.path.exists(job.journal):
+        try:
+            Path(job.journal).touch(0o600)
+        except OSError as error:
+            raise RefusedError(
+                f"the journal {job.journal} cannot be created: {error.strerror}"
+            ) from error
     try:
         with closing(sqlite3.connect(job.journal, timeout=0)) as file:
             file.execute("PRAGMA locking_mode = EXCLUSIVE")
-            is_new = not file.execute("SELECT 1 FROM sqlite_master").fetchall()
-            if (
-                not is_new
-                and file.execute("PRAGMA application_id").fetchone()[0] != _APPLICATION_ID
-            ):
-                raise sqlite3.DatabaseError("it belongs to another program or release")
+            _check_format(file)
             file.executescript(f"PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL; {_SCHEMA}")
             yield file
     except sqlite3.Error as error:
         is_busy = getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_BUSY
         why = "another transfer is using it" if is_busy else error
         raise RefusedError(f"the journal {job.journal} cannot be used: {why}") from error
+
+
+def _check_format(file: sqlite3.Connection) -> None:
+    """Raise `sqlite3.DatabaseError` unless a file is blank, or a journal of this version."""
+    (application,) = file.execute("PRAGMA application_id").fetchone()
+    (version,) = file.execute("PRAGMA user_version").fetchone()
+    if application != _APPLICATION_ID:
+        if application or version or file.execute("SELECT 1 FROM sqlite_master").fetchall():
+            raise sqlite3.DatabaseError("it belongs to another program")
+    elif version != _VERSION:
+        raise sqlite3.DatabaseError(
+            f"it has version {version}, and this release knows version {_VERSION}: use the release "
+            "that wrote it"
+        )
 
 
 def _default_file(job: Job, name: str) -> str:
@@ -143,6 +162,8 @@ class Journal:
         ).fetchone()
         if row in (None, (b"", _NEVER, None, None)):  # it was never written, or deleted again
             return "" if found == ABSENT else NOT_WRITTEN
+        if [*map(type, row)] not in ([bytes, int, bytes, int], [bytes, int, NoneType, NoneType]):
+            raise sqlite3.DatabaseError("one of its rows is damaged")
         digest, expiry, parts, next_expiry = row
         if found.digest == digest and abs(found.expiry - expiry) <= self._slack_ms:
             return ""
