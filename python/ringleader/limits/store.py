@@ -99,10 +99,11 @@ BLOCKING_INPUT_BYTES_MAX: Final = 2**16
 #: With `redeliver on`, an element returns to its queue if its delivery is not confirmed in this
 #: time.
 REDELIVERY_MS: Final = 10_000
-#: A node confirms a delivery no sooner than CONFIRM_AFTER_S after the reply, and for a client that
-#: has left no later than CONFIRM_CLOSED_S_MAX. It sends its confirmations every CONFIRM_PERIOD_S.
+#: The times after a reply by which a node confirms its delivery to a client that sends no further
+#: pop (`redis/redelivery.py`). It sends its confirmations every CONFIRM_PERIOD_S.
 CONFIRM_AFTER_S: Final = 0.5
-CONFIRM_CLOSED_S_MAX: Final = 2.0
+CONFIRM_COMMIT_S_MAX: Final = 2.0
+CONFIRM_DOUBT_S: Final = 6.0
 CONFIRM_PERIOD_S: Final = 0.1
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**18

@@ -32,7 +32,7 @@ from ringleader.limits import (
     SHARD_SNAPSHOT_BYTES_MIN,
     WAL_SEGMENT_BYTES,
 )
-from ringleader.runtime.net import resolver, sockets
+from ringleader.runtime.net import progress, resolver, sockets
 from ringleader.storage import directory
 
 _T = TypeVar("_T")
@@ -183,6 +183,10 @@ class Host:
         protocol = asyncio.StreamReaderProtocol(reader, lambda _, writer: made.append(writer))
         await self.connect(protocol, address, context)
         return reader, made[0]
+
+    def progress_of(self, transport: asyncio.Transport) -> progress.Progress | None:
+        """Begin to count the acknowledged bytes of a connection, as `progress.progress_of` does."""
+        return progress.progress_of(transport)
 
 
 #: The machine on which this process runs.

@@ -311,6 +311,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()
         self.databases.check()
+        self.server.state.blocking.redelivery.poll()
         self._return_overdue()
         self.runtime.router.scheduler.add(sweeping())
 
@@ -340,6 +341,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         A peer that connects may also report another host for clients, which redirects must name.
         """
         self._peering.link_changed()
+        self.server.state.blocking.redelivery.poll()
         if is_connected:
             self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
 

@@ -19,7 +19,7 @@ from ringleader.sim.disk import SimDisk
 from ringleader.sim.host import sockets
 from ringleader.sim.host.files import SimPath
 from ringleader.sim.host.loop import SimLoop
-from ringleader.sim.host.sockets import Pipe, Socket
+from ringleader.sim.host.sockets import Pipe, Socket, SocketProgress
 from ringleader.sim.network import Link, Network
 from ringleader.sim.processes import EPOCH_MS
 from ringleader.storage.files import Done
@@ -184,6 +184,11 @@ class SimHost(Host):
             if not socket.port and socket.pipe is not None:
                 socket.pipe.held_until_us = self.network.clock.now_us + late_us
                 socket.abort()
+
+    def progress_of(self, transport: asyncio.Transport) -> SocketProgress:
+        """Begin to count the acknowledged bytes of a connection."""
+        assert isinstance(transport, Socket)
+        return SocketProgress(transport)
 
     def accept(self, port: int, client: asyncio.BaseProtocol) -> None:
         """Connect a client on this machine to one of its open ports. Run this on the loop."""

@@ -101,6 +101,31 @@ class Pipe:
             call(argument)
 
 
+class SocketProgress:
+    """The `Progress` of a client's connection, whose acknowledgements take no time."""
+
+    def __init__(self, socket: Socket) -> None:
+        self._socket = socket
+
+    def sent_bytes(self) -> int:
+        """Return the bytes that were written."""
+        return self._socket.bytes_out
+
+    def unsent_bytes(self) -> int:
+        """Return the bytes that were written after the other end had closed."""
+        return self.sent_bytes() - self.acknowledged_bytes()
+
+    def acknowledged_bytes(self) -> int:
+        """Return the bytes that have reached the other end before it closed."""
+        return self._socket.other.bytes_in
+
+    def shut_down(self) -> None:
+        """Do nothing, because the socket has sent its end."""
+
+    def close(self) -> None:
+        """Do nothing, because no descriptor is held."""
+
+
 class Socket(asyncio.Transport):
     """One end of a connection. A client on the node's own machine has no `pipe`, and no latency."""
 
@@ -114,6 +139,8 @@ class Socket(asyncio.Transport):
         self.pipe: Pipe | None = None
         self._protocol: Any = None
         self._sent = self._received = 0
+        #: The bytes that were written, and those that have arrived while this end was open.
+        self.bytes_out = self.bytes_in = 0
         #: What has arrived and was not read yet. b"" ends the stream, and None resets it.
         self._input: deque[bytes | None] = deque()
         self._early: list[Packet] = []
@@ -150,6 +177,7 @@ class Socket(asyncio.Transport):
                 self._send(None)
             return
         self.host.network.counters.delivered += 1
+        self.bytes_in += len(data or b"")
         self._input.append(data)
         self.host.loop.run(self._read)
         if self._early:
@@ -206,6 +234,7 @@ class Socket(asyncio.Transport):
     def write(self, data: Any) -> None:
         """Send bytes. On a connection between nodes, they consist of whole frames."""
         host, data = self.host, bytes(data)
+        self.bytes_out += len(data)
         if self._protocol is None or self._has_ended or not data or not host.may_send():
             return
         if self.pipe is None:

@@ -10,7 +10,7 @@ from ringleader.node.backup.gather import without_sessions
 from ringleader.runtime.base.replies import ReplyStream
 from ringleader.services.store.machine.store import Store, encode_batch
 
-A, B, C = (it * 16 for it in "abc")
+A, B, C = ("a" * 15 + it for it in "abc")
 
 
 def run(store, *words, at_ms=1):
@@ -51,10 +51,11 @@ def test_every_pop_replies_as_usual_and_is_undone(count):
     for pop in map(str.split, pops):
         usual = run(store.trial_copy(), *pop)
         assert run(store, "POP.DELIVER", A, *pop) == usual
-        store = restored(store)
+        size, store = store.deliveries.size, restored(store)
+        assert store.deliveries.size == store.trial_copy().deliveries.size == size > 0
         assert contents(store) != before
         assert [run(store, "POP.SETTLE", "", A) for _ in range(2)] == [1, 0]
-        assert contents(store) == before, pop
+        assert (contents(store), store.deliveries.size) == (before, 0), pop
 
 
 @pytest.mark.parametrize(
@@ -67,11 +68,33 @@ def test_a_pop_that_takes_nothing_leaves_nothing(pop):
 
 def test_the_unconfirmed_pops_of_one_failure_return_together_and_in_order():
     store = filled(5)
-    for id, at_ms in ((A, 100), (B, 200), (C, 900), ("d" * 16, REDELIVERY_MS)):
+    for id, at_ms in ((A, 100), (B, 200), (C, 900), ("a" * 15 + "d", REDELIVERY_MS)):
         run(store, "POP.DELIVER", id, "LPOP", "q", at_ms=at_ms)
     assert run(store, "POP.SETTLE", B, "", at_ms=REDELIVERY_MS + 99) == 0
     assert run(store, "POP.SETTLE", "", "", at_ms=REDELIVERY_MS + 100) == 2
     assert run(store, "LRANGE", "q", 0, -1) == [b"0", b"2", b"4"]
+
+
+def test_a_delivery_that_is_overdue_takes_none_of_another_node_along():
+    store = filled(2)
+    run(store, "POP.DELIVER", A, "LPOP", "q", at_ms=100)
+    run(store, "POP.DELIVER", "b" * 16, "LPOP", "q", at_ms=200)
+    assert run(store, "POP.SETTLE", "", "", at_ms=REDELIVERY_MS + 100) == 1
+    assert [*store.deliveries] == [b"b" * 16]
+
+
+def test_an_element_counts_as_memory_until_it_is_confirmed():
+    run(store := Store(lambda: 8), "RPUSH", "q", "x" * 10**6)
+    run(store, "POP.DELIVER", A, "LPOP", "q")
+    assert min(store.size, store.snapshot_size) > 10**6
+    run(store, "POP.SETTLE", A + A, "")
+    assert store.size == Store().size
+
+
+def test_a_moved_element_stays_in_its_destination_if_its_source_is_no_list():
+    run(store := filled(2), "POP.DELIVER", A, "LMOVE", "q", "mine", "LEFT", "RIGHT")
+    run(store, "SET", "q", "a string")
+    assert (run(store, "POP.SETTLE", "", A), run(store, "LRANGE", "mine", 0, -1)) == (0, [b"0"])
 
 
 def test_a_moved_element_that_its_worker_has_removed_does_not_return():

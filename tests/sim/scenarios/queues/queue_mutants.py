@@ -20,6 +20,7 @@ from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.redis.blocked import BlockedCommand, BlockedCommands
+from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.receipts import Receipts
 from ringleader.services.store.redis.redelivery import Redelivery
 from ringleader.services.store.service import StoreService
@@ -27,6 +28,8 @@ from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.queues.calls import Kind, QueueCall
+from ringleader.sim.scenarios.queues.clients import QUEUES, QueueConnection
 from ringleader.sim.scenarios.queues.redelivery import check_redelivery
 from ringleader.sim.scenarios.queues.scenario import (
     DraftScenario,
@@ -102,6 +105,61 @@ class Unconfirmed(RedeliveryScenario):
             check_redelivery(history, calls, has_faults=True)
             if not history.returns:
                 self.checker.violate(17, "an element whose delivery nobody confirmed stays away")
+
+
+class Recording(RedeliveryScenario):
+    """A worker pops through one node, and would record its job through another, as Celery does.
+
+    That node fails just after the reply, or is cut off. Unless the worker `keeps_job`, it then
+    drops the job and closes its connection, so the element must return. Otherwise it must not.
+    """
+
+    is_cut, keeps_job = False, False
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(replace(settings, only=(), clients=1))
+        self._pop: QueueCall | None = None
+        self.clock.after(0, self._look)
+
+    def _look(self, worker: QueueConnection | None) -> None:
+        pop = worker.calls[-1] if worker and worker.calls else None
+        if worker and pop and pop.is_ok and pop.reply:
+            self._pop = pop
+            self._strike(worker)
+            return
+        if self.clients.calls and not (worker and worker.unanswered):
+            worker = self.clients.connect(self.clients.nodes()[0], self.clients.random, QUEUES[0])
+            worker.node.later(0, worker.send, [Kind.PUSH, Kind.POP], 0)
+        self.clock.after(SECOND // 20, self._look, worker)
+
+    def _strike(self, worker: QueueConnection) -> None:
+        """Spare the leader, whose failure would keep any confirmation from committing."""
+        router = worker.process.runtime.router
+        leader = router.leaders.reachable_leader(router.shard_of_database[1])
+        other = next(it for it in self.site.running() if it.id not in (worker.node.id, leader))
+        if self.is_cut:
+            self.nemesis.isolate(other.id, 3 * SECOND)
+        else:
+            other.crash(3 * SECOND)
+        if not self.keeps_job:
+            worker.node.later(5 * SECOND // 2, worker.close)
+
+    def _check_calls(self, history: Any, calls: Any) -> None:
+        if history.queue.database:
+            check_redelivery(history, calls, has_faults=True)
+            assert self._pop is not None
+            returned = {history.states[at][0] for at in history.returns}
+            if (self._pop.reply in returned) == self.keeps_job:
+                fate = "returns" if self.keeps_job else "stays away"
+                self.checker.violate(17, f"the element of {self._pop} {fate}")
+
+
+class RecordingCutOff(Recording):
+    is_cut = True
+
+
+class LongJob(Recording):
+    keeps_job = True
 
 
 class Splitting(QueueScenario):
@@ -196,8 +254,16 @@ MUTANTS = {
         "13", BlockedCommand._begin_round, "left_s <= 0 and not self._unseen", "left_s <= 0",
         FAULTS),
     "unwritten-reply-is-confirmed": Mutant(
-        "17", Redelivery._arrived, "left.nacks.append(id)", "left.acks.append(id)", FAULTS,
+        "17", Redelivery._verdict, "if not receipts.has_arrived(receipt):",
+        "if not receipts.has_arrived(receipt):\n            return True\n        if False:", FAULTS,
         RedeliveryScenario),
+    "failure-of-another-node-is-ignored": Mutant(
+        "17", PeerWatch.poll, "self.failed_s = now_s", "pass", FAULTS, Recording),
+    "silent-node-is-not-awaited": Mutant(
+        "17", Redelivery._verdict, "min(committed_s, self._peers.heard_s)", "committed_s", FAULTS,
+        RecordingCutOff),
+    "long-job-returns-after-a-failure": Mutant(
+        "17", Redelivery._verdict, "if not receipts.is_open:", "if True:", FAULTS, LongJob),
     "delivery-is-never-confirmed": Mutant(
         "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),

@@ -13,6 +13,9 @@ from sim.scenarios.queues.queue_mutants import (
     MUTANTS,
     TABLE,
     CutOff,
+    LongJob,
+    Recording,
+    RecordingCutOff,
     Splitting,
     Unconfirmed,
     settings,
@@ -119,6 +122,12 @@ def test_an_element_is_pushed_back_after_a_long_outage() -> None:
 @pytest.mark.parametrize("seed", [1, 2])
 def test_an_unconfirmed_element_returns_after_all_nodes_have_crashed(seed: int) -> None:
     assert sound(settings(seed), Unconfirmed).coverage["crashes"] > 3
+
+
+@pytest.mark.parametrize("story", [Recording, RecordingCutOff, LongJob])
+def test_a_job_returns_only_if_its_worker_leaves_after_another_node_has_failed(story) -> None:
+    for seed in seeds(range(1, 3), soak=20):
+        sound(settings(seed), story)
 
 
 @pytest.mark.parametrize("name", MUTANTS)

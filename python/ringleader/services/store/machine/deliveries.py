@@ -7,7 +7,8 @@ POP.SETTLE also returns the deliveries that are overdue by the log's time, so th
 node. It is idempotent. `redis/redelivery.py` decides when a delivery is confirmed.
 
 An element returns to the end from which it was popped. The latest returns first, which restores the
-order of the queue. A moved element returns only if it is still in its destination.
+order of the queue. A moved element returns only if it is still in its destination, and stays there
+if its source is no longer a list.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.snapshot_reader import ARRAY, NUMBER, Reader, invalid
 
 DELIVER, SETTLE = b"POP.DELIVER", b"POP.SETTLE"
+#: An id begins with the random bytes of the process that has sent the pop.
 ID_BYTES: Final = 16
+SENDER_BYTES: Final = 8
+#: The approximate memory of a delivery, and of an argument in it beside its bytes.
+_DELIVERY_BYTES, _ARGUMENT_BYTES = 320, 41
 #: For each pop, the command that puts its elements back. That of a move depends on its arguments.
 _PUSHES: Final = {b"LPOP": b"LPUSH", b"RPOP": b"RPUSH", b"ZPOPMIN": b"ZADD", b"ZPOPMAX": b"ZADD"}
 POPS: Final = frozenset(
@@ -42,12 +47,47 @@ class Delivery(NamedTuple):
 
     popped_ms: int
     undo: list[list[bytes]]
+    size: int
+
+
+def _measuring(popped_ms: int, undo: list[list[bytes]]) -> Generator[None, None, Delivery]:
+    """Return a delivery with its size, in one step for each command but the first."""
+    size = _DELIVERY_BYTES
+    for at, command in enumerate(undo):
+        if at:
+            yield
+        size += sum(map(len, command)) + _ARGUMENT_BYTES * len(command)
+    return Delivery(popped_ms, undo, size)
 
 
 @final
 class Deliveries(dict[bytes, Delivery]):
     """The unconfirmed deliveries of a shard by their ids, oldest first. It is a part of
-    snapshots."""
+    snapshots.
+
+    Attributes:
+        size: their approximate memory, in bytes.
+    """
+
+    size = 0
+
+    def keep(self, id: bytes, delivery: Delivery) -> None:
+        """Add a delivery with a new id."""
+        self[id] = delivery
+        self.size += delivery.size
+
+    def remove(self, id: bytes) -> Delivery:
+        """Remove a delivery, and return it."""
+        self.size -= self[id].size
+        return self.pop(id)
+
+    def overdue(self, now_ms: int) -> list[bytes]:
+        """Return the ids that are overdue, and those of the same senders that have waited half as
+        long. Those of one failure return together, or the later pops would get ahead in the
+        queue."""
+        old = [*takewhile(lambda id: self[id].popped_ms + REDELIVERY_MS // 2 <= now_ms, self)]
+        senders = {id[:SENDER_BYTES] for id in old if self[id].popped_ms + REDELIVERY_MS <= now_ms}
+        return [id for id in old if id[:SENDER_BYTES] in senders]
 
     def is_overdue(self, now_ms: int) -> bool:
         """Return whether the oldest delivery has waited too long for its confirmation."""
@@ -55,12 +95,14 @@ class Deliveries(dict[bytes, Delivery]):
 
     def copy(self) -> Deliveries:
         """Return an independent copy, which has about the pops of one second."""
-        return Deliveries(self)
+        copy = Deliveries(self)
+        copy.size = self.size
+        return copy
 
     def pieces(self, size: int) -> Iterator[bytes]:
         """Yield the encoded deliveries, a command at a time."""
         yield b"\xdd" + len(self).to_bytes(4)
-        for id, (popped_ms, undo) in self.items():
+        for id, (popped_ms, undo, _) in self.items():
             yield _encode(id) + _encode(popped_ms) + b"\xdd" + len(undo).to_bytes(4)
             yield from map(_encode, undo)
 
@@ -70,15 +112,18 @@ def read_deliveries(reader: Reader) -> Generator[None, None, Deliveries]:
     deliveries = Deliveries()
     for _ in range(reader.number(ARRAY, reader.left)):
         id = yield from reader.string()
-        delivery = deliveries[id] = Delivery(reader.number(NUMBER, CLOCK_MS_MAX), [])
+        popped_ms, undo = reader.number(NUMBER, CLOCK_MS_MAX), []
         for _ in range(reader.number(ARRAY, reader.left)):
             args = []
             for _ in range(reader.number(ARRAY, STORE_STEP_ITEMS + 3)):
                 args.append((yield from reader.string()))
-            if not args or args[0] not in (b"LREM", *_PUSHES.values()):
+            if len(args) < 3 or args[0] not in (b"LREM", *_PUSHES.values()):
                 raise invalid("a delivery has an unknown command")
-            delivery.undo.append(args)
+            undo.append(args)
             yield
+        if id in deliveries or not undo:
+            raise invalid("a delivery is repeated or empty")
+        deliveries.keep(id, (yield from _measuring(popped_ms, undo)))
     return deliveries
 
 
@@ -112,7 +157,8 @@ def deliver(store: Executor, args: list[bytes]) -> Steps:
         raise CommandError("ERR invalid delivery")
     reply = yield from _running(store, pop)
     if has_elements(reply):
-        store.deliveries[id] = Delivery(store.keys.now, (yield from _undoing(pop, reply)))
+        undo = yield from _undoing(pop, reply)
+        store.deliveries.keep(id, (yield from _measuring(store.keys.now, undo)))
     return reply
 
 
@@ -145,19 +191,22 @@ def settle(store: Executor, args: list[bytes]) -> Steps:
     acks, nacks = (
         {it[at : at + ID_BYTES] for at in range(0, len(it), ID_BYTES)} for it in args[1:]
     )
-    for id in acks:
-        deliveries.pop(id, None)
+    for id in filter(deliveries.__contains__, acks):
+        deliveries.remove(id)
     if deliveries.is_overdue(now_ms):
-        # Those of one failure return together, or the later pops would get ahead in the queue.
-        old_ms = now_ms - REDELIVERY_MS // 2
-        nacks.update(takewhile(lambda id: deliveries[id].popped_ms <= old_ms, deliveries))
+        nacks.update(deliveries.overdue(now_ms))
     count = 0
     for id in [id for id in reversed(deliveries) if id in nacks] if nacks else ():
-        for command in deliveries.pop(id).undo:
-            reply = yield from _running(store, command)
-            yield
-            if command[0] == b"LREM" and reply != 1:
-                break
-        else:
-            count += 1
+        count += yield from _returning(store, deliveries.remove(id).undo)
     return count
+
+
+def _returning(store: Executor, undo: list[list[bytes]]) -> Generator[None, None, bool]:
+    """Undo a pop if that is still possible, and return whether it was."""
+    is_move = undo[0][0] == b"LREM"
+    for command in [[b"LLEN", undo[-1][1]], *undo] if is_move else undo:
+        reply = yield from _running(store, command)
+        yield
+        if type(reply) is ReplyError or (command[0] == b"LREM" and reply != 1):
+            return False
+    return True

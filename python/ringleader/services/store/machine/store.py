@@ -244,13 +244,13 @@ class Store(ReplicaMachine):
 
     @property
     def size(self) -> int:
-        """Return the approximate memory of all keys, values and open transactions, in bytes."""
-        return self.keys.size + self.transactions.size
+        """Return the approximate memory of keys, values, transactions and deliveries, in bytes."""
+        return self.keys.size + self.transactions.size + self.deliveries.size
 
     @property
     def snapshot_size(self) -> int:
         """Return the approximate size of a snapshot, in bytes."""
-        return self.keys.snapshot_size + self.transactions.size
+        return self.keys.snapshot_size + self.transactions.size + self.deliveries.size
 
     # --- applying ------------------------------------------------------------------------------
 

@@ -44,6 +44,7 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
+from ringleader.runtime.host import Host
 from ringleader.runtime.routing.leader_calls import Answer
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.services.store.machine import streams
@@ -53,6 +54,7 @@ from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.machine.two_phase import LOCKED, PAUSED
 from ringleader.services.store.redis import key_waits
 from ringleader.services.store.redis.disconnects import or_disconnect
+from ringleader.services.store.redis.links import Links
 from ringleader.services.store.redis.redelivery import Consumer, Redelivery
 
 #: How long a round waits for the answer to a wait, after the wait should have ended.
@@ -98,12 +100,13 @@ class BlockedCommands:
         name: str,
         warn: Callable[..., object],
         request_tick: Callable[[float], None],
-        random_bytes: Callable[[int], bytes],
+        host: Host,
+        links: Links | None,
     ) -> None:
         self.router = router
         self.timers = Timers(router.clock.now_s, request_tick)
         self.waits = key_waits.KeyWaits(router, self.timers)
-        self.redelivery = Redelivery(router, self.timers, random_bytes)
+        self.redelivery = Redelivery(router, self.timers, host, links)
         self.commands: dict[BlockedCommand, None] = {}
         self.unsettled_count = self.pushed_back_count = self.lost_count = 0
         self.is_stopping = False
@@ -275,6 +278,9 @@ class BlockedCommand:
     def start(self) -> None:
         """Begin to wait. The reply may come at once."""
         self._owner.commands[self] = None
+        redelivery = self._owner.redelivery
+        if self.client.database in redelivery.databases and self._name in POPS:
+            redelivery.receipts_of(self.client).note_pop()
         self._begin_round(is_first=True)
 
     def abandon(self) -> None:

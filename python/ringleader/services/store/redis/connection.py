@@ -206,8 +206,6 @@ class RedisConnection:
         session = self.session
         if session is None:
             return False
-        if session.receipts is not None:
-            session.receipts.closed_by_client()
         if self._server.postpones_end(self):
             if session.blocker is not None:
                 session.end()  # at once, so that it gets no element
@@ -223,8 +221,8 @@ class RedisConnection:
         session, self.session = self.session, None
         self._transport = self._closer = None
         if session is not None:
-            if session.receipts is not None and exc is None:  # TLS may not report the end of input
-                session.receipts.closed_by_client()
+            if session.receipts is not None:
+                session.receipts.transport_closed(exc)
             session.close()
             state = self._state
             state.closed_commands_count += session.taken_count
@@ -291,18 +289,18 @@ class RedisConnection:
         if transport is None or (closer is not None and closer.withholds()):
             return
         if data := session.take():
+            if session.receipts is not None:
+                session.receipts.will_write(transport, len(data), session.answered_count)
             transport.write(data)
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
-            if session.receipts is not None:
-                session.receipts.wrote(transport, len(data), session.answered_count)
         if session.can_resume() and not self._waits:
             self._waits = True
             self._server.wait_for_turn(self, session)
         if session.closing:
             if session.is_finished and not (closer is not None and closer.lingers()):
                 if session.receipts is not None:
-                    session.receipts.closed_after_replies()
+                    session.receipts.end()
                 self._close(transport)
             elif self._is_paused != (closer is None):  # unread input would end in a reset
                 self._toggle_reading(transport)

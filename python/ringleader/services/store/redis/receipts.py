@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
-import sys
+from collections import deque
 from collections.abc import Callable
 from typing import final
+
+from ringleader.limits import CONFIRM_COMMIT_S_MAX
+from ringleader.runtime.host import Host
+from ringleader.runtime.net.progress import Progress
 
 
 @final
@@ -16,80 +19,105 @@ class Receipt:
 
     Attributes:
         position: the connection has encoded the reply when it has answered so many commands.
-        end, written_s: how many bytes had been written with this reply, and when.
+        end: the reply has arrived when so many bytes are acknowledged.
+        written_s, pops_count: when it was written, and how many pops the client had sent by then.
     """
 
-    __slots__ = ("end", "position", "written_s")
+    __slots__ = ("end", "pops_count", "position", "written_s")
 
     def __init__(self, position: int) -> None:
         self.position = position
-        self.end = self.written_s = math.inf
+        self.end = self.written_s = self.pops_count = math.inf
 
 
 @final
 class Receipts:
-    """Counts the bytes that were written to one connection, and those that TCP has acknowledged.
+    """Compares the bytes that were written to one connection with those that TCP has acknowledged.
+
+    Some clients, such as Jedis, always close with a reset, which overtakes the acknowledgement. So
+    a reset counts as one if the reply had left, and the client had asked for it a moment before.
+    After a long wait it does not, because a proxy that has forgotten the connection sends one too.
+
+    On a system that reports no acknowledgements, a reply has arrived once the kernel has taken it.
 
     Attributes:
-        is_open: False once the connection has ended, so that no further reply arrives.
+        is_open: False once the connection takes no further reply.
+        pops_count: the pops that the client has sent.
     """
 
-    def __init__(self, clock_s: Callable[[], float]) -> None:
-        self._clock_s = clock_s
+    def __init__(self, host: Host, clock_s: Callable[[], float]) -> None:
+        self._host, self._clock_s = host, clock_s
         self.is_open = True
+        self.pops_count = 0
+        self._asked_s = -math.inf
         self._transport: asyncio.Transport | None = None
-        self._written = self._received = 0
-        self._unwritten: list[Receipt] = []
+        #: It holds a descriptor, and so is kept only while a reply is followed.
+        self._progress: Progress | None = None
+        self._followed_count = self._written = self._received = 0
+        self._unwritten: deque[Receipt] = deque()
+
+    def note_pop(self) -> None:
+        """Note that the client has sent a pop."""
+        self.pops_count, self._asked_s = self.pops_count + 1, self._clock_s()
 
     def follow(self, position: int) -> Receipt:
-        """Follow a reply that is not encoded yet."""
+        """Follow a reply that is not encoded yet, until `forget` is called."""
+        self._followed_count += 1
         self._unwritten.append(receipt := Receipt(position))
         return receipt
 
-    def wrote(self, transport: asyncio.Transport, size: int, answered_count: int) -> None:
-        """Note that so many more bytes were written, which complete so many replies in all."""
-        self._transport = transport
+    def forget(self) -> None:
+        """Note that one reply is no longer followed."""
+        self._followed_count -= 1
+        if not self._followed_count:
+            self._unwritten.clear()
+            if self._progress is not None:
+                self._progress.close()
+            self._transport = self._progress = None
+
+    def will_write(self, transport: asyncio.Transport, size: int, answered_count: int) -> None:
+        """Note that so many more bytes will be written, which complete so many replies in all."""
+        unwritten = self._unwritten
+        if self.is_open and unwritten and unwritten[0].position <= answered_count:
+            try:
+                self._find_end(transport)
+            except OSError:  # nothing will show that these replies have arrived
+                unwritten.clear()
+            while unwritten and unwritten[0].position <= answered_count:
+                receipt = unwritten.popleft()
+                receipt.end, receipt.written_s = self._written + size, self._clock_s()
+                receipt.pops_count = self.pops_count
         self._written += size
-        for receipt in self._unwritten:
-            if receipt.position <= answered_count:
-                receipt.end, receipt.written_s = self._written, self._clock_s()
-        self._unwritten = [it for it in self._unwritten if it.position > answered_count]
+
+    def _find_end(self, transport: asyncio.Transport) -> None:
+        """Ask TCP where the output ends so far, because TLS adds bytes of its own."""
+        if self._transport is None:
+            self._progress, self._transport = self._host.progress_of(transport), transport
+        if self._progress is not None:
+            end = self._progress.sent_bytes() + transport.get_write_buffer_size()
+            self._written = max(self._written, end)
 
     def has_arrived(self, receipt: Receipt) -> bool:
-        """Return whether a reply has arrived."""
-        if self._received < receipt.end <= self._written:
+        """Return whether a reply that is followed has arrived."""
+        if self._received < receipt.end < math.inf:
             self._measure()
         return receipt.end <= self._received
 
     def _measure(self) -> None:
-        if self.is_open and self._transport is not None:
-            self._received = max(self._received, self._written - _unacknowledged(self._transport))
+        if self._progress is not None:
+            self._received = max(self._received, self._progress.acknowledged_bytes())
+        elif self._transport is not None and self.is_open:
+            self._received = self._written - self._transport.get_write_buffer_size()
 
-    def closed_by_client(self) -> None:
-        """Note that the client has ended the connection in order, and reads nothing that
-        follows."""
+    def end(self) -> None:
+        """Note that the replies which are not written yet are dropped."""
         self._measure()
         self.is_open = False
 
-    def closed_after_replies(self) -> None:
-        """Note that the node ends the connection in order, which still delivers all replies."""
-        if self.is_open:
-            self._received, self.is_open = self._written, False
-
-    def broke(self) -> None:
-        """Note that the connection has broken, so that the client may have read no recent reply."""
-        if self.is_open:
-            self._received, self.is_open = 0, False
-
-
-def _unacknowledged(transport: asyncio.Transport) -> int:
-    """Return the bytes in a transport's buffer, and on Linux those that TCP is still sending."""
-    size, sock = transport.get_write_buffer_size(), transport.get_extra_info("socket")
-    if sys.platform == "linux" and sock is not None:
-        import fcntl
-        import termios
-
-        with contextlib.suppress(OSError, ValueError):  # the socket has closed
-            queued = fcntl.ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
-            size += int.from_bytes(queued, sys.byteorder)
-    return size
+    def transport_closed(self, error: Exception | None) -> None:
+        """Let the client see the end of the connection, although replies are still followed."""
+        if (progress := self._progress) is not None:
+            is_recent = self._clock_s() <= self._asked_s + CONFIRM_COMMIT_S_MAX
+            if self.is_open and is_recent and isinstance(error, ConnectionResetError):
+                self._received = progress.sent_bytes() - progress.unsent_bytes()
+            progress.shut_down()

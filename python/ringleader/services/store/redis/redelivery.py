@@ -1,27 +1,34 @@
 """Confirms the delivery of popped elements to their shard, or has them returned to their queue.
 
 The shard keeps each element until then (`machine/deliveries.py`). RESP has no acknowledgement, and
-a worker with a long job sends nothing more. So a delivery is confirmed when all of this holds:
+that of TCP does not prove that the job is safe. Celery and RQ first record it with a write of their
+own, and drop it if that write fails. Celery sends that write on another connection, which may lead
+to another node. So a delivery is confirmed if the client's machine has acknowledged the reply, and
+one of these holds:
 
-    R1  The client's machine has acknowledged the reply, and the connection has not broken since.
-    R2  This node has committed a write that it sent at least `CONFIRM_AFTER_S` after the reply. So
-        the worker had time for a write of its own, as with which Celery and RQ record their job.
-    R3  The connection is still open, or that write has committed within `CONFIRM_CLOSED_S_MAX` of
-        the reply. A worker that leaves during an outage may have dropped its job.
+    R1  The client has since sent another pop on that connection, and so has dealt with this one.
+    R2  Nothing has kept the client from recording its job. No node has failed since
+        `CONFIRM_DOUBT_S` before the reply. Each has been heard `CONFIRM_AFTER_S` after it. And a
+        write that this node sent after that time has committed within `CONFIRM_COMMIT_S_MAX` of
+        the reply. This covers a worker with a long job, and a client that pops once and leaves.
+    R3  The connection is still open `CONFIRM_DOUBT_S` after the reply, and such a write has
+        committed. A worker whose write has failed closes its connections before that.
 
-The write of R2 is the POP.SETTLE that confirms earlier deliveries.
+An element returns when its connection has closed, and neither R1 nor R2 can still hold. The write
+of R2 and R3 is a POP.SETTLE, which also carries the earlier decisions.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+import math
 from functools import partial
 from typing import NamedTuple, Protocol, final
 
 from ringleader.limits import (
     CONFIRM_AFTER_S,
-    CONFIRM_CLOSED_S_MAX,
+    CONFIRM_COMMIT_S_MAX,
+    CONFIRM_DOUBT_S,
     CONFIRM_PERIOD_S,
     REDELIVERY_MS,
     STORE_STEP_ITEMS,
@@ -36,9 +43,18 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
+from ringleader.runtime.host import Host
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.services.store.machine.commands import INTERNAL, DataCommand
-from ringleader.services.store.machine.deliveries import DELIVER, ID_BYTES, SETTLE, has_elements
+from ringleader.services.store.machine.deliveries import (
+    DELIVER,
+    ID_BYTES,
+    SENDER_BYTES,
+    SETTLE,
+    has_elements,
+)
+from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.receipts import Receipt, Receipts
 
 
@@ -46,6 +62,10 @@ class Consumer(Protocol):
     """The part of a `RedisSession` to which elements are delivered."""
 
     receipts: Receipts | None
+
+    @property
+    def blocker(self) -> object:
+        """Return the blocking command that waits, or None."""
 
 
 class _Delivery(NamedTuple):
@@ -59,12 +79,17 @@ class _Delivery(NamedTuple):
 @final
 class _Unsettled:
     """The deliveries from one shard that are undecided, and the decisions that it has yet to
-    get."""
+    get.
+
+    Attributes:
+        committed_s: when the last POP.SETTLE that has committed was sent.
+    """
 
     def __init__(self) -> None:
         self.open: dict[bytes, _Delivery] = {}
         self.acks: list[bytes] = []
         self.nacks: list[bytes] = []
+        self.committed_s = -math.inf
 
 
 @final
@@ -78,14 +103,25 @@ class Redelivery:
     """
 
     def __init__(
-        self, router: CommandRouter, timers: Timers, random_bytes: Callable[[int], bytes]
+        self, router: CommandRouter, timers: Timers, host: Host, links: Links | None
     ) -> None:
-        self._router, self._timers, self._random_bytes = router, timers, random_bytes
+        self._router, self._timers, self._host = router, timers, host
+        self._peers = PeerWatch(links, timers.now_s)
         self.databases: frozenset[int] = frozenset()
         self.unsettled: dict[int, _Unsettled] = {}
         self.returned_count = 0
         self._nonce = b""
         self._numbers = itertools.count()
+
+    def poll(self) -> None:
+        """Look for nodes that have failed. Call this also when a link has broken."""
+        if self.databases:
+            self._peers.poll()
+
+    def receipts_of(self, client: Consumer) -> Receipts:
+        """Return the receipts of a connection, which has none before its first pop."""
+        client.receipts = client.receipts or Receipts(self._host, self._timers.now_s)
+        return client.receipts
 
     def wrap(
         self, client: Consumer, position: int, pop: list[bytes], shard: int, waiter: ReplyWaiter
@@ -94,9 +130,11 @@ class Redelivery:
 
         Its reply is sent when the connection has answered `position` commands.
         """
-        self._nonce = self._nonce or self._random_bytes(ID_BYTES // 2)
-        id = self._nonce + next(self._numbers).to_bytes(ID_BYTES // 2)
-        receipts = client.receipts = client.receipts or Receipts(self._timers.now_s)
+        self._nonce = self._nonce or self._host.random_bytes(SENDER_BYTES)
+        id = self._nonce + next(self._numbers).to_bytes(ID_BYTES - SENDER_BYTES)
+        receipts = self.receipts_of(client)
+        if client.blocker is None:  # otherwise this is one of the attempts of that command
+            receipts.note_pop()
 
         def popped(reply: Reply) -> Reply:
             """Follow the reply, or undo a pop that may have happened without one."""
@@ -129,40 +167,51 @@ class Redelivery:
                 self._timers.add(due_s, partial((later := DeferredReply()).resolve, None))
                 yield later
                 due_s = now_s() + CONFIRM_PERIOD_S
-                arrived = yield from self._arrived(left)
-                if (arrived or left.acks or left.nacks) and (yield from self._sending(shard, left)):
-                    for at, id in enumerate(arrived):
-                        (left.acks if self._is_confirmed(left.open.pop(id)) else left.nacks).append(
-                            id
-                        )
-                        yield from yield_point(at, STORE_STEP_ITEMS)
+                self._peers.poll()
+                needs_write = yield from self._deciding(left)
+                if needs_write or left.acks or left.nacks:
+                    yield from self._sending(shard, left)
+                    yield from self._deciding(left)
                 if not (left.open or left.acks or left.nacks):
                     return
         finally:
-            del self.unsettled[shard]
+            for delivery in self.unsettled.pop(shard).open.values():
+                delivery.receipts.forget()
 
-    def _arrived(self, left: _Unsettled) -> Steps[list[bytes]]:
-        """Return the deliveries that lack only the write of R2, and give up those that fail R1."""
-        now_s, arrived = self._timers.now_s(), []
-        for at, (id, (receipts, receipt, popped_s)) in enumerate(list(left.open.items())):
-            if receipts.has_arrived(receipt):
-                if now_s >= receipt.written_s + CONFIRM_AFTER_S:
-                    arrived.append(id)
-            elif not receipts.is_open or now_s >= popped_s + REDELIVERY_MS / 1000:
-                del left.open[id]
-                left.nacks.append(id)
+    def _deciding(self, left: _Unsettled) -> Steps[bool]:
+        """Decide what can be decided, and return whether a delivery waits for the write of R2."""
+        needs_write = False
+        for at, (id, delivery) in enumerate(list(left.open.items())):
+            is_confirmed = self._verdict(delivery, left.committed_s)
+            if is_confirmed is None:
+                due_s = delivery.receipt.written_s + CONFIRM_AFTER_S
+                needs_write |= left.committed_s < due_s <= self._timers.now_s()
+            else:
+                left.open.pop(id).receipts.forget()
+                (left.acks if is_confirmed else left.nacks).append(id)
             yield from yield_point(at, STORE_STEP_ITEMS)
-        return arrived
+        return needs_write
 
-    def _is_confirmed(self, delivery: _Delivery) -> bool:
-        """Return whether R1 and R3 hold, now that the write of R2 has committed."""
-        receipts, receipt, _ = delivery
-        is_prompt = self._timers.now_s() <= receipt.written_s + CONFIRM_CLOSED_S_MAX
-        return receipts.has_arrived(receipt) and (receipts.is_open or is_prompt)
+    def _verdict(self, delivery: _Delivery, committed_s: float) -> bool | None:
+        """Return whether a delivery is confirmed, or None if that is still open."""
+        receipts, receipt, popped_s = delivery
+        now_s, written_s = self._timers.now_s(), receipt.written_s
+        due_s = written_s + CONFIRM_AFTER_S
+        if not receipts.has_arrived(receipt):
+            is_on_its_way = receipts.is_open or written_s <= now_s < due_s
+            return None if is_on_its_way and now_s < popped_s + REDELIVERY_MS / 1000 else False
+        if receipts.pops_count > receipt.pops_count:
+            return True
+        has_failed = self._peers.failed_s > written_s - CONFIRM_DOUBT_S
+        if not has_failed and now_s <= written_s + CONFIRM_COMMIT_S_MAX:
+            return True if min(committed_s, self._peers.heard_s) >= due_s else None
+        if not receipts.is_open:
+            return False
+        return True if committed_s >= due_s and now_s >= written_s + CONFIRM_DOUBT_S else None
 
-    def _sending(self, shard: int, left: _Unsettled) -> Steps[bool]:
-        """Send the decisions so far, and return whether they have committed."""
-        later, count = DeferredReply(), len(left.nacks)
+    def _sending(self, shard: int, left: _Unsettled) -> Steps[None]:
+        """Send the decisions so far, and forget them if they commit."""
+        later, count, sent_s = DeferredReply(), len(left.nacks), self._timers.now_s()
         args = [SETTLE, b"".join(left.acks), b"".join(left.nacks)]
         reply = self._router.execute(Origin(0.0), INTERNAL[SETTLE], args, shard, later)
         if reply is PENDING:
@@ -171,4 +220,4 @@ class Redelivery:
         if type(reply) is int:
             self.returned_count += reply
             del left.acks[:], left.nacks[:count]
-        return type(reply) is int
+            left.committed_s = sent_s

@@ -226,7 +226,7 @@ class RedisServer:
             log=self.log_info,
             call_soon=self._call_soon,
             stopwatch_s=host.budget_s,
-            random_bytes=host.random_bytes,
+            host=host,
             node=node,
         )
         settings.users.listeners.append(partial(follow_users, self.state))

@@ -598,7 +598,7 @@ class RedisSession:
     def _drop_replies(self) -> None:
         self._pending.clear()
         if self.receipts is not None:
-            self.receipts.broke()
+            self.receipts.end()
 
     def _drop_input(self) -> None:
         self._backlog.clear()

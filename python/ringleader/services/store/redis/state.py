@@ -18,7 +18,7 @@ from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply
 from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
-from ringleader.runtime.host import SYSTEM
+from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.users import Users
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine.keys import KeyCounts
@@ -133,7 +133,7 @@ class ServerState(Generic[S]):
         call_soon: Callable[[Callable[[], None]], object] | None = None,
         clock_s: Callable[[], float] = time.time,
         stopwatch_s: Callable[[], float] = time.monotonic,
-        random_bytes: Callable[[int], bytes] = SYSTEM.random_bytes,
+        host: Host = SYSTEM,
         node: NodeHooks = NO_NODE,
     ) -> None:
         self.router = router
@@ -173,7 +173,9 @@ class ServerState(Generic[S]):
             lambda: cluster.level.active >= level.PRESENCE,
         )
         self.sentinel = Sentinel(cluster, router, self.pubsub, self.presence, clock_s)
-        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run, random_bytes)
+        self.blocking = BlockedCommands(
+            router, cluster.name, warn, node.request_run, host, node.links
+        )
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router, node.on_deferred)
         self.last_on_slot: dict[int, DeferredReply] = {}

@@ -1,0 +1,38 @@
+"""The entries and the snapshot of feature level 8 keep their recorded bytes and their meaning."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from ringleader.consensus.ready import BytesSource
+from ringleader.runtime.base.replies import pack
+from ringleader.runtime.base.scheduler import finish
+from ringleader.services.store.machine.store import Store
+
+VECTORS = json.loads((Path(__file__).parents[3] / "vectors/level_8.json").read_text("utf-8"))
+
+
+@pytest.mark.parametrize("source", ["log", "snapshot"])
+def test_the_recorded_bytes_give_the_recorded_state(source: str) -> None:
+    store, last = Store(lambda: 8), len(VECTORS["steps"])
+    if source == "snapshot":
+        store.restore(BytesSource(bytes.fromhex(VECTORS["snapshot"])))
+    else:
+        for index, (name, step) in enumerate(VECTORS["steps"].items(), 1):
+            replies = finish(store.applying(index, bytes.fromhex(step["entry"])))
+            assert pack(replies).hex() == step["replies"], name
+
+    def run(at_ms: int, *lines: str) -> object:
+        link = store.last_batch + at_ms.to_bytes(16)
+        entry = store.encode_linked(link, at_ms, [line.encode().split(b" ") for line in lines])
+        return finish(store.applying(store.applied + 1, entry))
+
+    assert store.read([b"GET", b"n"]) == b"1"
+    end = b"\xc1E\0" + last.to_bytes(16) + (last + 1).to_bytes(16)
+    assert finish(store.applying(last + 1, end)) == [7]
+    state = "POP.SETTLE  ", "LRANGE q 0 -1", "LLEN taken", "ZCOUNT z 1.5 1.5", "GET n"
+    assert run(10_999, *state) == [0, [b"4", b"5"], 1, 0, b"2"]
+    assert run(11_000, *state) == [3, [b"1", b"2", b"3", b"4", b"5"], 0, 1, b"2"]
