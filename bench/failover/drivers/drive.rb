@@ -7,6 +7,24 @@ end
 
 Sidekiq.configure_server { |config| config.error_handlers << proc { note("errors", "-") } }
 
+# redis-rb repeats a push whose connection has broken. The time makes each push another element.
+Redis::Client.prepend(Module.new do
+  def write(command)
+    return super unless command.first == :lpush
+
+    super(command.flatten.map { |it| it.is_a?(String) ? it.sub(/\A\{/, "{\"sent\":#{Time.now.to_f},") : it })
+  end
+end)
+
+class Trace
+  def call(_worker, job, _queue)
+    note("steps", "#{job["args"].first}read=#{job.fetch("sent")}")
+    yield
+  end
+end
+
+Sidekiq.configure_server { |config| config.server_middleware { |chain| chain.add(Trace) } }
+
 class Job
   include Sidekiq::Job
 
