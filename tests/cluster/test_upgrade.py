@@ -26,6 +26,7 @@ from ringleader.cli.app import app
 from ringleader.runtime.datadir.level import MAPPED, NEWEST
 
 PUSH = "return redis.call('LPUSH', KEYS[1], ARGV[1])"
+REDELIVER = "set", "--db", "1", "redeliver", "on"
 
 
 def upgrade(cluster: Cluster, *options: str) -> tuple[int, str]:
@@ -83,6 +84,18 @@ def counting(cluster: Cluster) -> Iterator[None]:
         client.result()
 
 
+def use_level_8(cluster: Cluster) -> None:
+    """The nodes count each other's subscribers, and all replicas apply a delivery."""
+    with cluster.connect("eu-1") as subscriber:
+        subscriber.call("SUBSCRIBE", "news")
+        wait_until(lambda: cluster.call("eu-2", "PUBLISH", "news", "x") == 1, "it is counted")
+    cluster.admin("eu-1", *REDELIVER)
+    wait_until(lambda: cluster.call("eu-1", "SET", "created", 1, db=1), "the database serves")
+    assert cluster.call("eu-2", "RPUSH", "jobs", "a", "b", db=1) == 2
+    assert cluster.call("eu-3", "BRPOP", "jobs", 0, db=1) == [b"jobs", b"b"]
+    assert cluster.call("eu-1", "LINDEX", "jobs", 0, db=1) == b"a"
+
+
 def grow(cluster: Cluster) -> None:
     """A fourth node gets its share."""
     at_once = ["cluster", "plan", "--dir", str(cluster.nodes["eu-1"].directory)]
@@ -105,6 +118,8 @@ def grow(cluster: Cluster) -> None:
         ("paxos", FIFTH, 5),
         ("raft", SIXTH, 6),
         ("paxos", SIXTH, 6),
+        ("raft", SEVENTH, 7),
+        ("paxos", SEVENTH, 7),
     ],
 )
 def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:
@@ -134,12 +149,17 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             run("eu-3", None)
             assert levels(cluster) == {level}, "nobody has finished it"
             assert any(cluster.directory.glob("*/map.json")) == (level >= MAPPED)
+            early = ["cluster", *REDELIVER, "--dir", str(cluster.nodes["eu-1"].directory)]
+            if level >= MAPPED:
+                assert "upgrade --finish" in CliRunner().invoke(app, early).output
             code, said = upgrade(cluster, "--finish", "--dry-run", "--json")
             assert code == 1, said
             assert f"All nodes know level {NEWEST}" in said
             code, said = upgrade(cluster, "--finish")
             assert code == 0, said
             assert levels(cluster) == {NEWEST}
+            if commit == SEVENTH:
+                use_level_8(cluster)
             if commit != FIRST:  # the next test grows those of the first release
                 grow(cluster)
             load.wait_for_progress()
@@ -155,28 +175,6 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             "they are of format 2" if level == 1 else "install a newer release"
         ) in cluster.logs()
         print(load.tally)
-
-
-def test_release_0_5_is_replaced_node_by_node_under_load(tmp_path: Path, consensus: str) -> None:
-    """It knows the newest level, so there is no upgrade to finish."""
-    old = release(SEVENTH, tmp_path / "old")
-    with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
-        for node in cluster.nodes.values():
-            node.release = old
-        cluster.start()
-        with Load(cluster, 1, clients=4) as load:
-            load.wait_for_progress()
-            for name, code in [
-                ("eu-1", None),
-                ("eu-1", old),
-                *((it, None) for it in cluster.nodes),
-            ]:
-                assert cluster.stop(name) == {name: 0}
-                cluster.nodes[name].release = code
-                cluster.start(name)
-                load.wait_for_progress()
-        load.verify()
-        assert levels(cluster) == {NEWEST}
 
 
 def test_the_second_release_gets_databases_lists_and_scripts(
