@@ -178,8 +178,8 @@ class Write(ArrayStruct, tag=3):
 
 class Lead(ArrayStruct, tag=4):
     """The first command of a new leader. It sets the limits that all replicas apply, and from then
-    on the commands by which earlier leaders expire sessions are ignored. A second one in the same term
-    sets only `listing_bytes_max`, which depends on the feature level."""
+    on the commands by which earlier leaders expire sessions are ignored. A second one in the same
+    term sets only `listing_bytes_max`, which depends on the feature level."""
 
     term: int
     bounds: Bounds

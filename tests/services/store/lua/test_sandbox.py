@@ -431,6 +431,15 @@ def test_time_may_end_on_the_way_to_a_pause(monkeypatch: pytest.MonkeyPatch) -> 
         evaluate(Sandbox(), f"{text} for _ in deep, 80 do end")
 
 
+def test_a_loop_with_much_memory_reaches_its_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The hook runs every few instructions, and the collector takes 6 ms each time."""
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-9)
+    seconds = itertools.count(step=0.006)
+    monkeypatch.setattr(module, "thread_time", seconds.__next__)
+    text = "local sum = 0 for number = 1, 1000 do sum = sum + number end return sum"
+    assert evaluate(Sandbox(), text, *[b"%d" % it * 2**20 for it in range(10, 19)]) == 500500
+
+
 def test_a_script_that_only_tries_to_pause_is_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nearly every look at the clock falls into a walk of the stack, and finds a second used."""
     seconds = itertools.count()

@@ -6,7 +6,7 @@
 
 local host = ...
 local sethook, getinfo, getlocal = debug.sethook, debug.getinfo, debug.getlocal
-local running, yield, clock, gcinfo = coroutine.running, coroutine.yield, os.clock, gcinfo
+local running, yield, clock, gcinfo = coroutine.running, coroutine.yield, host.monotonic, gcinfo
 local DUE_SECONDS, SECONDS, thread_time = host.DUE_SECONDS, host.SECONDS, host.thread_time
 
 local LEVELS = 100 -- A script whose stack is deeper does not pause.
@@ -16,10 +16,12 @@ local WORK = 2 ^ 16 -- Library functions handle this many bytes between two look
 
 -- A stretch lasts until the script calls Redis or pauses, and begins as `running`. A state ends when
 -- it has used its own CPU time. So one slow instruction never takes away the chance to pause.
+-- `pausing` interrupts any state while the guard looks at the stack, which can wake the collector.
 local TRANSITIONS = {
   running = { after = DUE_SECONDS, to = "due" },
   due = { after = SECONDS / 2 - DUE_SECONDS, to = "overdue" },
   overdue = { after = SECONDS / 2, to = "stopped" },
+  pausing = { after = 10 * SECONDS, to = "overdue" },
   stopped = { after = 0, to = "stopped" },
 }
 local state = "running"
@@ -79,11 +81,24 @@ function guard.can_yield()
   return false
 end
 
+function guard.stop(reason)
+  guard.stopped = guard.stopped or reason
+  error(reason, 0)
+end
+
+local function advance(used)
+  if used - began >= TRANSITIONS[state].after then state, began = TRANSITIONS[state].to, used end
+  if state == "stopped" then guard.stop("busy") end
+end
+
 -- Returns the function that a loop calls when it finds `flags[name]` set.
 local function pause_for(flags, name)
   return function()
-    flags[name] = false
-    if guard.can_yield() then yield(guard.PAUSE) end
+    local before = state
+    state, flags[name] = "pausing", false
+    if guard.can_yield() then return yield(guard.PAUSE) end
+    if state == "pausing" then state = before end
+    if began then advance(thread_time()) end
   end
 end
 
@@ -91,12 +106,7 @@ guard.pause = pause_for(guard, "due")
 for name in host.PAUSE_VARIABLES:gmatch("%S+") do guard.pauses[name] = pause_for(guard.globals, name) end
 set_due(false)
 
-function guard.stop(reason)
-  guard.stopped = guard.stopped or reason
-  error(reason, 0)
-end
-
--- `os.clock` is cheap but counts all threads, so it only decides when to ask Python.
+-- The CPU time costs a system call, so the wall clock decides when to ask for it.
 local function check_time()
   local now = clock()
   if not looked then
@@ -104,8 +114,7 @@ local function check_time()
   elseif now - looked > DUE_SECONDS / 2 then
     local used = thread_time()
     looked, began = now, began or used - (now - looked)
-    if used - began >= TRANSITIONS[state].after then state, began = TRANSITIONS[state].to, used end
-    if state == "stopped" then guard.stop("busy") end
+    advance(used)
     if state ~= "running" then set_due(true) end
   end
 end
@@ -118,10 +127,13 @@ local function period(run)
   return kib * PERIOD > PERIOD_KIB and math.ceil(PERIOD_KIB / kib) or PERIOD
 end
 
+-- Once a pause is due, a loop gets enough instructions to reach it, however slow the collector is.
+local function shortest_period() return state == "running" and 1 or 16 end
+
 local function hook()
   local run, thread = guard.run, running()
   check_time()
-  local count = math.min(2 * run.threads[thread], period(run))
+  local count = math.max(math.min(2 * run.threads[thread], period(run)), shortest_period())
   if count ~= run.threads[thread] then
     run.threads[thread] = count
     sethook(thread, hook, "", count)
@@ -147,8 +159,8 @@ end
 local function look_soon()
   local run, thread = guard.run, running()
   if run and thread and run.threads[thread] and not run.failure then
-    run.threads[thread] = 1
-    sethook(thread, hook, "", 1)
+    run.threads[thread] = shortest_period()
+    sethook(thread, hook, "", shortest_period())
   end
 end
 

@@ -272,6 +272,7 @@ class _Lua:
             "REPLY_DEPTH": _DEPTH_MAX,
             "PIECE_ITEMS": LUA_PIECE_ITEMS,
             "PAUSE_VARIABLES": b" ".join(PAUSE_VARIABLES),
+            "monotonic": monotonic,
             "thread_time": thread_time,
             "sha1": _sha1_words,
             "log": log,
