@@ -130,6 +130,7 @@ def test_redis_py(tmp_path, service, has_tls):
             for writer in writers:
                 writer.result()
         assert {key: int(ask("ap-1", "GET", key)) for key in counts} == counts
+        assert not any("Exception" in it.log.read_text("utf-8") for it in cluster.nodes.values())
 
 
 @pytest.mark.needs("node")
@@ -181,5 +182,35 @@ def test_the_lock_services_own_client(tmp_path):
                 cluster.whole()
         finally:
             done.set()
+            for writer in writers:
+                writer.result()
+
+
+def test_the_stop_of_a_distant_leader_leaves_no_write_uncertain(tmp_path):
+    """These writes have no request id, so their node could not send them again."""
+    done = threading.Event()
+    settings = {"shards": 1, "leaders": ["eu", "us"], "timing": {"election_ms": 3000}}
+    settings |= {
+        "limits": {"patience_ms": 30_000},
+        "wan": {"eu": {"us": 20, "ap": 150}, "us": {"ap": 150}},
+    }
+
+    def write(key):
+        with cluster.connect("ap-1", seconds=60) as connection:
+            count = 0
+            while not done.is_set():
+                count += 1
+                assert connection.call("INCR", key) == count
+
+    with Cluster(tmp_path, {"eu": 1, "us": 1, "ap": 1}, settings) as cluster:
+        cluster.start()
+        wait_until(lambda: set(cluster.leaders("ap-1").values()) == {"eu-1"}, "eu-1 leads", 120)
+        with ThreadPoolExecutor(8) as threads:
+            writers = [threads.submit(write, key) for key in range(8)]
+            try:
+                wait_until(lambda: all(cluster.call("ap-1", "MGET", *range(8))), "all write")
+                assert cluster.stop("eu-1") == {"eu-1": 0}
+            finally:
+                done.set()
             for writer in writers:
                 writer.result()

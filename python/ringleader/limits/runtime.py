@@ -209,6 +209,9 @@ CLOCK_SLEW: Final = 0.05
 CLOCK_JUMP_MS: Final = 500.0
 #: Time in which a stopping node tries to transfer its leaderships.
 DRAIN_SECONDS_MAX: Final = 3.0
+#: Time for which it then answers the peers that have yet to hear of that, and its steps.
+DRAIN_REQUESTS_S_MAX: Final = 2.0
+DRAIN_POLL_S: Final = 0.02
 #: Time for a shard's reads in each turn, even if the replicas have used up REPLICAS_TURN_S.
 SHARD_READS_TURN_S: Final = 0.0005
 #: Reading one string of at most this size is never timed.

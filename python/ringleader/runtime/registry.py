@@ -294,8 +294,9 @@ class ReplicaRegistry:
         for driver, batch in by_driver.items():
             driver.receive_all(batch)
 
-    async def hand_over(self, wake: Callable[[], None]) -> None:
-        """Transfer the leadership of each group that this node leads, if another node can lead it.
+    async def hand_over(self, wake: Callable[[], None]) -> bool:
+        """Transfer the leadership of each group that this node leads, if another node can lead it,
+        and wait until its next leader is known. Return whether any transfer was begun.
 
         This gives up after `DRAIN_SECONDS_MAX`. `wake` is called to make the node send the messages
         that the transfers have queued.
@@ -306,8 +307,10 @@ class ReplicaRegistry:
         while (now_s := self.clock.now_s()) < deadline_s:
             led = [each for each in self.running.values() if each.leads and each.failed is None]
             transferees = {replica: self._transferee(replica) for replica in led}
-            if not any(transferees.values()):
-                return
+            is_electing = any(it.leader is None and it.failed is None for it in due_s)
+            has_peers = any(map(self.peers.is_up, self.peers.names))
+            if not (any(transferees.values()) or (is_electing and has_peers)):
+                break
             for replica, transferee in transferees.items():
                 if transferee is not None and now_s >= due_s.get(replica, 0.0):
                     due_s[replica] = now_s + retry_s
@@ -315,6 +318,7 @@ class ReplicaRegistry:
                         replica.transfer(transferee)
             wake()
             await asyncio.sleep(self.config.tick_ms / 1000)
+        return bool(due_s)
 
     def _transferee(self, replica: Replica) -> str | None:
         """Choose the node to take over a group that this node leads, or return None.

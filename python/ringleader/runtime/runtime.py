@@ -428,7 +428,8 @@ class Runtime:
         services = self.services.all[::-1]
         for service in services:
             await service.drain()
-        await self.registry.hand_over(self.wake)
+        if await self.registry.hand_over(self.wake):
+            await self.peers.await_last_requests()
         for service in services:
             await service.stop()
         # Turns go on until no more requests can arrive, so that every accepted one is answered.

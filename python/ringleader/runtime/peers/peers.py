@@ -26,6 +26,8 @@ from ringleader.consensus.message import Message, SnapshotChunk
 from ringleader.errors import FormatError, NodeNotFound
 from ringleader.limits import (
     CLIENT_DRAIN_SECONDS,
+    DRAIN_POLL_S,
+    DRAIN_REQUESTS_S_MAX,
     PEER_BULK_BYTES_PER_MS,
     PEER_BULK_SECONDS,
     PEER_PING_SECONDS,
@@ -267,6 +269,24 @@ class Peers:
         for peer in self.dialer.peers.values():
             if peer.out is not None:
                 self._ping(peer, peer.out)
+
+    async def await_last_requests(self) -> None:
+        """Wait until no request has arrived for two round trips to all peers that go on running.
+
+        They send requests to a former leader until they hear of the next one. A write that crossed
+        the closing of the connection would have an unknown outcome.
+        """
+        now_s, peers = self.dialer.host.monotonic_s, self.dialer.peers
+        deadline_s, quiet_count = now_s() + DRAIN_REQUESTS_S_MAX, 0
+        while quiet_count < 2 and now_s() < deadline_s:
+            began_s, count = now_s(), sum(it.counters.requests_in for it in peers.values())
+            self.drain()  # which pings them
+            awaited = list(peers.values())
+            while awaited and now_s() < deadline_s:
+                await asyncio.sleep(DRAIN_POLL_S)
+                awaited = [it for it in awaited if self.is_up(it.name) and it.answered_s < began_s]
+            is_quiet = count == sum(it.counters.requests_in for it in peers.values())
+            quiet_count = (quiet_count + 1) * is_quiet
 
     # --- changes of membership -------------------------------------------------------------------
 

@@ -141,7 +141,7 @@ class GracefulClose:
     def _cork(self, is_on: bool) -> None:
         sock = self._transport.get_extra_info("socket")
         if _CORK is not None and sock is not None:
-            with contextlib.suppress(OSError):  # it has closed meanwhile
+            with contextlib.suppress(OSError, ValueError):  # it has closed meanwhile
                 sock.setsockopt(socket.IPPROTO_TCP, _CORK, is_on)
 
     def close_if_idle(self) -> None:
