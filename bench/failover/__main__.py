@@ -50,7 +50,7 @@ def parse() -> argparse.Namespace:
     for name, known in choices.items():
         setattr(options, name, [each for each in known if each in getattr(options, name)])
         if options.write and getattr(options, name) not in (list(known), [ROLLING]):
-            parser.error(f"--write needs the whole table or `--fault {ROLLING}`: leave out --{name}.")
+            parser.error(f"--write takes no --{name}, except for `--fault {ROLLING}`.")
     return options
 
 
