@@ -283,6 +283,8 @@ PUBSUB_SUBSCRIPTIONS_MAX: Final = 2**18
 PUBSUB_STEP_NAMES: Final = 8
 #: A subscriber with more unread messages than this is closed at the next one.
 PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
+#: One that has sent more commands than this may have as many bytes of unread replies too.
+PUBSUB_BUSY_COMMANDS: Final = 2**9
 #: Messages that wait for their turn on a node. With more, its subscribers are closed.
 PUBSUB_BACKLOG_BYTES_MAX: Final = 2**26
 #: While this much waits to be sent to a node, messages for it are dropped.

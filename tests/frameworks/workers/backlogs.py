@@ -2,6 +2,7 @@
 
 import os
 import sys
+import time
 from threading import Timer
 
 from redis import Redis
@@ -62,10 +63,10 @@ def celery_results():
     for number in range(COUNT):
         app.backend.on_task_call(None, str(number))
     last = app.AsyncResult(str(COUNT - 1))
+    while not client.pubsub_numsub(f"celery-task-meta-{last.id}")[0][1]:  # nothing was read yet
+        time.sleep(0.1)
     Timer(1, Celery(backend=URL).backend.mark_as_done, (last.id, "done")).start()
     assert last.get(600) == "done"
-    while client.pubsub_numsub(f"celery-task-meta-{COUNT - 2}")[0][1] != 1:
-        app.backend.result_consumer.drain_events(0.01)
 
 
 def invalidation():

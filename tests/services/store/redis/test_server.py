@@ -504,6 +504,15 @@ class TestLimits:
 
         run(main())
 
+    def test_subscriptions_begin_although_nobody_reads_their_confirmations(self, run):
+        async def main():
+            async with serving(FakeRouter()) as server, wire(server) as client:
+                names = [b"%01000d" % number for number in range(14_000)]
+                await client.send(b"".join(encoded("SUBSCRIBE", name) for name in names))
+                await until(lambda: names[-1] in server.state.pubsub.channels)
+
+        run(main())
+
     def test_a_pipeline_beyond_the_budget_is_closed_at_once(self, run):
         async def main():
             settings = {"clients_bytes_max": 2**23, "sweep_s": 600.0}

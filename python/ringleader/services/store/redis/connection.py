@@ -8,7 +8,12 @@ import traceback
 from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
-from ringleader.limits import CLIENT_OUTPUT_PAUSE_BYTES, CLIENT_PARTIAL_BYTES_PER_SECOND
+from ringleader.limits import (
+    CLIENT_OUTPUT_PAUSE_BYTES,
+    CLIENT_PARTIAL_BYTES_PER_SECOND,
+    PUBSUB_BUSY_COMMANDS,
+    PUBSUB_UNREAD_BYTES_MAX,
+)
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.services.store.redis.graceful import GracefulClose
 from ringleader.services.store.redis.session import DENIED, Leases, RedisSession
@@ -291,6 +296,10 @@ class RedisConnection:
         if data := session.take():
             if session.receipts is not None:
                 session.receipts.will_write(transport, len(data), session.answered_count)
+            if session.subscriber is not None and session.taken_count > PUBSUB_BUSY_COMMANDS:
+                # Celery reads no confirmation until it awaits a result. A SUBSCRIBE that waited
+                # behind those would miss that result.
+                transport.set_write_buffer_limits(high=PUBSUB_UNREAD_BYTES_MAX)
             transport.write(data)
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
