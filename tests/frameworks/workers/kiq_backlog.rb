@@ -4,6 +4,7 @@ require "sidekiq/api"
 
 def check(found, wanted) = found == wanted || abort("#{found.inspect} is not #{wanted.inspect}")
 
+Sidekiq.redis = { url: ENV["REDIS_URL"], timeout: 600 }
 count = Integer(ARGV[0])
 jobs = { "class" => "Note", "args" => Array.new(count) { |number| [number] } }
 
