@@ -328,7 +328,9 @@ def test_a_script_that_saw_half_a_transaction_begins_again(cluster: Cluster) -> 
         end
         return first"""
     cluster.ask("MSET X 1 Y 1")
-    reader = Client(cluster, "c").eval(script, "X", "Y")
+    reader = Client(cluster, "c")
+    reader.session.state.supervisor = Supervisor(cpu_s=thread_time)
+    reader.eval(script, "X", "Y")
     writer = "redis.call('mget', KEYS[1], KEYS[2]) redis.call('mset', KEYS[1], 2, KEYS[2], 2)"
     assert Client(cluster, "a").eval(writer, "X", "Y").replies() == [None]
     assert reader.replies() == [b"2"]

@@ -14,7 +14,7 @@ from ringleader.services.store.machine.scripts import stopped
 
 #: The name of the call that makes a leader run `Supervisor.kill`.
 KILL: Final = b"SCRIPT.KILL"
-_KILLED: Final = "ERR Script killed by user with SCRIPT KILL. It has changed nothing."
+KILLED: Final = "ERR Script killed by user with SCRIPT KILL. It has changed nothing."
 _NOT_UPGRADED: Final = (
     f"it ran for more than {SCRIPT_SHORT_SECONDS:g} s, "
     "which needs `ringleader cluster upgrade --finish`"
@@ -48,10 +48,11 @@ class Supervisor:
         self._used_s: dict[ScriptCalls, float] = {}
         self.stopped_count = 0
 
-    def watching(self, calls: ScriptCalls, steps: Steps) -> Steps:
+    def watching(self, calls: ScriptCalls, steps: Steps, most_s: float = math.inf) -> Steps:
         """Run the steps of `calls.running`, and return their result.
 
         The clock costs a system call. Most scripts have only one step, so the first is not counted.
+        `most_s` is the caller's own budget, if that is lower.
 
         Raises:
             CommandError: the script was stopped.
@@ -67,6 +68,8 @@ class Supervisor:
                 if used_s > self._budget_s:
                     why = f"it ran for more than {self._budget_s:g} s (limits.script_ms_max)"
                     calls.stop_error = stopped(why)
+                elif used_s > most_s:
+                    calls.stop_error = stopped(f"it ran for more than {most_s:g} s")
                 elif used_s > SCRIPT_SHORT_SECONDS and not self._may_run_long():
                     calls.stop_error = stopped(_NOT_UPGRADED)
         except StopIteration as end:
@@ -79,7 +82,7 @@ class Supervisor:
         """Stop the scripts that have run for long, and return their number."""
         long = [calls for calls, used_s in self._used_s.items() if used_s >= SCRIPT_KILL_SECONDS]
         for calls in long:
-            calls.stop_error = CommandError(_KILLED)
+            calls.stop_error = CommandError(KILLED)
         return len(long)
 
     def report(self, sha: bytes, error: CommandError) -> None:

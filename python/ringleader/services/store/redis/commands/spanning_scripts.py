@@ -31,6 +31,7 @@ from ringleader.services.store.machine.commands import INTERNAL, KNOWN, keys_of
 from ringleader.services.store.machine.cross_shard import DIVISIBLE, by_shard
 from ringleader.services.store.machine.script_calls import ScriptCalls
 from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.supervisor import KILLED
 from ringleader.services.store.redis.commands import atomic
 from ringleader.services.store.redis.commands.watches import send_watch
 from ringleader.services.store.redis.session import RedisSession
@@ -146,7 +147,8 @@ class _Attempt:
         )
         self.writes = calls.writes
         steps = calls.running(state.scripts.sandbox.run, run, run[-2])
-        steps = state.supervisor.watching(calls, steps)
+        # A mix of old and new values can make a script endless, so another attempt needs time too.
+        steps = state.supervisor.watching(calls, steps, state.router.timeout_s / 2)
         try:
             while True:
                 yield next(steps)
@@ -156,7 +158,7 @@ class _Attempt:
             return end.value
         except CommandError as error:
             state.supervisor.report(run[-3], error)
-            if error is calls.stop_error:
+            if error.reply.text in (KILLED, _TOO_SLOW.text):
                 raise _AttemptError(error.reply) from None
             raise
         finally:
