@@ -257,7 +257,8 @@ class Sentinel:
         of which it knows that at first hand."""
         presence, own = self._presence, self._cluster.name
         has_tables = self._cluster.level.active >= level.PRESENCE
-        is_ready, reported = {own: not self._cluster.why_unready(0)}, set()
+        is_ready = {own: not self._cluster.why_unready(0)}
+        reported: set[bytes] = set()
         for name in filter(links.answers, links.names):
             if table := presence.current(name):
                 is_ready[name] = name.encode() in table.counts[SERVING] and not links.draining(name)
