@@ -29,7 +29,7 @@ copies        runs a method on a live copy of an object
 readers       runs queries on the committed rows
 repeats       whether a call with an idempotency key repeats the first one
 jobs          the work that runs on other threads, under the deadlines of `guard`
-bounded       the methods that need no other thread
+bounded       the methods that need no other thread, and the queries that only read
 leader        the replica that runs jobs, and proposes their changes
 
 Under replay, every replica runs the commands:

@@ -58,7 +58,7 @@ class Cache:
     """The entries of one class. Those that were used least recently are dropped.
 
     Attributes:
-        entries: all entries, of which only `KeptValue.sealed` may be read without taking one.
+        entries: all entries. Whoever gets the lock of a whole one may use it without `take`.
         costs: the cost of each field that is large in some object, by the field's name.
     """
 

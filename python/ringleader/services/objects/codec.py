@@ -41,6 +41,8 @@ from ringleader.services.objects.values import encode
 Seen: TypeAlias = "dict[int, Any] | None"
 Dump: TypeAlias = Callable[[Any, Seen], Any]
 Load: TypeAlias = Callable[[Any], Any]
+#: The classes within a type, each with its description if it is a record.
+Met: TypeAlias = dict[type, records.Record | None]
 
 _NONE: Final = type(None)
 EMPTY_FACTORIES: Final[tuple[Any, ...]] = (
@@ -854,23 +856,20 @@ _QUALIFIERS: Final = ("Final", "Required", "NotRequired", "ReadOnly")
 
 
 def codec_of(
-    annotation: Any,
-    where: str,
-    stored: list[Any] | None = None,
-    met: list[records.Record] | None = None,
+    annotation: Any, where: str, stored: list[Any] | None = None, met: Met | None = None
 ) -> Codec:
     """Compile an annotation.
 
     Args:
         where: names the field or parameter in an error.
         stored: the shape that a shard has stored for it, which says how to read older values.
-        met: gets the records within the type.
+        met: gets the classes within the type.
 
     Raises:
         SchemaError: the type cannot be replicated.
     """
     try:
-        return _Compiler(where, {}, (), stored, [] if met is None else met).compile(annotation)
+        return _Compiler(where, {}, (), stored, {} if met is None else met).compile(annotation)
     except SchemaError:
         raise
     except (TypeError, NameError, ValueError, RecursionError) as error:
@@ -887,7 +886,7 @@ class _Compiler(NamedTuple):
     bound: dict[Any, tuple[_Compiler, Any]]
     outer: tuple[type, ...]
     stored: list[Any] | None
-    met: list[records.Record]
+    met: Met
 
     def _part(self, annotation: Any, kind: str, step: int | str) -> Codec:
         return self._replace(stored=shapes.part_of(self.stored, kind, step)).compile(annotation)
@@ -896,6 +895,7 @@ class _Compiler(NamedTuple):
         """Return the codec of an annotation."""
         origin, args = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
         if annotation is None or annotation is Any:
+            self.met[annotation or _NONE] = None
             return ANY if annotation is Any else _SINGLE[_NONE]
         if origin is typing.Annotated:
             metas = [each for each in args[1:] if isinstance(each, msgspec.Meta)]
@@ -910,6 +910,7 @@ class _Compiler(NamedTuple):
         if type(origin).__name__ == "TypeAliasType":
             return self.compile(origin.__value__[args] if args else origin.__value__)
         if origin is typing.Literal:
+            self.met.update(dict.fromkeys(map(type, args)))
             return _literal(args)
         if origin in (typing.Union, types.UnionType):
             return self._union(args)
@@ -926,7 +927,7 @@ class _Compiler(NamedTuple):
         options: dict[str, Codec] = {}
         pending = [arg for arg in args if typing.get_origin(arg) is not typing.Literal]
         if literals := [it for arg in args if arg not in pending for it in typing.get_args(arg)]:
-            options["Literal"] = _literal(tuple(literals))
+            options["Literal"] = self.compile(typing.Literal[tuple(literals)])
         for arg in pending:
             codec = self.compile(arg)
             if codec is ANY:
@@ -950,6 +951,7 @@ class _Compiler(NamedTuple):
         return _union(options, *(self.stored[2:] if self.stored and is_union else ()))
 
     def _class(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec | None:
+        self.met[kind] = None
         if kind in _SINGLE or kind in _NAMED:
             return _SINGLE.get(kind) or _NAMED[kind]
         if kind.__module__.startswith("pydantic") and (known := _pydantic_type(kind)):
@@ -969,7 +971,7 @@ class _Compiler(NamedTuple):
                 f"{self.where} makes {record.name} contain itself, so its depth has no limit: keep "
                 f"the {record.name} values in a dict, and refer to them by key"
             )
-        self.met.append(record)
+        self.met[kind] = record
         variables = getattr(kind, "__parameters__", ())
         bound = {name: (self, arg) for name, arg in zip(variables, args, strict=False)}
         stored = shapes.fields_of(self.stored)
@@ -993,7 +995,7 @@ class _Compiler(NamedTuple):
         if kind is tuple and not is_bare and ... not in args:
             return _fixed_tuple([self._part(arg, "fixed", at) for at, arg in enumerate(args)])
         parts = [self._part(it, kind.__name__, at) for at, it in enumerate(args) if it is not ...]
-        first, second = [*parts, ANY, ANY][:2]
+        first, second = [*(parts or [self.compile(Any)]), ANY][:2]
         if kind in (list, tuple):
             return _sequence(kind, first)
         lazy = origin if (origin := typing.get_origin(annotation) or annotation) in LAZY else None

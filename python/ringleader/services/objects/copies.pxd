@@ -12,6 +12,7 @@ cdef class LiveCopy:
     cdef public dict alarms
     cdef public object alarm_rows
     cdef object _base
+    cdef list _borrowed
     cdef dict _edits
     cdef object _fields
     cdef object _initial

@@ -17,7 +17,7 @@ from ringleader.services.objects import results
 from ringleader.services.objects.codec import LEVEL_7_ADVICE, Misfit
 from ringleader.services.objects.context import current
 from ringleader.services.objects.fields import Fields, Interrupted, is_derived
-from ringleader.services.objects.kept import KeptValue
+from ringleader.services.objects.kept import KeptItems, KeptValue
 from ringleader.services.objects.models import Model
 from ringleader.services.objects.pages import decode
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
@@ -139,6 +139,8 @@ class LiveCopy:
         self._is_running = self.has_run = self.is_unreadable = self.saves_queries = False
         self.is_command = False
         self._fields: Any = None
+        #: The entries whose own values a method has that only reads, or None for another method.
+        self._borrowed: Any = None
         self.alarms: dict[str, bytes | None] | None = None
 
     def _begin(self, attributes: dict[str, Any]) -> Any:
@@ -164,6 +166,9 @@ class LiveCopy:
 
     def _end(self) -> None:
         self._is_running = False
+        borrowed, self._borrowed = self._borrowed, None
+        for kept in borrowed or ():
+            kept.lock.release()
         if (fields := self._fields) is not None:
             self._fields = None
             fields.close()
@@ -183,13 +188,20 @@ class LiveCopy:
         name, row, scalar, slot = self._slots[at]
         if self._is_loaded[at] and name not in attributes:
             raise AttributeError(f"{self.model.name!r} object has no attribute {name!r}")
-        data, value = None if slot.is_paged else self._row(row), _ABSENT
+        data, value = self._row(row), _ABSENT
         if data is not None and scalar is not None:
             value = value if type(plain := decode(data)) is not scalar else plain
-        elif data is not None:
-            kept = self.model.cache.entries.get((self.name, slot.key, slot.codec.load, KeptValue))
-            if kept is not None and (sealed := kept.sealed)[0] is data:
-                value = self._sealed[at] = sealed[1]
+        elif data is not None and (self._borrowed is not None or slot.codec.is_sealed):
+            key = self.name, slot.key, slot.codec.load, KeptItems if slot.is_paged else KeptValue
+            if (kept := self.model.cache.entries.get(key)) is not None and kept.lock.acquire(False):
+                kept.uses += 1
+                own = kept.current(self._rows, slot.key, data) if kept.is_whole else None
+                value = _ABSENT if own is None else own
+                if own is None or slot.codec.is_sealed:
+                    self._sealed[at] = value
+                    kept.lock.release()
+                else:
+                    self._borrowed.append(kept)
         if value is _ABSENT:
             with self._lock:  # several threads of a method may ask for a field at once
                 if name not in attributes:
@@ -233,6 +245,7 @@ class LiveCopy:
 
     def _call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
         self._is_running, self.is_command = True, method.is_command
+        self._borrowed = [] if method.fingerprint in self.model.readers else None
         try:
             try:
                 outcome = self._run(method, arguments)

@@ -9,6 +9,7 @@ else refers to it. These rules make a kept value as good as a newly decoded one:
 3. When any call ends, each value that has changed or is still shared is forgotten. So a query or
    an undone command leaves no trace, and a reference that outlives its call reaches no later one.
 4. A value with a table inside is never kept, because it depends on other rows than its own.
+5. A call that cannot change or keep a value gets `current`, which is neither copied nor compared.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from ringleader.services.objects.cache import Entry
 from ringleader.services.objects.codec import REFERENCE_START, Codec, load_all
 from ringleader.services.objects.containers import LAZY
 from ringleader.services.objects.pages import Pages, decode, items_in, page_of, row_of, split
-from ringleader.services.objects.rows import HEAD
+from ringleader.services.objects.rows import HEAD, RowView
 from ringleader.services.objects.tables import (
     PAIR,
     KeyedTable,
@@ -84,15 +85,14 @@ def _shadows(codec: Codec | None, values: list[Any]) -> list[Any]:
 
 
 class KeptValue(Entry):
-    """A value that is stored whole.
-
-    Attributes:
-        sealed: the bytes and the value if nothing can change that, so that any call may use it.
-    """
+    """A value that is stored whole."""
 
     value: Any = None
-    sealed: tuple[bytes | None, Any] = None, None
     _data: bytes | None = None
+
+    def current(self, rows: RowView, name: str, head: bytes) -> Any:
+        """Return the value if it stands for the field's rows, or else None."""
+        return self.value if head is self._data else None
 
     def load(self, owner: Owner, codec: Codec, data: bytes) -> Any:
         """Return the value for these bytes."""
@@ -104,8 +104,6 @@ class KeptValue(Entry):
             self.item_count = 0 if codec.is_sealed else length_hint(self.value, 1)
             self.is_whole = True
         self._data = data
-        if codec.is_sealed:
-            self.sealed = data, self.value
         return self.value
 
     def is_unchanged(self) -> bool:
@@ -145,6 +143,16 @@ class KeptItems(Entry):
                 del column[-OBJECT_COPIED_ITEMS:]
 
     # --- loading -------------------------------------------------------------------------------
+
+    def current(self, rows: RowView, name: str, head: bytes) -> Any:
+        """Return the kept container itself if it stands for the table's rows, or else None."""
+        if self._stale or rows.get_all(self._rows) != self._contents:
+            return None
+        if not self._rows and Pages(rows, name).all_data() != self._data:
+            return None
+        if (kind := self._codec.classes[0]) is deque:
+            return deque(self._values, decode(head)[2])
+        return self._values if kind is list else self._original
 
     def load(self, owner: Owner, name: str, codec: Codec) -> Any:
         """Return a container with the items of a table."""

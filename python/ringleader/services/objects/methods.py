@@ -21,7 +21,7 @@ from typing import Any, Final
 from ringleader.errors import ArgumentError, LimitError, MisuseError, SchemaError, VersionError
 from ringleader.limits import OBJECT_EARLIER_FORMS_MAX, OBJECT_KEY_BYTES_MAX
 from ringleader.services.objects import results
-from ringleader.services.objects.codec import Codec, Misfit, codec_of, load_result
+from ringleader.services.objects.codec import Codec, Met, Misfit, codec_of, load_result
 from ringleader.services.objects.declarations import fingerprint_of
 from ringleader.services.objects.decorators import Marked, command, query
 from ringleader.services.objects.schema import Method
@@ -50,7 +50,7 @@ class CodedMethod(Signature):
 
     Attributes:
         call_text: the name and the parameters, by which an alarm refers to the method.
-        shapes: those of the parameters and of the result.
+        met: the classes within the parameters and the result.
         released: the released form, or None if that lacks one of the types.
     """
 
@@ -65,12 +65,12 @@ class CodedMethod(Signature):
     ) -> None:
         super().__init__(cls, name, marked, exceptions, earlier)
         self._with_types = functools.partial(CodedMethod, cls, name, marked, exceptions, kind)
+        self.met: Met = {}
         self._codecs = {
-            key: codec_of(annotation, f"the parameter `{key}` of {self.where}")
+            key: codec_of(annotation, f"the parameter `{key}` of {self.where}", met=self.met)
             for key, annotation in self.types.items()
         }
-        self._result = codec_of(self.returns, f"the result of {self.where}")
-        self.shapes = [codec.shape for codec in (*self._codecs.values(), self._result)]
+        self._result = codec_of(self.returns, f"the result of {self.where}", met=self.met)
         listed = ", ".join(f"{key}: {text_of(it.shape)}" for key, it in self._codecs.items())
         self.call_text = f"{name}({listed})"
         self.description = (

@@ -22,12 +22,12 @@ import msgspec
 from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
-from ringleader.services.objects.bounded import is_bounded
+from ringleader.services.objects.bounded import is_bounded, only_reads
 from ringleader.services.objects.cache import Cache
 from ringleader.services.objects.codec import (
     EMPTY_FACTORIES,
     LEVEL_7_ADVICE,
-    Codec,
+    Met,
     Misfit,
     codec_of,
 )
@@ -79,7 +79,7 @@ class Model(Declaration):
 
     Attributes:
         forms: all forms of all methods, by fingerprint.
-        bounded: the fingerprints of the methods that can neither wait nor loop.
+        bounded, readers: the fingerprints of the methods that pass the tests of `bounded.py`.
         delete, names: the built-in methods.
         coded: the coded form of each method.
         constants: the class attributes that no command may change, if there are any.
@@ -98,11 +98,11 @@ class Model(Declaration):
         super().__init__(cls)
         self.kind = kind
         self.declared = frozenset(self.fields)
-        met: list[records.Record] = []
+        met: Met = {}
         codecs = [
             codec_of(it, f"{self.name}.{name}", met=met) for name, it in self.annotations.items()
         ]
-        shared = [*self.shared, *(it for record in met for it in record.shared)]
+        shared = [*self.shared, *(it for record in met.values() if record for it in record.shared)]
         public = [it for it in shared if not it.is_private]
         self.constants = Constants(public) if public else None
         coded = [CodedMethod(cls, *each, self.exceptions, kind) for each in self.marked.items()]
@@ -111,13 +111,13 @@ class Model(Declaration):
         self.delete, self.names = built_in("delete", kind), built_in("names", kind)
         forms = [*coded, *(it.fallback for it in coded if it.fallback), self.delete, self.names]
         self.forms: dict[int, Signature] = {form.fingerprint: form for form in forms}
-        state = [codec.shape for codec in codecs]
-        self.bounded = {
-            form.fingerprint
-            for method in ([] if self.is_custom or shared else coded)
-            if is_bounded(method.function, cls, self.fields, state + method.shapes)
-            for form in (method, method.preferred)
-        }
+        self.bounded, self.readers = set[int](), set[int]()
+        for method in [] if self.is_custom or shared else coded:
+            reach = method.function, cls, self.declared, met | method.met
+            if is_bounded(*reach):
+                self.bounded |= {method.fingerprint, method.preferred.fingerprint}
+            if not method.is_command and only_reads(*reach):
+                self.readers |= {method.fingerprint, method.preferred.fingerprint}
         first, second = self.new_pair()
         self.slots = [
             fields.slot_of(name, records.key_of(name, it), codec, default)
@@ -313,7 +313,7 @@ class Model(Declaration):
             for slot in self.slots
             if self.is_custom
             or not (slot.scalar or (slot.is_paged and len(slot.codec.parts) == 2))
-            or not _has_immutable_items(slot.codec)
+            or not all(part.is_immutable for part in slot.codec.parts)
         }
         return sum(len(data) for (key, _), data in rows.items() if key in keys)
 
@@ -513,10 +513,6 @@ class Catalog:
         except (LookupError, AttributeError, StopIteration, *DECODE_ERRORS) as error:
             return Binding({}, {}, {}, f"the stored outline of a class is invalid: {error!r}")
         return binding
-
-
-def _has_immutable_items(codec: Codec) -> bool:
-    return all(part.is_immutable for part in codec.parts)
 
 
 def _kind_of(cls: type) -> str:
