@@ -75,6 +75,26 @@ class Ledger2(Ledger):
         return cls(ids=old.ids, notes=old.notes)
 
 
+@dataclass
+class Job:
+    text: str = "some text"
+    tries: int = 0
+
+
+@dataclass
+class Jobs:
+    jobs: dict[int, Job] = field(default_factory=dict)
+
+    @command(deadline=60)
+    def fill(self, first: int, count: int) -> None:
+        self.jobs.update({key: Job() for key in range(first, first + count)})
+
+    @command
+    def retry(self, key: int) -> int:
+        self.jobs[key].tries += 1
+        return self.jobs[key].tries
+
+
 def call_until(stop: threading.Event, ledger: Ledger, journal: Path, caller: str) -> None:
     """Send commands with unique ids. The journal gets a line before and after each of them."""
     with journal.open("ab", buffering=0) as file:
@@ -181,21 +201,23 @@ class Processes:
             after every few dozen commands. Its log is then so short that others need snapshots.
     """
 
-    def __init__(self, root: Path, consensus: str, *, is_busy: bool = False) -> None:
+    def __init__(
+        self, root: Path, consensus: str, cls: type = Ledger, *, is_busy: bool = False
+    ) -> None:
         _FORKS.set_forkserver_preload(["ringleader.replicated", "uvloop", __name__])
         ports = free_ports(8)
         self.journal = root / "journal"
         self.journal.touch()
         self.peers = {name: f"127.0.0.1:{it}" for name, it in zip("abcd", ports, strict=False)}
         self._ports = dict(zip("abcd", ports[4:], strict=True))
-        self._root, self._is_busy = root, is_busy
+        self._root, self._cls, self._is_busy = root, cls, is_busy
         self._common = {"secret": new_secret(), "consensus": consensus}
         self._running: dict[str, tuple[Any, Connection]] = {}
         addresses = [f"127.0.0.1:{port}" for port in self._ports.values()]
-        self.client = connect(Ledger, addresses, token=client_token(self._common["secret"]))
+        self.client = connect(cls, addresses, token=client_token(self._common["secret"]))
 
     def __enter__(self) -> Self:
-        self.start("abc")
+        self.start("abc", self._cls)
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from replicated import processes
-from replicated.processes import WAIT_S, Ledger2, Processes, check, status
+from replicated.processes import WAIT_S, Jobs, Ledger2, Processes, check, status
 from runtime.counter import wait_for
 
 from ringleader.limits import OBJECT_CALL_TIMEOUT_S
@@ -62,9 +62,9 @@ def test_the_check_finds_a_wrong_history(tmp_path: Path, history: list[str]) -> 
         check(journal, history)
 
 
-def leaderships(cluster: Processes) -> set[tuple[str, int]]:
+def leaderships(cluster: Processes, names: str = "abc") -> set[tuple[str, int]]:
     """Return the leaders and terms that the members know."""
-    shards = [cluster.ask(name, status)["shards"][0] for name in "abc"]
+    shards = [cluster.ask(name, status)["shards"][0] for name in names]
     return {(each["leader"], each["term"]) for each in shards}
 
 
@@ -99,6 +99,26 @@ def test_saving_and_restoring_a_million_items_causes_no_election(
                 assert cluster.ask(name, processes.snapshot_index)
         assert leaderships(cluster) == {before}
         assert_no_call_failed(cluster)
+
+
+def test_a_million_plain_records_miss_no_deadline_and_cause_no_election(tmp_path: Path) -> None:
+    """The first command of a new leader decodes them all."""
+    with Processes(tmp_path, "raft", Jobs) as cluster:
+        large, small = (cluster.client.get(name, timeout=5 * WAIT_S) for name in ("large", "small"))
+        small.fill(0, 1)
+        wait_for(lambda: len(leaderships(cluster)) == 1, "one leader")
+        [first] = leaderships(cluster)
+        for key in range(0, ITEMS, 50_000):
+            large.fill(key, 50_000)
+        assert [large.retry(5) for _ in range(3)] == [1, 2, 3]
+        assert leaderships(cluster) == {first}
+        cluster.kill(first[0])
+        small.retry(0)
+        others = "abc".replace(first[0], "")
+        wait_for(lambda: len(leaderships(cluster, others)) == 1, "one leader")
+        second = leaderships(cluster, others)
+        assert [large.retry(5) for _ in range(3)] == [4, 5, 6]
+        assert leaderships(cluster, others) == second
 
 
 @both
