@@ -158,7 +158,7 @@ def test_a_new_datacenter_gets_a_warning(run, folder):
 
 def test_comments_outlast_a_replacement_and_a_restore(run, folder):
     file = folder / "cluster.toml"
-    text = file.read_text("utf-8").replace("shards = 3", "shards = 3 # few")
+    text = file.read_text("utf-8").replace("shards = 1", "shards = 1 # few")
     for name in ("eu-1", "us-1"):
         text = text.replace(
             f'[[nodes]]\nname = "{name}"', f'# rack {name}\n[[nodes]]\nname = "{name}"'
@@ -187,6 +187,19 @@ def test_any_way_to_write_the_file_keeps_its_comments(text):
     settings = {"backup": {"nodes": ["b"], "dir": "#x"}, "nodes": [{"name": "a"}, {"name": "b"}]}
     result = editing.edited(text, settings)
     assert (tomllib.loads(result), result.count("# note")) == (settings, 1)
+
+
+@pytest.mark.parametrize(
+    ("words", "shards"),
+    [
+        ((*MACHINES, *TRIPS, "--users=eu"), 1),
+        (("eu=10.0.1.1", "us=10.0.2.1,nodes=4", "ap=10.0.3.1", *TRIPS, "--users=us"), 4),
+        (("eu=10.0.1.1", "eu=10.0.1.2", "eu=10.0.1.3"), 3),
+        ((*MACHINES, *TRIPS, "--users=eu", "--shards=6"), 6),
+    ],
+)
+def test_each_node_that_may_lead_gets_one_shard(run, words, shards):
+    assert f"and {shards} shard" in run("init", "orders", *words, "--dry-run").stdout
 
 
 def test_several_nodes_share_a_machine_but_no_shard(run, tmp_path):

@@ -48,8 +48,8 @@ _REBUILD = ("rebuild", "file")
     "--shards",
     type=click.IntRange(1, SHARDS_MAX),
     metavar="N",
-    help="Number of shards. They can be split later, but not merged.  [default: 3 if every node "
-    "holds all data, or else 4 for each node]",
+    help="Number of shards. They can be split later, but not merged.  [default: one for each "
+    "node in the leaders' datacenter]",
 )
 @click.option(
     "--tls-name",

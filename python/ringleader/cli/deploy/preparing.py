@@ -60,9 +60,11 @@ def create(
     dcs, count = [*dict.fromkeys(it.dc for it in wanted)], len(inventory.nodes)
     near, between = _users(users, dcs), _round_trips(round_trips, dcs)
     replicas = replicas or (5 if len(dcs) >= 5 else min(3, count))
-    shards = shards or (3 if count <= replicas else min(4 * count, SHARDS_MAX))
+    leaders = forecast.best_leaders(dcs, near, between)
+    leading = [it for it in inventory.nodes if it["dc"] == (leaders or dcs)[0]]
+    shards = shards or min(len(leading), SHARDS_MAX)
     settings: Table = {"name": folder.name, "shards": shards, "replicas": replicas}
-    if leaders := forecast.best_leaders(dcs, near, between):
+    if leaders:
         table: dict[str, Table] = {}
         for one, other in combinations(dcs, 2):
             ms = between[frozenset((one, other))]
