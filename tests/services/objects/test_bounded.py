@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from time import sleep
 from typing import Any
@@ -17,6 +18,7 @@ from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
 
 LIMIT = 3
+HOOK: Any = None
 
 
 def logged(function: Any) -> Any:
@@ -43,6 +45,15 @@ class Plain:
     @query
     def value(self) -> float:
         return self.total
+
+    @command
+    def counts(self, keys: Sequence[str]) -> int:
+        return len(keys)
+
+    @command
+    def calls_a_hook(self) -> None:
+        if HOOK:
+            HOOK()
 
     @command
     def loops(self) -> None:
@@ -103,7 +114,7 @@ class WithRecord(Plain):
 
 
 def test_only_straight_code_on_built_in_values_is_bounded() -> None:
-    assert bounded(Plain) == {"count", "value"}
+    assert bounded(Plain) == {"count", "counts", "value"}
     assert bounded(Hooked) == bounded(WithRecord) == set()
 
 

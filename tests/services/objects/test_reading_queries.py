@@ -10,6 +10,7 @@ from datetime import date
 from random import Random
 from typing import Any, Literal
 
+import pydantic
 import pytest
 from services.objects.test_live_copies import Stored
 
@@ -173,6 +174,10 @@ class Dispatching:
         return job.retry()
 
 
+class Deferred(pydantic.BaseModel, defer_build=True):
+    name: str = ""
+
+
 class Handler(enum.Enum):
     RETRY = (Job.retry,)
 
@@ -187,7 +192,10 @@ class Greedy(enum.Enum):
 @pytest.mark.parametrize("place", ["field", "parameter"])
 @pytest.mark.parametrize(
     "kind",
-    [int, Counting, Comparing, Dispatching, Handler, Greedy, Literal[Greedy.ONE], defaultdict],
+    [
+        *(int, Counting, Comparing, Dispatching, Deferred),
+        *(Handler, Greedy, Literal[Greedy.ONE], defaultdict),
+    ],
     ids=lambda it: it.__name__,
 )
 def test_a_class_that_could_run_its_own_code_rules_a_query_out(kind: Any, place: str) -> None:

@@ -21,12 +21,11 @@ from typing import Any, Final
 from uuid import UUID
 
 from ringleader.services.objects.codec import Met
-from ringleader.services.objects.containers import LAZY
 from ringleader.services.objects.context import now, object_name
 from ringleader.services.objects.records import is_generated
 
 _SCALARS: Final = frozenset((NoneType, bool, int, float, str, bytes))
-_BUILT_IN: Final = _SCALARS | {list, tuple, dict, set, frozenset, deque, *LAZY}
+_BUILT_IN: Final = _SCALARS | {list, tuple, dict, set, frozenset, deque}
 _KNOWN: Final = _BUILT_IN | {Any, date, datetime, time, timedelta, Decimal, UUID}
 _BASES: Final = {*IntEnum.__mro__, *StrEnum.__mro__}
 _INHERITED: Final = {id(it) for base in _BASES for it in vars(base).values()}
@@ -49,7 +48,7 @@ _SPECIAL: Final = re.compile("__(?!(new|.*init|replace|annotate_func|.etstate|di
 def _is_plain(cls: type, fields: Collection[str], names: Collection[str]) -> bool:
     """Return whether instances run none of the user's code, and have only fields among `names`."""
     for name, value in (it for base in {*cls.__mro__} - _BASES for it in vars(base).items()):
-        is_active = hasattr(value, "__get__") and not isinstance(value, MemberDescriptorType)
+        is_active = hasattr(type(value), "__get__") and type(value) is not MemberDescriptorType
         if name in names and (is_active or name not in fields):
             return False
         runs = _SPECIAL.match(name) and (is_active or callable(value))
@@ -75,12 +74,8 @@ def _code(function: Any, names: Set[str], constants: Set[type]) -> list[dis.Inst
 
 
 def is_bounded(function: Any, cls: type, fields: Set[str], met: Met) -> bool:
-    """Return whether a method ends at once if its object and its arguments are small.
-
-    Args:
-        met: the classes within all fields, the parameters and the result.
-    """
-    code = _code(function, fields | _METHODS, _SCALARS)
+    """Return whether a method ends at once if its values, of the classes `met`, are small."""
+    code = _code(function, fields | _METHODS, _SCALARS - {NoneType})  # None may become a hook
     if not met.keys() <= _SCALARS and any(it.argrepr in ("*", "*=") for it in code):
         return False  # `[0] * count` could make many items to check
     names = {*fields, *(it.argval for it in code if it.opcode in dis.hasname)}

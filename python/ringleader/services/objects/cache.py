@@ -55,7 +55,7 @@ _Entry = TypeVar("_Entry", bound=Entry)
 
 
 class Cache:
-    """The entries of one class. Those that were used least recently are dropped.
+    """The entries of one class. Those that were taken least recently are dropped.
 
     Attributes:
         entries: all entries. Whoever gets the lock of a whole one may use it without `take`.

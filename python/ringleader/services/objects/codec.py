@@ -951,7 +951,7 @@ class _Compiler(NamedTuple):
         return _union(options, *(self.stored[2:] if self.stored and is_union else ()))
 
     def _class(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec | None:
-        self.met[kind] = None
+        self.met[_CONTAINERS.get(kind, kind)] = None
         if kind in _SINGLE or kind in _NAMED:
             return _SINGLE.get(kind) or _NAMED[kind]
         if kind.__module__.startswith("pydantic") and (known := _pydantic_type(kind)):

@@ -193,7 +193,10 @@ class LiveCopy:
             value = value if type(plain := decode(data)) is not scalar else plain
         elif data is not None and (self._borrowed is not None or slot.codec.is_sealed):
             key = self.name, slot.key, slot.codec.load, KeptItems if slot.is_paged else KeptValue
-            if (kept := self.model.cache.entries.get(key)) is not None and kept.lock.acquire(False):
+            kept = self.model.cache.entries.get(key)
+            with self._lock:
+                is_lent = kept and (kept.lock.acquire(False) or self._stored().lock(kept, data))
+            if is_lent:
                 kept.uses += 1
                 own = kept.current(self._rows, slot.key, data) if kept.is_whole else None
                 value = _ABSENT if own is None else own

@@ -22,6 +22,7 @@ from msgspec.msgpack import Decoder, Ext
 
 from ringleader.limits import (
     OBJECT_COSTLY_BYTES,
+    OBJECT_DECODED_BYTES_PER_S,
     OBJECT_INLINE_ITEMS,
     OBJECT_PIECE_ITEMS,
     OBJECT_QUICK_BYTES,
@@ -161,6 +162,12 @@ class Fields(Saving):
         finally:
             self._guard = guard
             self._seconds += guard.resume(began)
+
+    def lock(self, entry: Entry, head: bytes) -> Any:
+        """Wait for an entry as `Cache.take` does, and return whether this call has its lock now."""
+        wait_s = entry.size / OBJECT_DECODED_BYTES_PER_S
+        may_wait = self._may_wait or len(head) > OBJECT_QUICK_BYTES
+        return may_wait and self._paused(entry.lock.acquire, True, wait_s)
 
     # --- what tables need ----------------------------------------------------------------------
 
