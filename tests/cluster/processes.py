@@ -36,6 +36,9 @@ LAUNCH = Path(__file__).resolve().with_name("launch.py")
 #: Until a cluster serves; a busy machine takes a while to start so many interpreters.
 START_SECONDS_MAX = 60.0
 STOP_SECONDS_MAX = 20.0
+#: An earlier release runs as plain Python. Beside compiled peers it falls so far behind on a busy
+#: machine that each turn of its event loop takes seconds, and its stop needs many turns.
+RELEASE_STOP_SECONDS_MAX = 180.0
 CALL_SECONDS_MAX = 10.0
 LOG_LINES_SHOWN = 30
 LOG_LINE_SHOWN = 600
@@ -361,6 +364,8 @@ class Cluster:
         for name in chosen:
             self.signal(name, signal.SIGTERM)
         statuses: dict[str, int | None] = {}
+        if any(self.nodes[name].release for name in chosen):
+            seconds = max(seconds, RELEASE_STOP_SECONDS_MAX)
         until = time.monotonic() + seconds
         for name in chosen:
             process = self.nodes[name].process
