@@ -96,7 +96,7 @@ local function pause_for(flags, name)
   return function()
     local before = state
     state, flags[name] = "pausing", false
-    if guard.can_yield() then return yield(guard.PAUSE) end
+    if guard.can_yield() then yield(guard.PAUSE) end -- A `pcall` that cannot yield resumes at once.
     if state == "pausing" then state = before end
     if began then advance(thread_time()) end
   end
