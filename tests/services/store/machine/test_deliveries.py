@@ -94,7 +94,10 @@ def test_an_element_counts_as_memory_until_it_is_confirmed():
 def test_a_moved_element_stays_in_its_destination_if_its_source_is_no_list():
     run(store := filled(2), "POP.DELIVER", A, "LMOVE", "q", "mine", "LEFT", "RIGHT")
     run(store, "SET", "q", "a string")
+    (follower := restored(store)).answering = False
+    follower.apply([(store.applied + 1, encode_batch(1, [[b"POP.SETTLE", b"", A.encode()]]))])
     assert (run(store, "POP.SETTLE", "", A), run(store, "LRANGE", "mine", 0, -1)) == (0, [b"0"])
+    assert contents(follower) == contents(store)
 
 
 def test_a_moved_element_that_its_worker_has_removed_does_not_return():

@@ -204,7 +204,8 @@ def settle(store: Executor, args: list[bytes]) -> Steps:
 def _returning(store: Executor, undo: list[list[bytes]]) -> Generator[None, None, bool]:
     """Undo a pop if that is still possible, and return whether it was."""
     is_move = undo[0][0] == b"LREM"
-    for command in [[b"LLEN", undo[-1][1]], *undo] if is_move else undo:
+    # A write checks the type of the source, because a replica that does not answer skips reads.
+    for command in [[b"LPOP", undo[-1][1], b"0"], *undo] if is_move else undo:
         reply = yield from _running(store, command)
         yield
         if type(reply) is ReplyError or (command[0] == b"LREM" and reply != 1):
