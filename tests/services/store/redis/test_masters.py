@@ -152,6 +152,15 @@ def test_under_a_released_name_only_the_clients_of_the_failed_node_are_told(net,
     assert [events(it, service) for it in listeners] == [[], [], [switch], [switch]]
 
 
+def test_jedis_is_told_although_its_master_knew_it_under_another_address(net):
+    connect(net, AP, "demo", "translated")
+    jedis = net.client(US, "CLIENT SETINFO LIB-NAME jedis", f"{ASK} demo", LISTEN, host="own")
+    net.wait(2.2)
+    net.cut(AP)
+    net.wait(5)
+    assert events(jedis, "demo") == [b"demo ap-1 6379 us-1 6379"]
+
+
 def test_clients_go_home_a_few_at_a_time_and_nobody_else_is_moved(net):
     connect(net, EU), connect(net, EU, host="proxy"), connect(net, US, "demo-us", "proxy")
     net.wait(2.2)

@@ -359,7 +359,8 @@ def _wants(
     """
     if client.library.startswith(_IOREDIS):
         return client.created_s <= until_s and (users is None or host_of(client.address) in users)
-    return hosts is None or host_of(client.address) in hosts
+    # Jedis asks all sentinels, which may see different addresses, and moves only at this event.
+    return hosts is None or host_of(client.address) in hosts or client.library.startswith(b"jedis")
 
 
 def _is_due(groups: range, client: Client) -> bool:
