@@ -245,6 +245,20 @@ def test_a_node_that_dies_while_messages_queue_closes_their_receivers(
     assert (behind.session.closing, other.session.closing) == (not has_caught_up, False)
 
 
+@pytest.mark.parametrize("is_running", [True, False])
+def test_the_removal_of_a_running_node_closes_subscribers_as_its_messages_are_ignored(
+    net, is_running
+):
+    talk = net.client(EU, "SUBSCRIBE c")
+    if not is_running:
+        net.stop(AP)
+    net[EU].names = (US,)
+    net.cut(AP, EU if is_running else US)
+    net.wait(1)
+    net.cut(US, EU)
+    assert talk.session.closing == is_running
+
+
 def test_nothing_piles_up_for_a_full_link(net):
     victim, talk = net.client(EU), net.client(AP)
     net[AP].queued = limits.PUBSUB_PEER_BYTES_MAX

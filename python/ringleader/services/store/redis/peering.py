@@ -32,10 +32,12 @@ class Peering:
         self._state, self._links, self._broadcast = state, links, state.pubsub.broadcast
         self._failback = Failback(state, connections)
         self._now_s = state.router.clock.now_s
+        #: The other nodes at the last `poll`.
+        self._names: tuple[str, ...] = ()
 
     def poll(self) -> None:
         """Do the periodic work."""
-        state, now_s = self._state, self._now_s()
+        state, now_s, self._names = self._state, self._now_s(), self._links.names
         state.sentinel.poll(self._links, now_s)
         if state.cluster.level.active >= level.PUBSUB:
             self._broadcast.poll()
@@ -46,8 +48,12 @@ class Peering:
 
     def link_changed(self) -> None:
         """Note that a link has broken or returned."""
+        # A removed node still serves its clients for a moment, but its messages are ignored.
+        is_removal = not set(self._names).issubset(self._links.names)
         self.poll()
-        if self._state.cluster.level.active < level.PRESENCE:  # no node says what was lost
+        if is_removal:
+            self._state.pubsub.interrupt("a running node was removed", [Loss(None)])
+        elif self._state.cluster.level.active < level.PRESENCE:  # no node says what was lost
             self._state.pubsub.interrupt("a link to a node has broken or returned", [Loss(None)])
 
     def receive(self, name: str, data: bytes) -> None:
