@@ -131,6 +131,11 @@ def test_database_0_allows_only_the_declared_slots() -> None:
         ("for i = 1, 99 do redis.call('set', 'k', string.rep('x', 2^10)) end", "one log entry"),
         ("for i = 1, 99 do redis.call('setrange', i, 2^16, 'x') end", "added more than"),
         (
+            "local t = {} for i = 1, 500 do t[i] = i end redis.call('sadd', 's', unpack(t)) "
+            "for i = 1, 99 do redis.call('sunionstore', i, 's') end",
+            "added more than",
+        ),
+        (
             "for i = 1, 9 do redis.call('sadd', 's', i) end redis.call('srandmember', 's', -5000)",
             "one call",
         ),

@@ -166,7 +166,7 @@ class ScriptCalls:
             self._rights = rights.decoded(encoded) if encoded else None
             self._is_read_only = scripts.READ_ONLY in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
-        most_bytes = store.keys.data.value_bytes + SCRIPT_BYTES_MAX
+        most_bytes = store.keys.size + SCRIPT_BYTES_MAX
         script = runner(args[-3], text, keys, args[3 + len(keys) : -3])
         reply: Reply = None
         try:
@@ -181,7 +181,7 @@ class ScriptCalls:
                         reply = yield from resumed(store, reply)
                     if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
                         reply = yield from whole(reply)
-                if store.keys.data.value_bytes > most_bytes:
+                if store.keys.size > most_bytes:
                     raise stopped(f"it added more than {SCRIPT_BYTES_MAX >> 20} MiB of data")
                 if not has_time():
                     yield
