@@ -193,7 +193,7 @@ class LiveCopy:
             value = value if type(plain := decode(data)) is not scalar else plain
         elif data is not None and (self._borrowed is not None or slot.codec.is_sealed):
             key = self.name, slot.key, slot.codec.load, KeptItems if slot.is_paged else KeptValue
-            kept = self.model.cache.entries.get(key)
+            kept: Any = self.model.cache.entries.get(key)
             with self._lock:
                 is_lent = kept and (kept.lock.acquire(False) or self._stored().lock(kept, data))
             if is_lent:
