@@ -42,7 +42,7 @@ _READING: Final = re.compile(
     "BINARY|COMPARE|CONTAINS|IS_OP|TO_BOOL|FORMAT|CONVERT|PRECALL|KW_NAMES|CALL"
 )
 #: Through these special methods, a class could run its own code where none is visible.
-_SPECIAL: Final = re.compile("__(?!(new|.*init|replace|annotate_func|.etstate|dict|weakref)__)")
+_SPECIAL: Final = re.compile("__(?!(new|.*init|doc|replace|annotate_func|.etstate|dict|weakref)__)")
 
 
 def _is_plain(cls: type, fields: Collection[str], names: Collection[str]) -> bool:
