@@ -18,6 +18,7 @@ from sim.scenarios.cluster.cluster_mutants import (
     Unmounted,
     settings,
 )
+from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -36,7 +37,6 @@ MUST_HAPPEN = (
     "commits of a pair's survivor",
     "copies that wait",
     "crashes inside a turn",
-    "directories lost",
     "disks lost",
     "disks lost in a move of one or two replicas",
     "maps of copies offered",
@@ -66,6 +66,14 @@ def test_the_invariants_hold_and_everything_happens() -> None:
         total.add(sound(settings(seed, faults="all,pieces" if (seed - 1) % 12 >= 8 else "all")))
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
     assert total.coverage["operations checked"] > 100 * total.runs
+
+
+def test_the_invariants_hold_if_a_directory_is_lost() -> None:
+    def losses(seed: int) -> int:
+        chosen = settings(seed, faults="loss", duration_us=10 * SECOND)
+        return sound(chosen).coverage.get("directories lost", 0)
+
+    assert with_recorded_seed("a lost directory", losses, range(1, 40))
 
 
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
