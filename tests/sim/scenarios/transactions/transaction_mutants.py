@@ -35,6 +35,14 @@ LOST_REPLIES = (
     (TransactionNemesis._aim, "random.random() < LEAP_RATE", "True"),
     (TransactionNemesis._strike, "random.randrange(3)", "2"),
 )
+#: This change aims every fault at a prepare, which its coordinator then has to repeat.
+AT_PREPARES = (
+    (
+        TransactionNemesis.on_progress,
+        "self._waiting.pop(progress.command, None)",
+        "self._waiting and progress.command == PREPARE and self._waiting.popitem()[1]",
+    ),
+)
 #: This change makes transactions meet in opposite order although nothing fails.
 CROWDS = ((BurstNemesis._load, "BURST_CLIENTS, self._burst_us", "30, 0"),)
 #: This change makes all transactions and scripts use timers.
@@ -80,9 +88,9 @@ MUTANTS = {
     "rule-3-coordinator-aborts-without-an-answer": bug(
         (_Branch._prepare_answered, "self.prepare(self.id(), is_repeat=True)",
          "attempt.on_aborted(ABANDONED)")),
-    "rule-4-repeated-prepare-meets-its-own-lock": bug(
+    "rule-4-repeated-prepare-meets-its-own-lock": replace(bug(
         (participant._preparing, "transactions.prepared.get(_key(id))",
-         "waiting_for(store, args)")),
+         "waiting_for(store, args)")), baseline=LOST_REPLIES + AT_PREPARES),
     "rule-4-commit-waits-behind-held-commands": bug(
         (SlotHolds.admit, "is_urgent(queued[0]):",
          "is_urgent(queued[0]) and not self.connections:"),
