@@ -134,20 +134,12 @@ class Host:
         return await sockets.listen_addresses(host)
 
     async def listen(
-        self,
-        factory: Callable[[], asyncio.BaseProtocol],
-        host: str,
-        port: int,
-        backlog: int = 100,
-        **tls: Any,
+        self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, backlog: int = 100
     ) -> asyncio.Server:
-        """Accept connections on a port at all addresses of a host. Raise OSError if that fails.
-
-        `tls` has the arguments of `loop.create_server` that turn TLS on.
-        """
+        """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
         addresses = await self.listen_addresses(host)
         loop = asyncio.get_running_loop()
-        return await loop.create_server(factory, addresses, port, backlog=backlog, **tls)
+        return await loop.create_server(factory, addresses, port, backlog=backlog)
 
     async def connect(
         self,
@@ -181,7 +173,14 @@ class Host:
         """Open a stream like `asyncio.open_connection`. The errors are those of `connect`."""
         reader, made = asyncio.StreamReader(), list[asyncio.StreamWriter]()
         protocol = asyncio.StreamReaderProtocol(reader, lambda _, writer: made.append(writer))
-        await self.connect(protocol, address, context)
+        try:
+            await self.connect(protocol, address, context)
+        except BaseException:
+            # If the handshake has just ended, the loop has only begun to close TLS, and nobody
+            # would wait for that.
+            for writer in made:
+                writer.transport.abort()
+            raise
         return reader, made[0]
 
     def progress_of(self, transport: asyncio.Transport) -> progress.Progress | None:

@@ -320,7 +320,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.ready = False
         if self.transport.can_write_eof():  # not with TLS
             self.transport.write_eof()
-        else:
+        elif not self.transport.is_closing():  # asyncio cannot abort TLS after a second close
             self.transport.close()
         self.set_deadline(self.loop.call_later(_CLOSE_SECONDS, self.abort))
 

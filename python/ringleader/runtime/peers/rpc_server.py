@@ -13,6 +13,7 @@ from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_UNAUTHENTICATED_MAX
 from ringleader.runtime.host import Host
+from ringleader.runtime.net.listener import TlsListener
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.reader import FrameReader
@@ -31,20 +32,28 @@ class RpcServer:
         self.open: dict[_Connection, None] = {}
         #: When a node last began the handshake of peers.
         self.dialled_s = -math.inf
-        self._server: asyncio.Server | None = None
+        self.listener: asyncio.Server | TlsListener | None = None
 
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Start to listen. Raises OSError if the port is not available."""
-        tls: dict[str, Any] = {"ssl": context, "ssl_handshake_timeout": PEER_HANDSHAKE_SECONDS}
-        accept = partial(_Connection, self)
-        self._server = await self.host.listen(accept, host, port, **(tls if context else {}))
+        accept, most = partial(_Connection, self), PEER_UNAUTHENTICATED_MAX
+        if context is None:
+            self.listener = await self.host.listen(accept, host, port)
+        else:
+            self.listener = TlsListener(
+                accept, context, seconds=PEER_HANDSHAKE_SECONDS, admits=lambda count: count < most
+            )
+            await self.listener.listen(host, port, most)
 
     async def stop(self) -> None:
         """Stop listening, and close all connections."""
-        if self._server is not None:
-            self._server.close()
+        listener, self.listener = self.listener, None
+        if listener is not None:
+            listener.close()
         for connection in list(self.open):
             connection.transport.abort()
+        if isinstance(listener, TlsListener):
+            await listener.wait_closed()
 
     def was_dialled_within(self, seconds: float) -> bool:
         """Return whether a node has recently taken this one for a peer in its cluster."""
@@ -66,6 +75,8 @@ class _Connection(asyncio.Protocol):
             del others[oldest := next(iter(others))]
             oldest.transport.abort()
         others[self] = None
+        if self._server.listener is None:  # it was accepted just before the stop
+            self.transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._timer.cancel()

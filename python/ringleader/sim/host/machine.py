@@ -250,9 +250,7 @@ class SimHost(Host):
     def watch(self, name: str, call: Callable[[], None]) -> None:
         """Do nothing, because such a thread would watch the real machine."""
 
-    async def listen(
-        self, factory: Any, host: str, port: int, backlog: int = 100, **tls: Any
-    ) -> Any:
+    async def listen(self, factory: Any, host: str, port: int, backlog: int = 100) -> Any:
         """Open a port."""
         if host != self.address or port in self.ports:
             raise sockets.error(errno.EADDRINUSE if host == self.address else errno.EADDRNOTAVAIL)

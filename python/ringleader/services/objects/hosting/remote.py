@@ -275,13 +275,14 @@ class RemoteDispatcher(Dispatcher):
         self.close(Unavailable("the client is closed"))
         for task in tasks:
             task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)  # a handshake may still end meanwhile
         if endings := [each.ended for each in self.connections]:
             for connection in self.connections:
-                connection.transport.close()  # this still sends the requests that end the sessions
+                if not connection.transport.is_closing():  # asyncio cannot abort after two closes
+                    connection.transport.close()  # this still sends the requests that end sessions
             await asyncio.wait(endings, timeout=limits.OBJECT_CLIENT_CLOSE_S / 2)
         for connection in self.connections.copy():
             connection.end("the client is closed")
-        await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _keep_connected(self, address: str) -> None:
         """Connect to one address again and again, with pauses that grow while it fails."""
