@@ -155,6 +155,7 @@ def test_the_first_call_waits_for_the_others_and_says_so(
         assert "waiting for other members: a cannot reach b" in caplog.text
         assert "(connection refused). Start the missing members. A new cluster" in caplog.text
         monkeypatch.undo()
+        monkeypatch.setattr("ringleader.runtime.admission.QUIET_WAIT_S", 0)
 
         def first_example(name: str) -> int:
             with cluster.make(name) as member:
@@ -165,6 +166,7 @@ def test_the_first_call_waits_for_the_others_and_says_so(
             wait_for(lambda: all(said.format(n, n) in caplog.text for n in "ab"), "a and b to stay")
             programs.append(pool.submit(first_example, "c"))
             assert sorted(each.result(TIMEOUT_S) for each in programs) == [5, 10, 15]
+        assert "votes in no shard" not in caplog.text  # a late member is no error
     finally:
         cluster.stop()
 

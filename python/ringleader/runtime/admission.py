@@ -371,8 +371,9 @@ class Admission:
             self.disks.state == disks.LOST or self.host.wall_s() > self.started_s + QUIET_WAIT_S
         )
         if self.disks.state == disks.NEW and self.config.service:
-            # The first member of a new cluster is expected to be alone, and its service says so.
-            is_certain &= any(map(self._peers.connected, self._peers.names))
+            # The members of a new cluster start one by one, and their service says who is missing.
+            abouts = filter(None, self._peers.abouts().values())
+            is_certain &= any(it.state != disks.NEW or self._evidence for it in abouts)
         if self.disks.state in (disks.NEW, disks.LOST) and is_certain:
             self.log_once("this node votes in no shard", self.name, str(self.waiting))
             self._registry.router.error_suffix = (
