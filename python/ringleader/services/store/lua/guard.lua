@@ -119,8 +119,6 @@ local function check_time()
   end
 end
 
-guard.check_time = check_time
-
 -- One instruction can compare or copy a long string, so the period shrinks as memory grows.
 local function period(run)
   local kib = math.min(gcinfo() - run.heap, host.STRETCH_KIB) -- It can build no longer string.
@@ -154,14 +152,25 @@ function guard.release(run, thread)
   sethook(thread)
 end
 
--- Makes the hook run at the next instruction of the script, if that is what runs now. The
--- period then doubles with each run, so a loop of slow instructions is noticed early.
-local function look_soon()
+-- Makes the hook run after this many instructions of the script, if that is what runs now.
+local function look_after(count)
   local run, thread = guard.run, running()
   if run and thread and run.threads[thread] and not run.failure then
-    run.threads[thread] = shortest_period()
-    sethook(thread, hook, "", shortest_period())
+    sethook(thread, hook, "", count)
+    run.threads[thread] = count
   end
+end
+
+-- The period then doubles with each run, so a loop of slow instructions is noticed early.
+local function look_soon() look_after(shortest_period()) end
+
+-- Pauses a library that runs in C, if that is due. The hook must not run meanwhile: each run can
+-- wake the collector, and two slow steps of that would stop a script that is about to pause.
+function guard.offer_pause()
+  look_after(PERIOD)
+  if not guard.due then check_time() end
+  if guard.due then guard.pause() end
+  look_after(math.max(period(guard.run), shortest_period()))
 end
 
 -- A script that builds long strings soon ends a cycle of the collector.

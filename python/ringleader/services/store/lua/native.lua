@@ -1,15 +1,10 @@
 -- Calls the codecs of csrc/luacodecs.h, and pauses whenever they return with work left.
 
 local host, guard, codec = ...
-local select, unpack = select, unpack
+local select, unpack, offer_pause = select, unpack, guard.offer_pause
 
 local open = assert(package.loadlib(host.CODECS_PATH, "rl_luacodecs_open"))
 local encode, decode, pack, unpack_values, proceed = open(codec.null, host.CODEC_BYTES)
-
-local function offer_pause()
-  guard.check_time()
-  if guard.due then guard.pause() end
-end
 
 -- Returns false and the results.
 local function finished(job, ...)
