@@ -38,8 +38,8 @@ CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
 #: Pending reads of one connection: at first, at most, at least. The limit grows by one with each
-#: short reply.
-CLIENT_READS_FIRST: Final = 2**8
+#: short reply. Each of the first replies may have STREAM_VALUE_BYTES.
+CLIENT_READS_FIRST: Final = 2**5
 CLIENT_READS_MAX: Final = 2**11
 CLIENT_READS_MIN: Final = 2**3
 #: The limit of pending reads shrinks so that the replies to all of them stay below this size.

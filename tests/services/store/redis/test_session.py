@@ -1020,7 +1020,7 @@ class TestPace:
             widths.append(sum(map(len, talk.router.queues)))
             talk.router.commit()
             talk.session.drain()
-        assert widths == [256, 512, 1024, 2048, 1160]
+        assert widths == [32, 64, 128, 256, 512, 1024, 2048, 936]
         assert replies_in(talk.session.take()) == [None] * 5000
         assert not talk.session.is_full
 
@@ -1036,7 +1036,7 @@ class TestPace:
             talk.session.drain()
             count += len(replies_in(talk.session.take()))
         assert count == 301
-        assert widths[0] == 257  # one more since the SET was answered
+        assert widths[0] == 33  # one more since the SET was answered
         assert max(widths[1:]) <= 20
         assert not talk.session.is_full
 
@@ -1044,14 +1044,14 @@ class TestPace:
         talk = Talk(FakeRouter(deferred=True, defers_reads=True))
         for _ in range(300):
             talk.send("GET", "a")
-        assert talk.router.begun_count == 256
+        assert talk.router.begun_count == 32
         assert talk.session.is_full
         assert talk.commit() == [None] * 300
 
     def test_reads_without_replies_are_counted_too(self) -> None:
         talk = Talk(FakeRouter(deferred=True, defers_reads=True))
         talk.session.receive(encoded("CLIENT", "REPLY", "OFF") + encoded("GET", "a") * 300)
-        assert talk.router.begun_count == 256
+        assert talk.router.begun_count == 32
         talk.session.receive(encoded("CLIENT", "REPLY", "ON"))
         assert talk.commit() == [b"OK"]
         assert talk.router.begun_count == 300
