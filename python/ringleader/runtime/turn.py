@@ -95,7 +95,7 @@ class Turn:
         self._after = [
             _Step(self.proposer.flush, self.proposer.queues),
             flush_peers,
-            *[_Step(registry.wal.flush)] * has_log,
+            *[_Step(registry.wal.flush, [registry.wal.waiting])] * has_log,
             flush_peers,  # messages that waited only for earlier writes
             *[_Step(it.after_turn, it.outputs) for it in services.with_hook(Worker.after_turn)],
         ]

@@ -38,7 +38,7 @@ class _Wal(Protocol):
     failed: StorageError | None
     _shared: bool
     _segments: list[int]
-    _waiting: dict[GroupLog, None]
+    waiting: dict[GroupLog, None]
     _installing: int
     _saving: int
     _garbage: list[str]
@@ -46,8 +46,7 @@ class _Wal(Protocol):
 
     def mark(self) -> None: ...
     def _check_usable(self) -> None: ...
-    def _wake(self, group: GroupLog) -> None: ...
-    def _pump(self) -> None: ...
+    def _wake(self, group: GroupLog, is_urgent: bool = False) -> None: ...
     def _encode(self, parts: list[Bytes], kind: int, group: int, payload: Bytes) -> None: ...
     def _is_old(self, segment: int) -> bool: ...
     def _take_file(self) -> int: ...
@@ -60,19 +59,23 @@ class _Item:
     """An item in a group's queue: a `Ready`, a local snapshot whose file is complete, or, with
     neither, the drop of the group."""
 
-    __slots__ = ("chunks", "done", "ready", "saved", "snapshot")
+    __slots__ = ("chunks", "done", "group", "ready", "saved", "snapshot", "writes")
 
     def __init__(
         self,
+        group: GroupLog,
         ready: Ready | None,
         done: Callable[[Ready], None] | None,
         snapshot: SnapshotRecord | None = None,
         saved: Callable[[], None] | None = None,
     ) -> None:
+        self.group = group
         self.ready = ready
         self.done = done
+        #: Whether there is anything to persist.
+        self.writes = ready is None or ready.writes
         #: The chunks of `ready` that are not in their file yet.
-        self.chunks = ready.chunks or [] if ready is not None else []
+        self.chunks = None if ready is None else ready.chunks
         #: The record to write. The snapshot takes effect when it is durable.
         self.snapshot = snapshot
         self.saved = saved
@@ -108,7 +111,7 @@ class GroupLog:
         #: Number of local snapshots that have no record yet.
         self._saving = 0
 
-        self._queue: deque[_Item] = deque()
+        self._queue: list[_Item] = []
         #: Number of items whose callbacks have not run yet.
         self._pending = 0
         #: State of the snapshot file that the first item installs. None: not started. False: being
@@ -145,12 +148,13 @@ class GroupLog:
 
     def write(self, ready: Ready, done: Callable[[Ready], None]) -> None:
         """See `consensus.driver.Storage`."""
-        self.wal._check_usable()
+        if not self._given:
+            self.wal._check_usable()
         if self.wal.failed is None and not self._droppers:
             if not self._pending and not ready.writes:
                 done(ready)
             else:
-                self._enqueue(_Item(ready, done))
+                self._enqueue(_Item(self, ready, done))
 
     @property
     def takes_snapshots(self) -> bool:
@@ -217,22 +221,22 @@ class GroupLog:
         if self._prepared is None:
             self.wal._wake(self)
 
-    def _take(self, batch: list[tuple[GroupLog, _Item]]) -> None:
+    def _take(self, batch: list[_Item]) -> None:
         """Move queued items to the batch. A `Ready` that installs a snapshot goes alone."""
-        queue = self._queue
-        if _installs(queue[0]):
-            if self._prepared is None:
-                self._prepared = False
-                self.wal._installing += 1
-                self._install(queue[0])
-                return
-            self._prepared = None
-            batch.append((self, queue.popleft()))
-        else:
-            while queue and not _installs(queue[0]):
-                batch.append((self, queue.popleft()))
+        queue, count = self._queue, 1
+        if not _installs(queue[0]):
+            while count < len(queue) and not _installs(queue[count]):
+                count += 1
+        elif self._prepared is None:
+            self._prepared = False
+            self.wal._installing += 1
+            self._install(queue[0])
+            return
+        self._prepared = None
+        batch += queue[:count]
+        del queue[:count]
         if queue:
-            self.wal._waiting[self] = None
+            self.wal.waiting[self] = None
 
     # --- records -----------------------------------------------------------------------------
 
@@ -268,13 +272,12 @@ class GroupLog:
             if not self._encode_own(parts, item.snapshot):
                 item.snapshot = None
             return
-        if not ready.writes:
-            return
         if ready.hard_state is not None:
             self._encode_hard_state(parts, ready.hard_state)
         forgets = self._next_aside if ready.clears_aside else 0
-        for block in ready.aside or ():
-            self._encode_aside(parts, block)
+        if ready.aside is not None:
+            for block in ready.aside:
+                self._encode_aside(parts, block)
         if item.snapshot is not None:
             self._encode_installed(parts, item.snapshot)
         if item.chunks:
@@ -325,12 +328,14 @@ class GroupLog:
                 f"and a snapshot covers {covered}"
             )
         wal = self.wal
-        if first <= self._last_index:
+        segment, overwrites = wal._segments[-1], first <= self._last_index
+        if overwrites:
             wal._untidy = True
+        if overwrites or not self._live or self._live[-1][0] != segment:
+            layout.live_after(self._live, segment, first)
         self._last_index = block.last
         self._last_term = block.last_term
-        layout.live_after(self._live, wal._segments[-1], first)
-        wal._encode(parts, record.BLOCK, self.number, bytes(block))
+        wal._encode(parts, record.BLOCK, self.number, block.__bytes__())
 
     def _encode_aside(self, parts: list[Bytes], block: Block) -> None:
         if self._snapshot is not None and block.last <= self._snapshot.of_index:
@@ -427,7 +432,7 @@ class GroupLog:
         assert ready.snapshot is not None
         snapshot = ready.snapshot
         mine = (snapshot.index, snapshot.term, snapshot.checksum)
-        chunks = item.chunks
+        chunks = item.chunks or []
         self._receive([it for it in chunks if (it.index, it.term, it.checksum) == mine])
         item.chunks = [it for it in chunks if (it.index, it.term, it.checksum) != mine]
         chunk, received = self._chunk, self._received
@@ -471,8 +476,7 @@ class GroupLog:
         wal = self.wal
         self._prepared = True
         wal._installing -= 1
-        wal._waiting[self] = None
-        wal._pump()
+        wal._wake(self, is_urgent=True)
 
 
 class _Saving:
@@ -614,7 +618,7 @@ class _Saving:
         if self.group._droppers:
             self.wal.disk.delete(layout.snapshot_name(self.number))
         else:
-            self.group._enqueue(_Item(None, None, entry, self.done))
+            self.group._enqueue(_Item(self.group, None, None, entry, self.done))
         self.wal._saved()
 
 

@@ -212,16 +212,16 @@ def encode(
     """
     assert kind in _KINDS
     assert 0 <= durable < sequence, "a record is not durable before it is written"
-    if len(payload) > RECORD_BYTES_MAX:
-        raise LimitError(f"a record of {len(payload)} bytes exceeds limits.RECORD_BYTES_MAX")
-    word = kind | group << _GROUP_SHIFT
-    if len(payload) > WAL_JOIN_BYTES_MAX and isinstance(payload, bytes):
+    word, size = kind | group << _GROUP_SHIFT, len(payload)
+    if size > RECORD_BYTES_MAX:
+        raise LimitError(f"a record of {size} bytes exceeds limits.RECORD_BYTES_MAX")
+    if size > WAL_JOIN_BYTES_MAX and isinstance(payload, bytes):
         # The same bytes, in parts: a copy needs fresh memory, at about 1 ms for each megabyte.
-        head = struct.pack("<IIIQQ", len(payload), word, tag, sequence, durable)
-        padding = bytes(-len(payload) % 8)
+        head = struct.pack("<IIIQQ", size, word, tag, sequence, durable)
+        padding = bytes(-size % 8)
         crc = crc32c(padding, crc32c(payload, crc32c(head)))
         parts += filter(None, (crc.to_bytes(4, "little") + head, payload, padding))
-        return HEADER_BYTES + len(payload) + len(padding)
+        return HEADER_BYTES + size + len(padding)
     sealed = records.seal(word, payload, tag, sequence, durable)
     parts.append(sealed)
     return len(sealed)

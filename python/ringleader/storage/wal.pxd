@@ -5,6 +5,9 @@ from libc.stdint cimport int64_t
 # The alias leaves the name `GroupLog` to the import in wal.py, which exports it.
 from ringleader.storage.group_log cimport GroupLog as Group, _Item
 
+# Once compiled, these constants are C variables and not module attributes.
+cdef int64_t WAL_JOIN_BYTES_MAX, WAL_WATERMARK_BATCHES
+
 
 cdef class Wal:
     cdef dict __dict__
@@ -22,8 +25,8 @@ cdef class Wal:
     cdef public object _segment_bytes_max
     cdef public object _segments_max
     cdef public bint _loaded
-    cdef public object _sequence
-    cdef public object _durable
+    cdef public int64_t _sequence
+    cdef public int64_t _durable
     cdef public bint _unmarked
     cdef public object _watermarks
     cdef public int64_t _unsynced_batches
@@ -32,11 +35,11 @@ cdef class Wal:
     cdef public dict _checkpoints
     cdef public object _segment_name
     cdef public int64_t _segment_bytes
-    cdef public object _segment_bytes_full
-    cdef public object _version
+    cdef public double _segment_bytes_full
+    cdef public int64_t _version
     cdef public object _next_file
     cdef public dict _groups
-    cdef public dict _waiting
+    cdef public dict waiting
     cdef public bint _busy
     cdef public list _batch
     cdef public int64_t _syncs
@@ -51,17 +54,20 @@ cdef class Wal:
     cdef public int64_t _steps
 
     cpdef _check_usable(self)
-    cpdef _pump(self)
-    cdef _step(self, step)
+    cdef _advance(self, bint is_synced)
     cdef _raise_late(self)
-    @cython.locals(group=Group, item=_Item)
+    @cython.locals(item=_Item)
     cdef _call_back(self, list batch)
-    @cython.locals(group=Group, waiting=dict)
-    cpdef _begin_batch(self)
-    @cython.locals(group=Group, item=_Item, batch=list)
-    cpdef _finish(self)
-    @cython.locals(group=Group, item=_Item, batch=list)
+    @cython.locals(group=Group, groups=list)
+    cdef _begin_batch(self)
+    @cython.locals(item=_Item, batch=list, witnessed=int64_t)
+    cdef _finish(self)
+    cdef _write_watermark(self, after)
+    @cython.locals(
+        item=_Item, batch=list, version=int64_t, has_records=bint, is_new=bint, has_names=bint
+    )
     cdef _write(self)
     cdef _finish_empty(self)
-    cdef bint _begin_segment(self, list parts, version) except -1
+    cdef bint _begin_segment(self, list parts, int64_t version) except -1
+    @cython.locals(size=int64_t)
     cpdef _append(self, list parts)

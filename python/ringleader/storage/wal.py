@@ -127,11 +127,11 @@ class Wal:
         self._next_file = 1
 
         self._groups: dict[int, GroupLog] = {}
-        #: Groups with something to write, in order of arrival.
-        self._waiting: dict[GroupLog, None] = {}
+        #: Groups with something to write, in order of arrival. Without any, `flush` does nothing.
+        self.waiting: dict[GroupLog, None] = {}
         #: A batch is being written, or its callbacks are running.
         self._busy = False
-        self._batch: list[tuple[GroupLog, _Item]] = []
+        self._batch: list[_Item] = []
         self._syncs = 0
         #: Number of groups that install a snapshot whose file is not durable yet.
         self._installing = 0
@@ -146,7 +146,7 @@ class Wal:
         #: Groups that were asked for a snapshot since the last segment was begun.
         self._pressed: set[int] = set()
         #: The first exception from a callback. It is raised when `_steps`, the number of active
-        #: `_step` calls, is 0.
+        #: calls of `_advance` and `_then`, is 0.
         self._raised: BaseException | None = None
         self._steps = 0
 
@@ -224,12 +224,12 @@ class Wal:
             return
         group._droppers.append(done)
         if len(group._droppers) == 1:
-            group._enqueue(_Item(None, None, saved=lambda: self._dropped(group)))
+            group._enqueue(_Item(group, None, None, saved=lambda: self._dropped(group)))
 
     def flush(self) -> None:
         """Start a batch with all queued writes, if the disk is free."""
         self._check_usable()
-        self._pump()
+        self._advance(False)
 
     def mark(self) -> None:
         """Record durably that all writes so far are durable, unless that is on record already.
@@ -238,11 +238,11 @@ class Wal:
         writes may look like a torn write (`storage.record`).
         """
         self._check_usable()
-        if self.failed is None and self._unsynced_batches:
-            self._step(self._sync_watermark)
+        if self._unsynced_batches:
+            self._then(None, self._sync_watermark)
         if self.failed is None and self.idle and self._unmarked:
             self._marking = True
-            self._pump()
+            self._advance(False)
 
     @property
     def is_saving(self) -> bool:
@@ -252,7 +252,7 @@ class Wal:
     @property
     def idle(self) -> bool:
         """Whether all writes are durable."""
-        return not (self._busy or self._waiting or self._installing)
+        return not (self._busy or self.waiting or self._installing)
 
     @property
     def segment_count(self) -> int:
@@ -282,44 +282,45 @@ class Wal:
                 "state, as ringleader.consensus.load_core does"
             )
 
-    def _wake(self, group: GroupLog) -> None:
-        """A group has something to write."""
-        self._waiting[group] = None
-        if not self._manual:
-            self._pump()
+    def _wake(self, group: GroupLog, is_urgent: bool = False) -> None:
+        """A group has something to write. If it is urgent, it does not wait for `flush`."""
+        self.waiting[group] = None
+        if is_urgent or not self._manual:
+            self._advance(False)
 
-    def _pump(self) -> None:
-        """Begin the next batch, if the disk is free."""
-        while (self._waiting or self._marking) and not self._busy and self.failed is None:
-            self._busy = True
-            self._step(self._begin_batch)
+    def _advance(self, is_synced: bool) -> None:
+        """Finish the current batch if it is synced, and begin the next one if the disk is free."""
+        self._steps += 1
+        try:
+            if is_synced:
+                self._finish()
+            while (self.waiting or self._marking) and not self._busy and self.failed is None:
+                self._begin_batch()
+        except BaseException as error:
+            self._fail_in_step(error)
+        finally:
+            self._steps -= 1
         self._raise_late()
 
     def _begin_batch(self) -> None:
-        waiting, self._waiting = self._waiting, {}
-        batch = self._batch
-        for group in waiting:
-            group._take(batch)
-        if batch or self._marking:
+        self._busy = True
+        groups = list(self.waiting)
+        self.waiting.clear()
+        for group in groups:
+            group._take(self._batch)
+        if self._batch or self._marking:
             self._write()
         else:
             self._busy = False
 
-    def _step(self, step: Callable[[], None]) -> None:
-        """Run `step`. Any exception from it fails the log."""
-        self._steps += 1
-        try:
-            step()
-        except StorageError as error:
+    def _fail_in_step(self, error: BaseException) -> None:
+        """Fail the log because of an exception. Raise that again, unless it is the disk's."""
+        if isinstance(error, StorageError):
             self._fail(error)
-        except RingleaderError as error:
-            self._fail(StorageError(str(error)))
-            raise
-        except BaseException as error:
-            self._fail(StorageError(f"the log was left half written: {error!r}"))
-            raise
-        finally:
-            self._steps -= 1
+            return
+        why = f"the log was left half written: {error!r}"
+        self._fail(StorageError(str(error) if isinstance(error, RingleaderError) else why))
+        raise error
 
     def _call(self, call: Callable[..., None], *args: object) -> None:
         """Run a callback, and keep its exception for `_raise_late`."""
@@ -339,7 +340,7 @@ class Wal:
             self.failed = error
             for group in self._groups.values():
                 group._queue.clear()
-            self._waiting.clear()
+            self.waiting.clear()
             self._unsaved.clear()
             self._batch = []
             if self.on_failure is not None:
@@ -353,8 +354,7 @@ class Wal:
             return
         self._syncs -= 1
         if self._syncs == 0:
-            self._step(self._finish)
-            self._pump()
+            self._advance(True)
 
     def _finish(self) -> None:
         """Finish a durable batch: delete obsolete files and run the callbacks."""
@@ -367,10 +367,10 @@ class Wal:
             self._write_watermark(None)
         if self._owes_watermark or self._unsynced_batches >= WAL_WATERMARK_BATCHES:
             self._sync_watermark()
-        for group, item in batch:
+        for item in batch:
             if item.snapshot is not None:
                 name = layout.snapshot_name(item.snapshot.file)
-                group._snapshot_file = SnapshotFile(self.disk, name, self.identity.tag)
+                item.group._snapshot_file = SnapshotFile(self.disk, name, self.identity.tag)
         if self._untidy:
             self._tidy(witnessed)
         self._call_back(batch)
@@ -387,9 +387,9 @@ class Wal:
         if self._watermarks is not None:
             self._watermarks.sync_watermark()
 
-    def _call_back(self, batch: list[tuple[GroupLog, _Item]]) -> None:
+    def _call_back(self, batch: list[_Item]) -> None:
         """Run all callbacks even if one raises, because they belong to different groups."""
-        for group, item in batch:
+        for item in batch:
             try:
                 if item.done is not None and item.ready is not None:
                     item.done(item.ready)
@@ -397,7 +397,7 @@ class Wal:
                     item.saved()
             except BaseException as error:
                 self._raised = self._raised or error
-            group._pending -= 1
+            item.group._pending -= 1
 
     def _tidy(self, witnessed: int) -> None:
         segments = self._segments
@@ -421,13 +421,12 @@ class Wal:
         batch = self._batch
         has_records = self._marking
         version = self._version
-        for _, item in batch:
-            ready = item.ready
-            if ready is None or ready.writes:
+        for item in batch:
+            if item.writes:
                 has_records = True
-                if ready is None and item.snapshot is None:
+                if item.ready is None and item.snapshot is None:
                     version = layout.VERSION_DROP
-                elif ready is not None and ready.aside:
+                elif item.ready is not None and item.ready.aside:
                     version = max(version, layout.VERSION_ASIDE)
         if not has_records:
             self._finish_empty()
@@ -438,8 +437,9 @@ class Wal:
             self._marking = False
             self._encode(parts, record.MARK, 0, b"")
         received: dict[str, bool] = {}
-        for group, item in batch:
-            group._encode_item(parts, item, received)
+        for item in batch:
+            if item.writes:
+                item.group._encode_item(parts, item, received)
         if is_new:
             self._forget_covered(parts)
         if not parts:
@@ -450,7 +450,7 @@ class Wal:
         self._owes_watermark = is_new
         if not is_new:
             self._write_watermark(self._segment_name)
-        has_names = is_new or any(received.values())
+        has_names = is_new or (len(received) > 0 and any(received.values()))
         self._syncs = 1 + len(received) + has_names
         for name in received:
             self.disk.sync(name, self._synced)
@@ -549,13 +549,19 @@ class Wal:
         return number
 
     def _then(self, error: StorageError | None, step: Callable[[], None]) -> None:
-        """Continue with `step` after the sync of a snapshot file or its name."""
+        """Continue with `step` unless a sync has failed. Any exception from it fails the log."""
         if self.failed is not None:
             return
         if error is not None:
             self._fail(error)
             return
-        self._step(step)
+        self._steps += 1
+        try:
+            step()
+        except BaseException as raised:
+            self._fail_in_step(raised)
+        finally:
+            self._steps -= 1
         self._raise_late()
 
     # --- local snapshots ---------------------------------------------------------------------
