@@ -620,8 +620,7 @@ def test_a_turn_does_all_its_steps_whatever_one_of_them_raises(tmp_path: Path) -
         node.server.flush = step("clients")  # type: ignore[method-assign]
         node.disk.poll = step("disk")  # type: ignore[method-assign, assignment]
         node.turn.connect(node.registry, node.observer, node.services, node.disk.poll, True)
-        node.peers.dirty.append(None)
-        node.wal.waiting[None] = None
+        node.peers.dirty[None] = node.wal.waiting[None] = None
         node.server.woken.append(None)
         node.turn.on_disk()
         node.peers.dirty.clear()

@@ -32,7 +32,7 @@ from ringleader.limits import (
     PEER_READ_BYTES,
 )
 from ringleader.runtime.peers import codec as c
-from ringleader.runtime.peers.messages import MessagesWriter, message_layouts
+from ringleader.runtime.peers.messages import MessagesWriter
 from ringleader.runtime.peers.reader import FrameReader
 
 VECTORS = json.loads((Path(__file__).parents[2] / "vectors" / "frames.json").read_text("utf-8"))
@@ -130,7 +130,7 @@ def read(data: bytes, wire: ModuleType = raft_wire, introduced: bool = True) -> 
     frames = reader(wire, introduced)
     frames.feed(data)
     (frame,) = drain(frames)
-    assert frames._end - frames._start == 0
+    assert frames.unread_bytes == 0
     return frame
 
 
@@ -218,7 +218,7 @@ def test_any_pieces(items: list[Any], data: st.DataObject) -> None:
         got += drain(frames)
         at += size
     assert got == expected
-    assert frames._end - frames._start == 0
+    assert frames.unread_bytes == 0
 
 
 def test_byte_by_byte() -> None:
@@ -254,8 +254,7 @@ def test_a_large_frame_grows_the_buffer_as_it_comes_and_gives_it_back() -> None:
         most = max(most, len(frames._buffer))
         if at <= PEER_READ_BYTES:
             assert len(frames._buffer) == PEER_READ_BYTES, "a head alone reserves nothing"
-        elif len(frames._buffer) > 2 * at:
-            assert isinstance(frames._buffer, mmap.mmap), "its pages come with the bytes"
+        assert isinstance(frames._buffer, mmap.mmap), "its pages come with the bytes"
         if at < len(stream):
             assert frames.next() is None
     assert most == len(stream)
@@ -272,16 +271,6 @@ def test_blocks_leave_as_they_are() -> None:
     pieces = writer.take()
     assert len(pieces) == 4
     assert all(piece is bytes(block) for piece in pieces[1:])
-
-
-def test_hot_messages_take_the_short_way() -> None:
-    short = {
-        plan.kind.__name__
-        for wire in WIRES.values()
-        for plan in message_layouts(wire.CODEC)[1].values()
-        if plan.ends_with_block or not plan.parts
-    }
-    assert short >= {"AppendEntries", "AppendReply", "Accept", "Accepted"}
 
 
 def test_what_was_read_shares_nothing_with_the_buffer() -> None:
@@ -406,7 +395,7 @@ def test_a_cut_frame_waits(pair: tuple[ModuleType, bytes]) -> None:
         frames = reader(wire)
         frames.feed(good[:size])
         assert frames.next() is None
-        assert frames._end - frames._start == size
+        assert frames.unread_bytes == size
 
 
 @given(st.binary(max_size=200))

@@ -41,16 +41,18 @@ class Line:
         """Lose what is on its way, and go on with a new connection."""
         self._events: list[tuple[float, int, Any, Any]] = []
         self.far = Link(self, CODEC, None)
-        self.far.introduce("near", "near")
+        self.far.introduce(None, "near")
         near = SimpleNamespace(**{"route": (), "barred": (), "owner": self} | route)
-        self.outbox.attach(near, Window(self.window_bytes), self._write, self.ping)
+        near.peer, near.write = None, self._write
+        self.outbox.attach(near, Window(self.window_bytes), self.ping)
         self.outbox.drain()
 
-    def _write(self, pieces: list[bytes]) -> None:
+    def _write(self, pieces: list[bytes], peer: None = None) -> int:
         data = b"".join(pieces)
         self._free_s = max(self._free_s, self.now_s) + len(data) / self.rate
         at_s = ((self._free_s + self.round_trip_s / 2) // self.busy_s + 1) * self.busy_s
         heapq.heappush(self._events, (at_s, next(self._numbers), self.far.feed, data))
+        return len(data)
 
     def ping(self) -> None:
         self.outbox.window.on_ping(number := next(self._numbers), self.now_s)
@@ -59,8 +61,6 @@ class Line:
     def _on_pong(self, number: int) -> None:
         self.outbox.on_pong(number, self.now_s)
         self.outbox.drain()
-
-    def on_bytes(self, link: Any, size: int) -> None: ...
 
     def on_bulk(self, link: Any, size: int) -> None: ...
 

@@ -119,6 +119,17 @@ class Config(ClusterConfig):
         return Identity(self.name, self.consensus, self.shards, (("eu-1", "us-1"),) * self.shards)
 
 
+class CutLink(link_module.Link[Peer]):
+    """A connection of `CutPeers`, which loses what is written for a peer that is cut off."""
+
+    __slots__ = ()
+
+    def write(self, pieces: list[bytes], peer: Peer | None = None) -> int:
+        if self.ready and peer is not None and self.owner.is_lost(peer.name):
+            return sum(map(len, pieces))
+        return super().write(pieces, peer)
+
+
 class CutPeers(Peers):
     """Peers between which the line can be cut: what is under way, and all after it, is lost.
     Connections die of the silence, as they do in real partitions."""
@@ -130,6 +141,8 @@ class CutPeers(Peers):
         self.lost: set[str] = set()
         self.hello._on_hello = partial(self._on_hello, self.hello._on_hello)
         self.dialer._connect = partial(self._connect, self.dialer._connect)
+        self.dialer.on_link = partial(self._on_link, self.dialer.on_link)
+        self.dialer.is_lost = lambda name: name in self.lost
 
     def cut(self, names: list[str]) -> None:
         """From the peers named, or those of datacenters named."""
@@ -145,9 +158,9 @@ class CutPeers(Peers):
         for name in healed:
             self._peer(name).wake.set()
 
-    def _write(self, peer: Peer, link: Any, pieces: list[bytes]) -> None:
-        if peer.name not in self.lost:
-            super()._write(peer, link, pieces)
+    def _on_link(self, real: Any, link: Any) -> None:
+        link.__class__ = CutLink
+        real(link)
 
     def on_frame(self, link: Any, kind: int, value: Any) -> None:
         if not link.ready or link.peer.name not in self.lost:

@@ -78,7 +78,7 @@ class PiggybackTransport(ShardTransport):
                         not_needed = self._followers_not_needed()
                     if message.to in not_needed:
                         delay_s = PEER_LAGGING_SECONDS
-            peers.send(number, (message,), delay_s=delay_s)
+            peers.send(number, (message,), delay_s)
 
     def _followers_not_needed(self) -> Sequence[NodeId]:
         """Return the followers whose entries may wait.

@@ -164,7 +164,7 @@ class Authenticator:
     def _challenge(self, peer: Peer, link: Link[Peer]) -> None:
         """Begin to authenticate on a connection that this node has dialled."""
         link.handshake = auth.Handshake(self.credentials, peer.name)
-        link.write([link.handshake.challenge()], peer.delay_seconds)
+        link.write([link.handshake.challenge()], peer)
 
     def _answer_next(self) -> None:
         """Answer the next queued request of a caller to authenticate.
@@ -194,7 +194,7 @@ class Authenticator:
             self._refuse(link, "format", str(error))
             return
         if answer:
-            link.write([answer], peer.delay_seconds if peer is not None else 0.0)
+            link.write([answer], peer)
         if not handshake.is_over:
             return
         if handshake.lacks_password and peer is not None:

@@ -9,8 +9,6 @@ cdef int64_t _GROUP_BITS, _GROUP_MASK
 
 cdef class Calls
 
-cpdef mark(peer, list dirty)
-
 
 cdef class Responder:
     cdef dict _refused, _last_ids
@@ -27,7 +25,7 @@ cdef class Responder:
 cdef class Calls:
     cdef object _dialer, _loop, _now_s, _find, _queue_bytes_max, _on_requests, _on_call
     cdef object _requests, _outcomes
-    cdef list _dirty
+    cdef dict _dirty
     cdef int64_t _next_id
 
     @cython.locals(calls=dict, size=int64_t, id=object)

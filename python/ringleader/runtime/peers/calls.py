@@ -47,13 +47,6 @@ _GROUP_MASK: Final = (1 << _GROUP_BITS) - 1
 DROPPED: Final = "message dropped"
 
 
-def mark(peer: Peer, dirty: list[Peer]) -> None:
-    """Add a peer to the list of those whose queues the next flush writes, unless it is there."""
-    if not peer.is_dirty:
-        peer.is_dirty = True
-        dirty.append(peer)
-
-
 class Responder:
     """Sends at most one response to each request that one run of a peer's process has sent.
 
@@ -127,7 +120,7 @@ class Calls:
     Args:
         dialer: has the peers, and their event loop.
         find: returns the peer for a name that the dialer lacks, or raises.
-        dirty: the peers with something to flush. This class adds to the list.
+        dirty: the peers with something to flush. This class adds to them.
 
     `Peers` describes the other arguments.
     """
@@ -137,7 +130,7 @@ class Calls:
         dialer: Dialer,
         scheduler: Scheduler,
         find: Callable[[str], Peer],
-        dirty: list[Peer],
+        dirty: dict[Peer, None],
         queue_bytes_max: int,
         on_requests: Callable[[str, list[PeerRequest], Responder], None],
         on_call: Callable[[], None],
@@ -201,7 +194,7 @@ class Calls:
             self._loop.call_soon(done, PeerResponse(id, "unsent"))
             return False
         calls[id] = done, self._now_s() + request.budget_ms / 1000
-        mark(peer, self._dirty)
+        self._dirty[peer] = None
         self._on_call()
         return True
 
@@ -376,7 +369,7 @@ class Calls:
             peer.counters.responses_out += 1
         else:
             peer.counters.responses_dropped += 1
-        mark(peer, self._dirty)
+        self._dirty[peer] = None
 
     def flush_responses(self, peer: Peer) -> None:
         """Write a peer's queued responses, with an error in place of each that is too large."""
@@ -394,7 +387,7 @@ class Calls:
             if link is peer.out:
                 peer.outbox.write(frames)
             else:
-                counters.bytes_out += link.write(frames, peer.delay_seconds)
+                link.write(frames, peer)
             size = sum(map(len, frames))
             peer.written_answers.append((link.written_bytes, size))
             peer.written_answer_bytes += size

@@ -34,7 +34,7 @@ from ringleader.limits import (
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.peer import Peer, Write
+from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.tunnels import DETOUR_ENDED, Route, Tunnels
 
 #: A ping is overdue after this many round trips, plus half of the time between two checks.
@@ -58,13 +58,12 @@ class Detours:
         dialer: Dialer,
         tunnels: Tunnels,
         period_s: float,
-        write: Write,
         ping: Callable[[Peer, Link[Peer]], None],
         switch: Callable[[Peer, Link[Peer]], None],
     ) -> None:
         self._dialer, self._tunnels = dialer, tunnels
         self._period_s = period_s
-        self._write, self._ping, self._switch = write, ping, switch
+        self._ping, self._switch = ping, switch
         self._now_s = dialer.host.monotonic_s
 
     def check(self) -> None:
@@ -79,7 +78,7 @@ class Detours:
             out, incoming = peer.out, peer.incoming
             if out is not None and out.told_routes != routes:
                 out.told_routes = routes
-                self._write(peer, out, [c.frame(c.ROUTES, c.Routes(routes))])
+                out.write([c.frame(c.ROUTES, c.Routes(routes))], peer)
             if out is not None and not out.pings:
                 window = peer.outbox.window
                 has_sent = window is not None and window.sent > window.pinged

@@ -218,7 +218,7 @@ class Dialer:
                 continue
             peer = self.peers.get(node.name)
             if peer is None:
-                peer = self.peers[node.name] = Peer(node, 0.0, MessagesWriter(self.codec))
+                peer = self.peers[node.name] = Peer(node, MessagesWriter(self.codec))
             elif (peer.node.host, peer.node.peer_port) != (node.host, node.peer_port):
                 peer.wake.set()
             peer.node = node
@@ -390,11 +390,6 @@ class Dialer:
         """Close a connection at once, and `end` it without waiting for the event loop."""
         link.abort()
         self.end(link, why)
-
-    def on_bytes(self, link: Link[Peer], count: int) -> None:
-        """Add received bytes to the counter of the connection's peer."""
-        if link.peer is not None:
-            link.peer.counters.bytes_in += count
 
     def on_bad_bytes(self, link: Link[Peer], error: FormatError) -> None:
         """Refuse a connection that sent an invalid frame, or a frame of a newer version."""

@@ -133,7 +133,7 @@ class HelloExchange:
             cluster_id=self._dialer.config.identity().cluster_id,
             about=link.told,
         )
-        link.write([c.frame(c.HELLO, hello)], peer.delay_seconds)
+        link.write([c.frame(c.HELLO, hello)], peer)
 
     def announce(self) -> None:
         """Tell the connected peers of a change in this node's state, such as its feature level.

@@ -35,8 +35,16 @@ _IGNORED_BYTES = 2**14
 #: The kinds of frames that may arrive in fragments.
 _LONG_KINDS = frozenset({c.MESSAGES, c.REQUESTS, c.RESPONSES, c.RELAY})
 
-#: The owner's record of a peer. A link only holds it.
-P = TypeVar("P")
+
+class FarEnd(Protocol):
+    """What a link uses of its owner's record of a peer. `peer.Peer` describes it."""
+
+    delay_seconds: float
+    room: int
+    counters: Any
+
+
+P = TypeVar("P", bound=FarEnd)
 
 
 class LinkOwner(Protocol[P]):
@@ -51,9 +59,6 @@ class LinkOwner(Protocol[P]):
 
     def on_link_lost(self, link: Link[P], error: Exception | None) -> None:
         """Handle the end of a connection. `error` is None after an orderly close."""
-
-    def on_bytes(self, link: Link[P], count: int) -> None:
-        """Count bytes that have arrived on a connection."""
 
     def on_bulk(self, source: Link[P] | None, size: int, /) -> None:
         """Note that a very large frame is arriving on `source`, or is being sent if that is
@@ -91,6 +96,14 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         answered_s: when the last ping was sent that has been answered, or 0.
         steady_since_s: when the connection was begun, or last had an overdue ping as a spare.
     """
+
+    __slots__ = (  # Python reads the attributes in a dictionary slowly once there are over 30
+        *("_closing", "_codec", "_deadline", "_frames", "_held", "_held_bytes", "_lanes", "_timer"),
+        *("_peer_name", "answered_s", "barred", "dialled", "done", "ended", "handshake", "heard_s"),
+        *("is_heard", "is_refused", "is_vouched_for", "loop", "owner", "paused", "peer", "pings"),
+        *("quiet", "ready", "round_trip_s", "route", "slow", "steady_since_s", "told", "transport"),
+        *("told_routes", "was_ready", "written_bytes", "__weakref__"),
+    )
 
     def __init__(self, owner: LinkOwner[P], codec: Codec, dialled: P | None) -> None:
         self.owner = owner
@@ -167,7 +180,8 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             return
         self._frames.wrote(nbytes)
         self.quiet, self.is_heard = 0, True
-        self.owner.on_bytes(self, nbytes)
+        if self.peer is not None:
+            self.peer.counters.bytes_in += nbytes
         self._decode(self._frames)
 
     def _decode(self, frames: FrameReader) -> None:
@@ -184,7 +198,9 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
                 if frames.wanted_bytes > PEER_BULK_BYTES:
                     self.owner.on_bulk(self, frames.wanted_bytes)
                 return
-            self.owner.on_frame(self, *frame)
+            self.owner.on_frame(self, frame[0], frame[1])
+            if not frames.unread_bytes:
+                return
 
     def eof_received(self) -> bool:
         """Let the event loop close the connection when the other side stops sending."""
@@ -205,7 +221,8 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         if not self._closing:
             self._frames.feed(data)
             self.buffer_updated(0)
-            self.owner.on_bytes(self, len(data))
+            if self.peer is not None:
+                self.peer.counters.bytes_in += len(data)
 
     def add_fragment(self, fragment: c.Fragment, data: bytes) -> None:
         """Add the bytes of a fragment to its lane, and pass on the frames that they complete."""
@@ -255,18 +272,23 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             return 0
         return self._held_bytes + int(self.transport.get_write_buffer_size())
 
-    def write(self, pieces: list[bytes], delay_seconds: float = 0.0) -> int:
-        """Send the byte strings after all earlier ones, with `delay_seconds` of simulated latency.
+    def write(self, pieces: list[bytes], peer: P | None = None) -> int:
+        """Send the byte strings after all earlier ones, unless the connection is closing.
 
-        Return the number of bytes, which is 0 if the connection is closing.
+        With a `peer`, they get its simulated latency, and count for it. Return their size.
         """
-        if self._closing:
-            return 0
         size = len(pieces[0]) if len(pieces) == 1 else sum(map(len, pieces))
+        if self._closing:
+            return size
         self.written_bytes += size
+        delay_seconds = 0.0
+        if peer is not None:
+            delay_seconds = peer.delay_seconds
+            peer.counters.bytes_out += size
+            peer.room -= size
         if size > PEER_BULK_BYTES and (largest := max(map(len, pieces))) > PEER_BULK_BYTES:
             self.owner.on_bulk(None, largest)
-        if (delay_seconds > 0 and not self.route) or self._held:  # each hop has its own latency
+        if (delay_seconds and not self.route) or self._held:  # each hop has its own latency
             self._held.append((self.owner.host.monotonic_s() + delay_seconds, pieces, size))
             self._held_bytes += size
             if self._timer is None:

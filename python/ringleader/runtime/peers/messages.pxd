@@ -4,21 +4,25 @@ from libc.stdint cimport int64_t
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int64_t _JOINED_BYTES, _INTS_MAX, _TAIL_BYTES_MAX, _MESSAGE_BYTES, _NUMBER_MASK, _NODE_DATA
-cdef int64_t PEER_FRAME_BYTES
+cdef int64_t GROUP_ID_MAX, PEER_FRAME_BYTES
+cdef object _decode_ints, _encode, Block, encode_head
 
 
 cdef class MessageLayout:
     cdef readonly object kind
     cdef readonly int64_t word
-    cdef readonly object numbers
-    cdef readonly Py_ssize_t count
+    cdef readonly tuple numbers
     cdef readonly tuple flags
     cdef readonly int64_t mask
     cdef readonly tuple parts
-    cdef readonly bint ends_with_block
     cdef readonly tuple inserts
 
 
+@cython.locals(name=str, size=int64_t)
+cdef int64_t _parts_bytes(MessageLayout layout, message) except -1
+
+
+@cython.final
 cdef class MessagesWriter:
     cdef object _core
     cdef dict _layouts
@@ -29,22 +33,23 @@ cdef class MessagesWriter:
     cdef public Py_ssize_t count
     cdef public int64_t bytes
 
-    @cython.locals(layout=MessageLayout, word=int64_t, bit=int64_t)
+    @cython.locals(
+        layout=MessageLayout, name=str, ints=list, size=int64_t, strings=int64_t, word=int64_t,
+        bit=int64_t,
+    )
     cpdef add(self, group, message)
-    @cython.locals(layout=MessageLayout, size=int64_t)
+    @cython.locals(layout=MessageLayout)
     cpdef int64_t size(self, message) except -1
-    cdef _put(self, group, int64_t word, tuple numbers)
-    @cython.locals(size=int64_t)
-    cdef _add_with_block(self, group, int64_t word, MessageLayout layout, message)
-    cdef _add_with_parts(self, group, int64_t word, MessageLayout layout, message)
+    cdef _put_string(self, data)
     cdef _make_room(self, int64_t size, int64_t ints)
     cdef _close(self)
     cpdef list take(self)
 
 
+@cython.final
 cdef class _Tail:
-    cdef object data
-    cdef Py_ssize_t at
+    cdef object buffer
+    cdef Py_ssize_t at, end
     cdef object value
 
     @cython.locals(start=Py_ssize_t)
@@ -56,6 +61,9 @@ cdef class _Tail:
 
 @cython.locals(
     ints=list,
+    fields=list,
+    name=str,
+    group=int64_t,
     at=Py_ssize_t,
     end=Py_ssize_t,
     stop=Py_ssize_t,
@@ -65,4 +73,6 @@ cdef class _Tail:
     layout=MessageLayout,
     reader=_Tail,
 )
-cpdef tuple read_messages(dict layouts, ends, control, tail)
+cpdef tuple read_messages(
+    dict layouts, tuple ends, control, buffer, Py_ssize_t tail_start, Py_ssize_t tail_end
+)

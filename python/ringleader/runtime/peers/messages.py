@@ -10,8 +10,7 @@ another. A block of log entries goes from the log to the socket unchanged.
 
 from __future__ import annotations
 
-import operator
-from collections.abc import Callable
+import mmap
 from functools import cache, lru_cache
 from typing import Any
 
@@ -57,7 +56,7 @@ _NODE_DATA = 0
 _HAS_REPLICA_IDS = 1 << 62
 _GROUP_BITS = 62 - 2 * REPLICA_ID_BITS
 
-_encoder = msgspec.msgpack.Encoder()
+_encode = msgspec.msgpack.Encoder().encode
 _decode_ints = msgspec.msgpack.Decoder(list[Int64]).decode
 
 
@@ -90,32 +89,23 @@ class MessageLayout:
     It is derived from the message class's `FIELDS`.
     """
 
-    __slots__ = (
-        *("count", "flags", "inserts", "kind", "mask", "numbers", "parts", "word"),
-        "ends_with_block",
-    )
+    __slots__ = ("flags", "inserts", "kind", "mask", "numbers", "parts", "word")
 
     def __init__(self, number: int, kind: Any) -> None:
         names = list(kind.FIELDS[2:])  # sender and receiver are the connection's
         numbers = [name for name in names if name not in _FLAGS and not _is_part(name)]
         flags = [name for name in names if name in _FLAGS]
-        get: Any = operator.attrgetter(*numbers)
         self.kind = kind
         self.word = number
-        self.numbers: Callable[[Any], tuple[int, ...]] = (
-            get if len(numbers) > 1 else lambda message: (get(message),)
-        )
-        self.count = len(numbers)
+        self.numbers = tuple(numbers)
         self.flags = tuple((name, 1 << _FLAG_SHIFT + i) for i, name in enumerate(flags))
         self.mask = sum(bit for _, bit in self.flags)
         self.parts = tuple(name for name in names if _is_part(name))
-        #: Only integers and then a block. Most bytes travel like this, so it has a fast path.
-        self.ends_with_block = not flags and names == [*numbers, "block"]
         #: The fields to insert among the integers: (position, a flag's bit or 0, name).
         bits = dict(self.flags)
         self.inserts = tuple(
             (position, bits.get(name, 0), name)
-            for position, name in enumerate(names)
+            for position, name in enumerate(names, 2)
             if name not in numbers
         )
 
@@ -123,6 +113,18 @@ class MessageLayout:
 def _is_part(name: str) -> bool:
     """Return whether a message field of this name is sent as raw bytes at the end of a frame."""
     return name in _BYTES or name in ("block", "payloads")
+
+
+def _parts_bytes(layout: MessageLayout, message: Any) -> int:
+    """Return the number of bytes that a message adds to the tail of a frame."""
+    size = 0
+    for name in layout.parts:
+        value = getattr(message, name)
+        if name == "block":
+            size += 0 if value is None else value.nbytes
+        else:
+            size += sum(map(len, value)) if name == "payloads" else len(value)
+    return size
 
 
 @cache
@@ -157,7 +159,7 @@ class MessagesWriter:
     def __len__(self) -> int:
         return self.count
 
-    def add(self, group: int, message: Message) -> None:
+    def add(self, group: int, message: Any) -> None:
         """Queue one consensus message of a group. The cost is O(fields); entries are not copied.
 
         Raises:
@@ -168,33 +170,37 @@ class MessagesWriter:
             raise FormatError(
                 f"{type(message).__name__} has no number among {self._core}'s messages"
             )
-        word = layout.word
-        if layout.ends_with_block:
-            self._add_with_block(group, word, layout, message)
-            return
+        size, word = _parts_bytes(layout, message), layout.word
+        strings = len(message.payloads) if "payloads" in layout.parts else 0
+        self._make_room(size, 2 + len(layout.numbers) + 2 * (len(layout.parts) + strings))
         for name, bit in layout.flags:
             if getattr(message, name):
                 word |= bit
-        if layout.parts:
-            self._add_with_parts(group, word, layout, message)
-        else:
-            self._put(group, word, layout.numbers(message))
-            if len(self._ints) > _INTS_MAX:
-                self._close()
-        self.count += 1
-        self.bytes += _MESSAGE_BYTES
-
-    def size(self, message: Any) -> int:
-        """Return by about how many bytes `add` would increase `bytes` for this message."""
-        layout = self._layouts.get(type(message))
-        size = _MESSAGE_BYTES
-        for name in layout.parts if layout is not None else ():
+        ints = self._ints
+        ints.append(group)
+        ints.append(word)
+        for name in layout.numbers:
+            ints.append(getattr(message, name))
+        for name in layout.parts:
             value = getattr(message, name)
-            if name == "payloads":
-                size += sum(map(len, value))
-            elif value is not None:
-                size += len(bytes(value))  # does not copy a Block
-        return size
+            if name == "block":
+                data = b"" if value is None else value.__bytes__()  # which copies nothing
+                ints.append(len(data))
+                self._tail.append(data)
+            elif name == "payloads":
+                ints.append(strings)
+                for payload in value:
+                    self._put_string(payload)
+            else:
+                self._put_string(value)
+        self._tail_bytes += size
+        self.bytes += size + _MESSAGE_BYTES
+        self.count += 1
+
+    def size(self, message: Message) -> int:
+        """Return by how many bytes `add` would increase `bytes` for this message."""
+        layout = self._layouts.get(type(message))
+        return _MESSAGE_BYTES + (0 if layout is None else _parts_bytes(layout, message))
 
     def add_data(self, data: bytes) -> None:
         """Queue a byte string for the peer node itself, which belongs to no consensus group.
@@ -203,63 +209,16 @@ class MessagesWriter:
             FormatError: it is too large for any frame.
         """
         self._make_room(len(data), 4)
-        self._ints += (0, _NODE_DATA, len(data), hashing.crc32c(data))
-        self._tail.append(data)
+        self._ints += (0, _NODE_DATA)
+        self._put_string(data)
         self._tail_bytes += len(data)
         self.bytes += len(data)
         self.count += 1
 
-    def _put(self, group: int, word: int, numbers: tuple[int, ...]) -> None:
-        """Append the integers with which every consensus message begins."""
-        self._ints.append(group)
-        self._ints.append(word)
-        self._ints.extend(numbers)
-
-    def _add_with_block(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
-        """Queue a message that consists of integers and one block of entries: the fast path."""
-        block = message.block
-        numbers = layout.numbers(message)
-        if block is None:
-            self._put(group, word, numbers)
-            self._ints.append(0)
-            if len(self._ints) > _INTS_MAX:
-                self._close()
-            size = 0
-        else:
-            data = bytes(block)  # does not copy a Block
-            size = len(data)
-            self._make_room(size, layout.count + 3)
-            self._put(group, word, numbers)
-            self._ints.append(size)
-            self._tail.append(data)
-            self._tail_bytes += size
-        self.count += 1
-        self.bytes += size + _MESSAGE_BYTES
-
-    def _add_with_parts(self, group: int, word: int, layout: MessageLayout, message: Any) -> None:
-        """Queue a consensus message of any layout that has byte strings or log entries."""
-        ints = [group, word, *layout.numbers(message)]
-        tail: list[bytes] = []
-        for name in layout.parts:
-            value = getattr(message, name)
-            if name == "block":
-                data = b"" if value is None else bytes(value)  # does not copy a Block
-                ints.append(len(data))
-                tail.append(data)
-            elif name == "payloads":
-                ints.append(len(value))
-                for payload in value:
-                    ints += (len(payload), hashing.crc32c(payload))
-                tail += value
-            else:
-                ints += (len(value), hashing.crc32c(value))
-                tail.append(value)
-        size = sum(map(len, tail))
-        self._make_room(size, len(ints))
-        self._ints += ints
-        self._tail += tail
-        self._tail_bytes += size
-        self.bytes += size
+    def _put_string(self, data: bytes) -> None:
+        """Append a byte string to the tail, and its size and checksum to the integers."""
+        self._ints += (len(data), hashing.crc32c(data))
+        self._tail.append(data)
 
     def _make_room(self, size: int, ints: int) -> None:
         """Finish the current frame if `size` more bytes or `ints` more integers would overfill
@@ -267,17 +226,18 @@ class MessagesWriter:
         """
         if size > _TAIL_BYTES_MAX or ints > _INTS_MAX:
             raise FormatError(f"a message of {size} bytes in {ints} integers fits no frame")
-        if self._tail_bytes + size > PEER_FRAME_BYTES or len(self._ints) + ints > _INTS_MAX:
+        is_full = size > 0 and self._tail_bytes + size > PEER_FRAME_BYTES
+        if is_full or len(self._ints) + ints > _INTS_MAX:
             self._close()
 
     def _close(self) -> None:
         """Encode the current frame, unless it is empty, and begin the next one."""
         if not self._ints:
             return
-        control = _encoder.encode(self._ints)
+        control = _encode(self._ints)
         head = encode_head(MESSAGES, control, self._tail_bytes)
         if self._tail_bytes <= _JOINED_BYTES:
-            self._done.append(b"".join((head, control, *self._tail)))
+            self._done.append(b"".join([head, control, *self._tail]))
         else:
             self._done.append(head + control)
             self._done += filter(None, self._tail)
@@ -298,18 +258,20 @@ class MessagesWriter:
 def read_messages(
     layouts: dict[int, MessageLayout],
     ends: tuple[NodeId, NodeId],
-    control: memoryview,
-    tail: memoryview,
+    control: bytes | memoryview,
+    buffer: mmap.mmap,
+    tail_start: int,
+    tail_end: int,
 ) -> tuple[list[tuple[int, Message]], list[bytes]]:
     """Decode a MESSAGES frame into its (group, message) pairs and its byte strings for the node.
 
-    `ends` has the names of the sending and the receiving node. Raises FormatError for a malformed
-    frame.
+    `ends` has the names of the sending and the receiving node, and the frame's tail is in `buffer`.
+    Raises FormatError for a malformed frame.
     """
     ints = _decode_ints(control)
     end = len(ints)
     at = 0
-    reader = _Tail(tail)
+    reader = _Tail(buffer, tail_start, tail_end)
     messages: list[tuple[int, Message]] = []
     data: list[bytes] = []
     while at < end:
@@ -328,26 +290,13 @@ def read_messages(
             at = reader.string(ints, at)
             data.append(reader.value)
             continue
-        stop = at + layout.count
+        stop = at + len(layout.numbers)
         if stop > end:
             raise FormatError("a frame ends inside a message")
-        if not layout.inserts:
-            if word != layout.word:
-                raise FormatError(f"{word:#x} has flags that its kind does not have")
-            messages.append((group, layout.kind(sender, to, *ints[at:stop])))
-            at = stop
-            continue
-        if layout.ends_with_block and word == layout.word:
-            if stop == end:
-                raise FormatError("a frame ends inside a message")
-            size = ints[stop]
-            block = Block(reader.take(size)) if size else None
-            messages.append((group, layout.kind(sender, to, *ints[at:stop], block)))
-            at = stop + 1
-            continue
         if word & ~layout.mask != layout.word:
             raise FormatError(f"{word:#x} has flags that its kind does not have")
-        fields: list[Any] = ints[at:stop]
+        fields: list[Any] = ints[at - 2 : stop]
+        fields[0], fields[1] = sender, to  # in place of the group and the word
         at = stop
         for position, bit, name in layout.inserts:
             if bit:
@@ -360,9 +309,9 @@ def read_messages(
             else:
                 at = reader.string(ints, at)
             fields.insert(position, reader.value)
-        messages.append((group, layout.kind(sender, to, *fields)))
-    if reader.at != len(tail):
-        raise FormatError(f"a frame has {len(tail) - reader.at} bytes that no message describes")
+        messages.append((group, layout.kind(*fields)))
+    if reader.at != tail_end:
+        raise FormatError(f"a frame has {tail_end - reader.at} bytes that no message describes")
     return messages, data
 
 
@@ -373,20 +322,19 @@ class _Tail:
     and returns the position of the next description.
     """
 
-    __slots__ = ("at", "data", "value")
+    __slots__ = ("at", "buffer", "end", "value")
 
-    def __init__(self, data: memoryview) -> None:
-        self.data = data
-        self.at = 0
+    def __init__(self, buffer: mmap.mmap, start: int, end: int) -> None:
+        self.buffer, self.at, self.end = buffer, start, end
         self.value: Any = None
 
     def take(self, size: int) -> bytes:
         """Return the next `size` bytes of the raw byte strings at the end of a frame."""
         start = self.at
-        if not 0 <= size <= len(self.data) - start:
+        if not 0 <= size <= self.end - start:
             raise FormatError(f"a string of {size} bytes is outside the frame's tail")
         self.at += size
-        return self.data[start : self.at].tobytes()
+        return self.buffer[start : self.at]
 
     def block(self, ints: list[int], at: int) -> int:
         """Read the block of log entries that `ints[at]` describes into `value`; None if it is

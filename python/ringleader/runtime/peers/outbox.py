@@ -100,7 +100,6 @@ class Outbox:
         self.bytes = self.answer_bytes = 0
         self.window: Window | None = None
         self._link: Link[Any] | None = None
-        self._send: Callable[[list[Any]], None] = lambda pieces: None
         self._ping: Callable[[], None] = lambda: None
         self._confined: Collection[int] = ()
         #: The flows that have begun to wait since the last `drain`.
@@ -115,20 +114,12 @@ class Outbox:
 
     # --- connections ----------------------------------------------------------------------------
 
-    def attach(
-        self,
-        link: Link[Any],
-        window: Window | None,
-        send: Callable[[list[Any]], None],
-        ping: Callable[[], None],
-    ) -> None:
+    def attach(self, link: Link[Any], window: Window | None, ping: Callable[[], None]) -> None:
         """Send on `link` from now on, beginning with all that the last connection may have lost.
 
-        Args:
-            send: writes bytes to the link.
-            ping: writes a ping to the link, and tells the window.
+        `ping` writes a ping to the link, and tells the window.
         """
-        self._link, self.window, self._send, self._ping = link, window, send, ping
+        self._link, self.window, self._ping = link, window, ping
         again = [*(_Frames(*it[1:]) for it in self._unacknowledged), *self._resent.frames]
         waiting = [it for queue in (self._parked, *self.flows.values()) for it in queue.frames]
         self._clear()
@@ -225,21 +216,18 @@ class Outbox:
 
     def write(self, pieces: list[bytes]) -> None:
         """Send frames that several groups share."""
-        window = self.window
-        if window is None:
-            self._send(pieces)
-            return
-        size = len(pieces[0]) if len(pieces) == 1 else sum(map(len, pieces))
         if self._resent.frames:
-            self._add(_Frames(_SHARED, pieces, size), self._resent)
+            self._add(_Frames(_SHARED, pieces, sum(map(len, pieces))), self._resent)
             return
-        self._send(pieces)
-        window.sent += size
-        self._unacknowledged.append((window.sent, _SHARED, pieces, size))
-        if self.room >= 0:
-            self.room = max(0, self.room - size)
-        if window.needs_ping:
-            self._ping()
+        link, window = self._link, self.window
+        assert link is not None
+        size = link.write(pieces, link.peer)
+        if window is not None:
+            window.sent += size
+            self._unacknowledged.append((window.sent, _SHARED, pieces, size))
+            self.room -= size
+            if window.needs_ping():
+                self._ping()
 
     def open_wide(self) -> None:
         """Let `drain` send everything from now on, because the node is stopping."""
@@ -315,8 +303,9 @@ class Outbox:
         self._unacknowledged.append((window.sent, *frames))
 
     def _send_and_ping(self, pieces: list[Any], window: Window) -> None:
-        self._send(pieces)
-        if window.needs_ping:
+        assert self._link is not None
+        self._link.write(pieces, self._link.peer)
+        if window.needs_ping():
             self._ping()
 
     def on_pong(self, number: int, now_s: float) -> None:
@@ -328,5 +317,5 @@ class Outbox:
         while kept and kept[0][0] <= window.acknowledged:
             kept.popleft()
         self._set_room()
-        if window.needs_ping:  # the window has shrunk
+        if window.needs_ping():  # the window has shrunk
             self._ping()

@@ -6,8 +6,7 @@ import asyncio
 import math
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
 
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.config.cluster import NodeConfig
@@ -18,11 +17,9 @@ from ringleader.runtime.peers.messages import MessagesWriter
 from ringleader.runtime.peers.outbox import Outbox
 
 #: Number of round trips kept for each peer.
-_ROUND_TRIPS = 32
+_KEPT = 32
 
 Done = Callable[[PeerResponse], None]
-#: Writes bytes to one of a peer's connections, and counts them.
-Write = Callable[["Peer", "Link[Peer]", list[Any]], None]
 
 
 @dataclass(slots=True)
@@ -58,72 +55,75 @@ class PeerCounters:
     bytes_relayed: int = 0
 
 
+@dataclass(slots=True, eq=False, repr=False)
 class Peer:
     """This node's state for one other node: connections, send queues, pending calls and round
     trips.
     """
 
-    def __init__(self, node: NodeConfig, delay_seconds: float, writer: MessagesWriter) -> None:
-        self.node = node
-        self.name = node.name
-        self.delay_seconds = delay_seconds
-        self.writer = writer
-        self.counters = PeerCounters()
-        #: The connection that this node dialled, after both HELLOs.
-        self.out: Link[Peer] | None = None
-        #: The connection that the peer dialled.
-        self.incoming: Link[Peer] | None = None
-        #: The other connections that this node has dialled, to which it could switch.
-        self.spares: list[Link[Peer]] = []
-        self.outbox = Outbox()
-        #: The `Routes.indirect` of the peer, or None if it relays nothing.
-        self.routes: dict[str, tuple[str, ...]] | None = None
-        #: Whether the last direct connection that this node dialled ended with a refusal.
-        self.is_refused = False
-        #: When more tunnels may be opened, and how long the direct link must be steady to be used.
-        self.tunnels_due_s = self.steady_s = 0.0
-        #: The number of the last SWITCH frame of the peer's present process.
-        self.switch_number = 0
-        #: The incarnation in its last accepted HELLO; -1: none yet.
-        self.incarnation = -1
-        #: The `About` in its last HELLO.
-        self.about = About()
-        #: The `calls.Responder` for the requests of the peer's present process.
-        self.respond: Done | None = None
-        self.requests: list[PeerRequest] = []
-        self.responses: list[PeerResponse] = []
-        #: Unanswered requests: id -> (callback, deadline).
-        self.calls: dict[int, tuple[Done, float]] = {}
-        #: Bytes that may still be queued, as of the last check; 0: not connected.
-        self.room = 0
-        #: Bytes of the requests, and of the responses, that wait for `flush`.
-        self.request_bytes = 0
-        self.response_bytes = 0
-        #: The limit of `response_bytes`, as of the last check.
-        self.response_room = 0
-        #: Responses that the socket has not taken: (end offset in the link's stream, size); and
-        #: their total size.
-        self.written_answers: deque[tuple[int, int]] = deque()
-        self.written_answer_bytes = 0
-        #: Ticks for which the peer has not dialled back.
-        self.one_way_ticks = 0
-        #: Whether something waits for `flush`.
-        self.is_dirty = False
-        #: When the messages that are not urgent are sent, and their delay; 0: there are none.
-        self.flush_deadline: Deadline | None = None
-        self.flush_delay_s = 0.0
-        self.is_draining = False
-        #: Set when there is a reason to dial at once.
-        self.wake = asyncio.Event()
-        #: The last round trips, each with the clock skew that it measured.
-        self.round_trips: deque[tuple[float, float]] = deque(maxlen=_ROUND_TRIPS)  # both in ms
-        self.smoothed_ms: float | None = None
-        #: When the last ping that the peer has answered was sent.
-        self.answered_s = -math.inf
-        self.is_skewed = False
-        #: Why the peer was last unreachable; "" while it is connected directly, or untried.
-        self.trouble = ""
-        self.trouble_at = 0.0
+    node: NodeConfig
+    writer: MessagesWriter
+    name: str = field(init=False)
+    #: The simulated latency of the way to the peer.
+    delay_seconds: float = 0.0
+    counters: PeerCounters = field(default_factory=PeerCounters)
+    #: The connection that this node dialled, after both HELLOs.
+    out: Link[Peer] | None = None
+    #: The connection that the peer dialled.
+    incoming: Link[Peer] | None = None
+    #: The other connections that this node has dialled, to which it could switch.
+    spares: list[Link[Peer]] = field(default_factory=list)
+    outbox: Outbox = field(default_factory=Outbox)
+    #: The `Routes.indirect` of the peer, or None if it relays nothing.
+    routes: dict[str, tuple[str, ...]] | None = None
+    #: Whether the last direct connection that this node dialled ended with a refusal.
+    is_refused: bool = False
+    #: When more tunnels may be opened, and how long the direct link must be steady to be used.
+    tunnels_due_s: float = 0.0
+    steady_s: float = 0.0
+    #: The number of the last SWITCH frame of the peer's present process.
+    switch_number: int = 0
+    #: The incarnation in its last accepted HELLO; -1: none yet.
+    incarnation: int = -1
+    #: The `About` in its last HELLO.
+    about: About = field(default_factory=About)
+    #: The `calls.Responder` for the requests of the peer's present process.
+    respond: Done | None = None
+    requests: list[PeerRequest] = field(default_factory=list)
+    responses: list[PeerResponse] = field(default_factory=list)
+    #: Unanswered requests: id -> (callback, deadline).
+    calls: dict[int, tuple[Done, float]] = field(default_factory=dict)
+    #: At least this many bytes may still be queued. It is not positive without a connection.
+    room: int = 0
+    #: Bytes of the requests, and of the responses, that wait for `flush`.
+    request_bytes: int = 0
+    response_bytes: int = 0
+    #: The limit of `response_bytes`, as of the last check.
+    response_room: int = 0
+    #: Responses that the socket has not taken: (end offset in the link's stream, size); and
+    #: their total size.
+    written_answers: deque[tuple[int, int]] = field(default_factory=deque)
+    written_answer_bytes: int = 0
+    #: Ticks for which the peer has not dialled back.
+    one_way_ticks: int = 0
+    #: When the messages that are not urgent are sent, and their delay; 0: there are none.
+    flush_deadline: Deadline | None = None
+    flush_delay_s: float = 0.0
+    is_draining: bool = False
+    #: Set when there is a reason to dial at once.
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+    #: The last round trips, each with the clock skew that it measured, both in ms.
+    round_trips: deque[tuple[float, float]] = field(default_factory=lambda: deque(maxlen=_KEPT))
+    smoothed_ms: float | None = None
+    #: When the last ping that the peer has answered was sent.
+    answered_s: float = -math.inf
+    is_skewed: bool = False
+    #: Why the peer was last unreachable; "" while it is connected directly, or untried.
+    trouble: str = ""
+    trouble_at: float = 0.0
+
+    def __post_init__(self) -> None:
+        self.name = self.node.name
 
     @property
     def answering(self) -> Link[Peer] | None:

@@ -48,7 +48,7 @@ from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.auth import NOT_OFFERED, Credentials
 from ringleader.runtime.peers.authenticator import Authenticator
-from ringleader.runtime.peers.calls import DROPPED, Calls, Responder, mark
+from ringleader.runtime.peers.calls import DROPPED, Calls, Responder
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.peers.detours import Detours
 from ringleader.runtime.peers.dial import Dialer
@@ -176,8 +176,8 @@ class Peers:
             on_closed=lambda link: self._rpc_calls.pop(link, None),
         )
         self.scheduler = scheduler or Scheduler()
-        #: The peers with something for the next `flush`.
-        self.dirty: list[Peer] = []
+        #: The peers with something for the next `flush`, in order.
+        self.dirty: dict[Peer, None] = {}
         self._calls = Calls(
             self.dialer,
             self.scheduler,
@@ -205,18 +205,16 @@ class Peers:
         )
         self.auth: Authenticator = hello.auth
         self.announce, self.raise_level = hello.announce, hello.raise_level
-        self._pings = Pings(self.dialer, hello, self._write)
+        self._pings = Pings(self.dialer, hello)
         self._ping = self._pings.send
-        self._switching = Switching(self.dialer, hello, self._calls, self._pings, self._write)
+        self._switching = Switching(self.dialer, hello, self._calls, self._pings)
         self.tunnels = Tunnels(
             self.dialer,
             queue_bytes_max,
             self._flush,
             lambda peer: self._detours.on_tunnel(peer),
         )
-        self._detours = Detours(
-            self.dialer, self.tunnels, check_seconds, self._write, self._ping, self._use
-        )
+        self._detours = Detours(self.dialer, self.tunnels, check_seconds, self._ping, self._use)
         self._on_backlog, self._on_route = on_backlog, on_route
         self.check_seconds = check_seconds
         #: Encodes the messages that do not go into a peer's shared frame.
@@ -230,7 +228,7 @@ class Peers:
         self.on_bulk_frame = on_bulk_frame
         self._defer_chunk = defer_chunk
         #: Stands for all nodes that the map does not have: it is never connected.
-        self._unknown_peer = Peer(self.dialer.own, 0.0, MessagesWriter(self.dialer.codec))
+        self._unknown_peer = Peer(self.dialer.own, MessagesWriter(self.dialer.codec))
         self._unknown_peer.trouble = "is not in the cluster map"
         self._bulk_ms = 0
         self._bulk_until_s = 0.0
@@ -253,7 +251,7 @@ class Peers:
         for peer in self.dialer.peers.values():
             peer.outbox.open_wide()
             if peer.flush_delay_s or peer.outbox.bytes:
-                mark(peer, self.dirty)
+                self.dirty[peer] = None
         self.flush()
         if self._ticking is not None:
             self._ticking.cancel()
@@ -350,12 +348,7 @@ class Peers:
     # --- sending --------------------------------------------------------------------------------
 
     def send(
-        self,
-        group: int,
-        messages: Sequence[Message],
-        *,
-        may_wait: bool = True,
-        delay_s: float = 0.0,
+        self, group: int, messages: Sequence[Message], delay_s: float = 0.0, may_wait: bool = True
     ) -> None:
         """Queue the consensus messages of one group, each for the node that holds its receiver.
 
@@ -381,11 +374,12 @@ class Peers:
                 ):
                     continue
                 number += replica_id_bits(message.sender, message.to)
-            writer = peer.writer
-            if writer.bytes >= peer.room and not peer.find_room(self._queue_bytes_max):
+            writer, outbox = peer.writer, peer.outbox
+            size = writer.bytes
+            if size >= peer.room and not peer.find_room(self._queue_bytes_max):
                 peer.counters.messages_dropped += 1
                 continue
-            size, outbox = writer.bytes + writer.size(message), peer.outbox
+            size += writer.size(message)
             try:
                 if size > outbox.room and outbox.diverts((c.MESSAGES, group), size):
                     self._lone_writer.add(number, message)
@@ -400,7 +394,7 @@ class Peers:
                 if delay_s > peer.flush_delay_s:
                     self._flush_after(peer, delay_s)
             else:
-                mark(peer, self.dirty)
+                self.dirty[peer] = None
 
     def send_data(self, peer_name: str, data: bytes, group: int | None = None) -> bool:
         """Queue a byte string for a peer, outside any consensus group. Return False if it was
@@ -420,10 +414,10 @@ class Peers:
         size, outbox = peer.writer.bytes + len(data), peer.outbox
         if size > outbox.room and outbox.diverts(flow := _data_flow(data, group), size):
             self._lone_writer.add_data(data)
-            mark(peer, self.dirty)
+            self.dirty[peer] = None
             return self._divert(peer, flow)
         peer.writer.add_data(data)
-        mark(peer, self.dirty)
+        self.dirty[peer] = None
         return True
 
     def _divert(self, peer: Peer, flow: Flow) -> bool:
@@ -448,12 +442,9 @@ class Peers:
         Call this once at the end of each iteration of the event loop that queued something. The
         cost is O(peers with a non-empty queue).
         """
-        if not self.dirty:
-            return
-        dirty = self.dirty.copy()
+        dirty = [*self.dirty]
         self.dirty.clear()
         for peer in dirty:
-            peer.is_dirty = False
             self._flush(peer)
 
     def flush_delayed(self) -> None:
@@ -474,13 +465,9 @@ class Peers:
         if peer.flush_delay_s and peer.flush_deadline is not None:
             peer.flush_delay_s = 0.0
             peer.flush_deadline.clear()
-        counters = peer.counters
-        link = peer.out
-        pieces: list[bytes] = []
-        if link is not None:
-            if peer.writer.count:
-                counters.messages_out += peer.writer.count
-                pieces = peer.writer.take()
+        if peer.out is not None:
+            peer.counters.messages_out += peer.writer.count
+            pieces = peer.writer.take()
             if peer.requests:
                 pieces += self._calls.take_requests(peer)
             peer.request_bytes = 0
@@ -490,11 +477,6 @@ class Peers:
             self._calls.flush_responses(peer)
         if peer.outbox.bytes:
             peer.outbox.drain()
-        if link is not None:
-            peer.room = self._queue_bytes_max - link.queued_bytes()
-
-    def _write(self, peer: Peer, link: Link[Peer], pieces: list[bytes]) -> None:
-        peer.counters.bytes_out += link.write(pieces, peer.delay_seconds)
 
     # --- status of peers ------------------------------------------------------------------------
 

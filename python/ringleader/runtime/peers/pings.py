@@ -10,7 +10,7 @@ from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.hello import HelloExchange
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.peer import Peer, Write
+from ringleader.runtime.peers.peer import Peer
 
 #: Weight of a new round trip in the smoothed one (RFC 6298, section 2).
 _ALPHA: Final = 0.125
@@ -26,8 +26,8 @@ class Pings:
         is_draining: whether the pings say that this node is stopping.
     """
 
-    def __init__(self, dialer: Dialer, hello: HelloExchange, write: Write) -> None:
-        self._dialer, self._hello, self._write = dialer, hello, write
+    def __init__(self, dialer: Dialer, hello: HelloExchange) -> None:
+        self._dialer, self._hello = dialer, hello
         self._now_s: Callable[[], float] = dialer.host.monotonic_s
         self._count = 0
         self.is_draining = False
@@ -42,7 +42,7 @@ class Pings:
                 del link.pings[next(iter(link.pings))]
         if link is peer.out and peer.outbox.window is not None:
             peer.outbox.window.on_ping(self._count, now_s)
-        self._write(peer, link, [c.frame(c.PING, c.Ping(self._count, self.is_draining))])
+        link.write([c.frame(c.PING, c.Ping(self._count, self.is_draining))], peer)
 
     def on_ping(self, peer: Peer, link: Link[Peer], ping: c.Ping) -> None:
         """Note whether a ping's sender is stopping, and answer it."""
@@ -50,7 +50,7 @@ class Pings:
         peer.is_draining = ping.draining
         if hello.clock and link.told and link.told.ahead_ms != hello.clock.advertised_ahead_ms():
             hello.announce()  # first, so that the peer reads the pong's clock correctly
-        self._write(peer, link, [c.frame(c.PONG, c.Pong(ping.number, hello.wall_ms()))])
+        link.write([c.frame(c.PONG, c.Pong(ping.number, hello.wall_ms()))], peer)
 
     def on_pong(self, peer: Peer, link: Link[Peer], pong: c.Pong) -> None:
         """Take the round trip and the acknowledgment that a pong gives."""

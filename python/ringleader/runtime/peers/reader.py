@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import mmap
+import struct
 from collections.abc import Callable
 from typing import Annotated, Any
 
@@ -63,6 +64,9 @@ from ringleader.runtime.peers.messages import message_layouts, read_messages
 _SMALL = frozenset({HELLO, CHALLENGE, PROOF})
 #: With less free space than this, the buffer's content is moved to its front.
 _ROOM_BYTES = 2**14
+_FIELDS_BYTES = HEAD.size
+_unpack_head = struct.Struct(HEAD.format + CRC.format[1:]).unpack
+_crc32c = hashing.crc32c
 #: Outcomes that only the caller's own node may report.
 _LOCAL = frozenset({"lost", "unsent"})
 
@@ -99,30 +103,27 @@ class FrameReader:
 
     Args:
         codec: the consensus core's codec.
+
+    Attributes:
+        unread_bytes: the number of bytes that have arrived, and that `next` has not consumed.
+        wanted_bytes: the size of the frame that is arriving, or of a head until that has been read.
     """
 
     __slots__ = (
-        "_buffer",
-        "_bytes_max",
-        "_end",
-        "_layouts",
-        "_names",
-        "_start",
-        "_view",
-        "_wanted",
+        *("_buffer", "_bytes_max", "_layouts", "_names", "_start", "_usual", "_view"),
+        *("unread_bytes", "wanted_bytes"),
     )
 
     def __init__(self, codec: Codec) -> None:
         self._layouts = message_layouts(codec)[1]
         self._names: tuple[NodeId, NodeId] | None = None
         self._bytes_max = PEER_HELLO_BYTES_MAX
-        self._buffer: bytearray | mmap.mmap = bytearray(PEER_READ_BYTES)
+        #: A mapping gets its pages as the bytes arrive, and a slice of it is `bytes`.
+        self._buffer = self._usual = mmap.mmap(-1, PEER_READ_BYTES, access=mmap.ACCESS_COPY)
         self._view = memoryview(self._buffer)
-        #: The unread bytes are buffer[start:end].
-        self._start = 0
-        self._end = 0
-        #: Size of the frame at `start`; `HEAD_BYTES` until its head is read.
-        self._wanted = HEAD_BYTES
+        #: Where the unread bytes begin.
+        self._start = self.unread_bytes = 0
+        self.wanted_bytes = HEAD_BYTES
 
     def introduce(self, sender: NodeId, to: NodeId) -> None:
         """Set the node names of both ends, and from now on allow frames of all kinds and sizes."""
@@ -135,24 +136,22 @@ class FrameReader:
         """
         self._bytes_max = PEER_RPC_BYTES_MAX
 
-    @property
-    def wanted_bytes(self) -> int:
-        """The size of the frame that is arriving; the size of a header until that has been read."""
-        return self._wanted
-
     def room(self) -> memoryview:
         """Return the free part of the receive buffer, for the socket to write into. It is never
         empty.
         """
-        if len(self._buffer) - self._end < _ROOM_BYTES or self._wanted > len(self._buffer):
+        if not self.unread_bytes:
+            return self._view
+        size = len(self._buffer)
+        if size - self._start - self.unread_bytes < _ROOM_BYTES or self.wanted_bytes > size:
             self._make_room()
-        return self._view[self._end :]
+        return self._view[self._start + self.unread_bytes :]
 
     def wrote(self, count: int) -> None:
         """Record that the socket has written `count` bytes into the buffer that `room()`
         returned.
         """
-        self._end += count
+        self.unread_bytes += count
 
     def feed(self, data: bytes | bytearray | memoryview) -> None:
         """Copy received bytes, of any length, into the receive buffer."""
@@ -161,7 +160,7 @@ class FrameReader:
             room = self.room()
             count = min(len(room), len(rest))
             room[:count] = rest[:count]
-            self._end += count
+            self.unread_bytes += count
             rest = rest[count:]
 
     def next(self) -> tuple[int, Any] | None:
@@ -174,15 +173,11 @@ class FrameReader:
             VersionError: the frame has a newer format.
             FormatError: the frame is invalid, damaged or too large. The stream is now unusable.
         """
-        start = self._start
-        have = self._end - start
-        if have < HEAD_BYTES:
-            if not have:
-                self._reset()
+        if self.unread_bytes < HEAD_BYTES:
             return None
-        magic, version, kind, zero, control_bytes, tail_bytes = HEAD.unpack_from(
-            self._buffer, start
-        )
+        buffer, start = self._buffer, self._start
+        head = buffer[start : start + HEAD_BYTES]
+        magic, version, kind, zero, control_bytes, tail_bytes, crc = _unpack_head(head)
         if magic != MAGIC:
             if magic.startswith(b"\x16\x03"):  # a record of a TLS handshake
                 raise FormatError("it speaks TLS, and this node has tls.peers = false")
@@ -197,30 +192,27 @@ class FrameReader:
         bytes_max = PEER_HELLO_BYTES_MAX if kind in _SMALL else self._bytes_max
         if total > bytes_max:
             raise FormatError(f"a frame of {total} bytes: at most {bytes_max}")
-        if have < total:
-            self._wanted = total
+        if self.unread_bytes < total:
+            self.wanted_bytes = total
             return None
-        after = start + HEAD_BYTES + control_bytes
-        control = self._view[start + HEAD_BYTES : after]
-        (crc,) = CRC.unpack_from(self._buffer, start + HEAD.size)
-        head_crc = hashing.crc32c(self._view[start : start + HEAD.size])
-        if hashing.crc32c(control, head_crc) != crc:
+        after, end = start + HEAD_BYTES + control_bytes, start + total
+        source = buffer if control_bytes <= PEER_READ_BYTES else self._view  # which saves a copy
+        control = source[start + HEAD_BYTES : after]
+        if _crc32c(control, _crc32c(head[:_FIELDS_BYTES])) != crc:
             raise FormatError("a frame is damaged: its checksum differs")
-        self._start = start + total
-        self._wanted = HEAD_BYTES
+        self._consume(total)
         try:
             if kind == MESSAGES:
                 if self._names is None:
                     raise FormatError("a peer sent messages before its HELLO")
                 if control_bytes > PEER_CONTROL_BYTES_MAX:
                     raise FormatError(f"a control part of {control_bytes} bytes")
-                tail = self._view[after : start + total]
-                return kind, read_messages(self._layouts, self._names, control, tail)
+                return kind, read_messages(self._layouts, self._names, control, buffer, after, end)
             decode = _DECODE.get(kind)
             if decode is None:
                 raise FormatError(f"unknown frame kind {kind}")
             if kind in (FRAGMENT, RELAY):
-                return kind, (decode(control), self._view[after : start + total].tobytes())
+                return kind, (decode(control), buffer[after:end])
             if tail_bytes:
                 raise FormatError(f"a frame of kind {kind} must have no tail")
             value = decode(control)
@@ -232,23 +224,22 @@ class FrameReader:
             raise FormatError("a peer sent a status that only this node can set")
         return kind, value
 
-    def _reset(self) -> None:
-        """Rewind the empty buffer, and shrink it if a long frame made it grow."""
-        self._start = self._end = 0
-        if len(self._buffer) > PEER_READ_BYTES:
-            self._buffer = bytearray(PEER_READ_BYTES)
-            self._view = memoryview(self._buffer)
+    def _consume(self, count: int) -> None:
+        """Skip a frame. If it was the last, rewind the buffer, and give up one that has grown."""
+        self.unread_bytes -= count
+        self.wanted_bytes = HEAD_BYTES
+        self._start = self._start + count if self.unread_bytes else 0
+        if not self.unread_bytes and self._buffer is not self._usual:
+            self._buffer, self._view = self._usual, memoryview(self._usual)
 
     def _make_room(self) -> None:
         """Move the unread bytes to the front of the buffer, and enlarge it if it is still full."""
-        used = self._end - self._start
+        used = self.unread_bytes
         if self._start:
-            self._view[:used] = self._view[self._start : self._end]
-            self._start, self._end = 0, used
-        if used == len(self._buffer):
-            # A mapping gets its pages as the bytes arrive, so a large frame is never moved.
-            size = self._wanted if self._wanted > used else 2 * used
+            self._view[:used] = self._view[self._start : self._start + used]
+            self._start = 0
+        if used == len(self._buffer):  # with room for the whole frame, which is never moved again
+            size = self.wanted_bytes if self.wanted_bytes > used else 2 * used
             larger = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
             larger[:used] = self._view[:used]
-            self._buffer = larger
-            self._view = memoryview(larger)
+            self._buffer, self._view = larger, memoryview(larger)

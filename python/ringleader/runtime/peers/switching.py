@@ -17,7 +17,7 @@ from ringleader.runtime.peers.calls import Calls, Responder
 from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.hello import HelloExchange
 from ringleader.runtime.peers.link import Link
-from ringleader.runtime.peers.peer import Peer, Write
+from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.pings import Pings
 from ringleader.runtime.peers.window import Window
 
@@ -26,11 +26,8 @@ from ringleader.runtime.peers.window import Window
 class Switching:
     """Changes the connections that are in use between a node and its peers, in both directions."""
 
-    def __init__(
-        self, dialer: Dialer, hello: HelloExchange, calls: Calls, pings: Pings, write: Write
-    ) -> None:
-        self._dialer, self._hello, self._calls = dialer, hello, calls
-        self._pings, self._write = pings, write
+    def __init__(self, dialer: Dialer, hello: HelloExchange, calls: Calls, pings: Pings) -> None:
+        self._dialer, self._hello, self._calls, self._pings = dialer, hello, calls, pings
         self._count = 0
 
     def use(self, peer: Peer, link: Link[Peer]) -> None:
@@ -49,7 +46,7 @@ class Switching:
         if peer.outbox.window is not None:
             self._count += 1
             switch = c.Switch(self._count, 0 if old is None else self._calls.last_id)
-            self._write(peer, link, [c.frame(c.SWITCH, switch)])
+            link.write([c.frame(c.SWITCH, switch)], peer)
         self._pings.send(peer, link)
 
     def _note_route(self, peer: Peer, old: Link[Peer] | None, link: Link[Peer]) -> None:
@@ -73,8 +70,7 @@ class Switching:
             is_near = peer.node.dc == self._dialer.own.dc and not link.route
             least = sizes.window_bytes_min if is_near else sizes.far_window_bytes_min
             window = Window(least, before.bytes if before else 0)
-        ping = partial(self._pings.send, peer, link, is_timed=False)
-        peer.outbox.attach(link, window, partial(self._write, peer, link), ping)
+        peer.outbox.attach(link, window, partial(self._pings.send, peer, link, is_timed=False))
 
     def on_switch(self, peer: Peer, link: Link[Peer], switch: c.Switch) -> None:
         """Receive a peer's frames on this connection from now on, unless it has switched again."""

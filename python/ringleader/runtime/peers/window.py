@@ -63,9 +63,8 @@ class Window:
         """How many more bytes fit into the window. The number is negative if it is overdrawn."""
         return self.bytes - self.sent + self.acknowledged
 
-    @property
     def needs_ping(self) -> bool:
-        """Whether so much was written since the last ping that it is time for an acknowledgment."""
+        """Return whether so much was written since the last ping that another one is due."""
         return _PINGS * (self.sent - self.pinged) >= self.bytes
 
     def on_ping(self, number: int, now_s: float) -> None:
