@@ -6,6 +6,7 @@
 #   make search   run all tests with many new seeds, random examples and long runs
 #   make model    check the models of founding and recovery with Spin
 #   make bench    measure the headlines beside their peers; ARGS=--all measures everything
+#   make page     measure all published figures, as root, and write them into the pages
 #   make build · make lint · make docs · make clean
 #
 #   PYTHON=python3.12   selects another interpreter (3.11 or newer)
@@ -60,7 +61,7 @@ PYTEST  := $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-lo
 # Packages are downloaded while the extensions compile.
 SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
 
-.PHONY: help build demo test soak soak-set-up search model kazoo bench compared docs lint clean
+.PHONY: help build demo test soak soak-set-up search model kazoo bench page page-set-up compared docs lint clean
 
 help:
 	@sed -n '/^$$/q; s/^# \{0,1\}//p' Makefile
@@ -102,6 +103,18 @@ else
 bench: $(BENCH_READY)
 	@$(BENCH)/bin/python -m bench $(ARGS)
 endif
+
+# It measures only what this commit still lacks.
+page: page-set-up
+	$(BENCH)/bin/python -m bench --page --resume $(ARGS)
+	$(BENCH)/bin/python -m bench.page
+
+page-set-up: $(BENCH_READY) $(BENCH)/.threads
+	@.ci/frameworks --install
+
+$(BENCH)/.threads: $(BENCH_READY)
+	.ci/platforms --threads
+	@touch $@
 
 compared: build
 	mkdir -p build

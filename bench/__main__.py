@@ -20,19 +20,24 @@ from pathlib import Path
 from time import monotonic, time
 from typing import Any
 
-from bench.page.contents import rank
-from bench.support import builds, environment, report, runner, terminal, versus
+from bench.page.contents import WRITTEN, rank
+from bench.support import builds, environment, report, runner, servers, terminal, versus
 from bench.support.journal import DEADLINE, POSITION
 from bench.support.runner import Listed, UsageError
 
 
 def commit() -> str:
-    """The commit that was measured, marked when the tree had changes; "" outside a repository."""
+    """The commit that was measured, marked when the tree had changes; "" outside a repository.
+
+    The files that a run writes do not count as changes, so that it can be completed afterwards.
+    """
+    others = [f":!{name}" for name in WRITTEN]
     try:
-        said = builds.git(report.ROOT, "describe", "--always", "--dirty", "--abbrev=12")
+        name = builds.git(report.ROOT, "rev-parse", "--short=12", "HEAD")
+        changes = builds.git(report.ROOT, "status", "--porcelain", "-uno", "--", *others)
     except builds.BuildError:
         return ""
-    return said.decode("utf-8").strip()
+    return name.decode("utf-8").strip() + "-dirty" * bool(changes)
 
 
 def parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -49,7 +54,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
     add("--only", **several, help="these suites")
     amount = parser.add_mutually_exclusive_group()
     amount.add_argument("--all", action="store_true", help="every case")
-    amount.add_argument("--page", action="store_true", help="the cases of bench/RESULTS.md")
+    amount.add_argument("--page", action="store_true", help="the cases of the published pages")
+    add("--resume", action="store_true", help="with --page: only what this commit still lacks")
     add("--small", action="store_true", help="prove that all run; measures nothing")
     add("--minutes", type=float, help="end after this time, and keep what has been measured")
     add("--output", type=Path, default=report.RESULTS, help="folder of the raw results")
@@ -60,6 +66,8 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
         parser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
     if chosen.minutes is not None and not chosen.minutes > 0:
         parser.error("--minutes must be more than 0")
+    if chosen.resume and (not chosen.page or chosen.peer):
+        parser.error("--resume needs --page, and takes no --peer")
     chosen.deadline_s = chosen.minutes and time() + 60 * chosen.minutes
     chosen.passed_on = passed_on
     narrowed = chosen.all or chosen.page or chosen.only or chosen.small or chosen.case
@@ -103,9 +111,26 @@ def listing(cases: Sequence[Listed]) -> str:
 
 
 def selection(chosen: argparse.Namespace) -> str:
-    if chosen.case or chosen.peer:
-        return "chosen"
-    return "headlines" if chosen.headlines else "page" if chosen.page else "all"
+    if chosen.page and not chosen.peer:
+        return "page"
+    return "chosen" if chosen.case or chosen.peer else "headlines" if chosen.headlines else "all"
+
+
+def unmeasured(chosen: argparse.Namespace, cases: list[Listed]) -> list[Listed]:
+    """Leave out the cases that a run for the page has measured at this commit."""
+    if not (name := commit()) or name.endswith("-dirty"):
+        raise UsageError("Only a commit without changes is published. Commit your changes first.")
+    if absent := servers.absent():
+        raise UsageError(
+            f"These peers are not installed: {', '.join(absent)}. See bench/README.md."
+        )
+    measured = {
+        each["case"]
+        for run in report.results(chosen.output)
+        if (run["commit"], run["selection"], run["small"]) == (name, "page", chosen.small)
+        for each in run["benchmarks"]
+    }
+    return [case for case in cases if case.name not in measured]
 
 
 def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str, str]) -> int:
@@ -117,9 +142,11 @@ def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str
         "small": chosen.small,
         "selection": selection(chosen),
         "machine": environment.describe(),
+        "planned": [case.name for case in cases],
         "benchmarks": [],
         "failed": [],
         "skipped": [],
+        "seconds": 0,
         "pending": [case.name for case in cases],
     }
     path = chosen.output / f"raw-{began:%Y%m%dT%H%M%SZ}.json"
@@ -137,7 +164,9 @@ def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str
         position = {POSITION: f"{cases.index(group[0])}/{len(cases)}"}
         options = chosen.passed_on or ["--benchmark-quiet"]
         addresses = [case.address for case in group]
-        done, entries = runner.run_pytest([*addresses, *options], variables | position)
+        done, entries = runner.run_pytest(
+            [*addresses, *options], variables | position, keeps_interrupted=True
+        )
         status = status or int(done.returncode != 0)
         for entry in entries:
             run["pending"].remove(entry["case"])
@@ -151,6 +180,8 @@ def measure(chosen: argparse.Namespace, cases: list[Listed], variables: dict[str
         # After each suite, so that an interrupted run keeps what it has.
         if run["benchmarks"]:
             path.write_text(json.dumps(run, indent=1) + "\n", encoding="utf-8")
+        if done.returncode == runner.INTERRUPTED:
+            raise KeyboardInterrupt
     if summary := terminal.summary(run["benchmarks"]):
         print(f"{summary}\n")
     if chosen.small:
@@ -179,6 +210,9 @@ def main(arguments: Sequence[str]) -> int:
             return 0
         print("Looking for the cases and their peers.", flush=True)
         cases = select(chosen, variables)
+        if chosen.resume and not (cases := unmeasured(chosen, cases)):
+            print("All cases have been measured at this commit.")
+            return 0
         try:
             chosen.output.mkdir(parents=True, exist_ok=True)
         except OSError as error:

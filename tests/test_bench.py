@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from cluster import wan
+from frameworks.run import ENVIRONMENT
 
 from ringleader import kernels
 
@@ -33,6 +34,11 @@ def no_load() -> str | None:
     return None
 
 
+def no_frameworks() -> str | None:
+    """Why real clients cannot run in network namespaces here."""
+    return wan.missing() or (None if ENVIRONMENT.exists() else "the frameworks are not installed")
+
+
 #: Suites that need more than Python.
 LACKING = {
     "clients": lambda: None if shutil.which("memcached") else "memcached is not installed",
@@ -44,6 +50,8 @@ LACKING = {
     "transactions": no_load,
     "transfer": lambda: None if shutil.which("redis-server") else "redis-server is not installed",
     "wan": lambda: no_load() or wan.missing(),
+    "failover": no_frameworks,
+    "jobs": no_frameworks,
 }
 
 pytestmark = [

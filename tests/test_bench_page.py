@@ -6,6 +6,7 @@ The results here are made up, so that each test knows what the page has to say.
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -17,12 +18,12 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT))
 
 from bench.page import __main__ as command  # noqa: E402
-from bench.page import blocks, cells, contents, digest, markers  # noqa: E402
+from bench.page import blocks, cells, contents, markers  # noqa: E402
 from bench.page.comparisons import Comparison, Entry  # noqa: E402
 from bench.page.run import Refused, joined, of_newest_commit  # noqa: E402
+from bench.page.summary import Summary  # noqa: E402
 
-FILES = (command.PLOT, *command.BLOCKS, command.README)
-DRIFTED = "The figures have drifted: run `python -m bench.page.digest`."
+FILES = contents.WRITTEN
 COMMIT = "0123456789ab"
 MACHINE = {
     "cpu": "a processor",
@@ -46,8 +47,10 @@ def paired(title: str, **rounds_ns: list[float]) -> dict[str, Any]:
 def results(results_of: dict[str, dict[str, Any]] | None = None, **changes: Any) -> dict[str, Any]:
     """A complete run, in which only the cases of `results_of` have a peer."""
     infos: dict[str, dict[str, Any]] = {}
-    for case, key in contents.HEADLINE_ROWS:
-        infos.setdefault(case, {})[key] = alone(case, key)
+    for each in contents.HEADLINE_ROWS:
+        infos[each.case] = {each.key: alone(each.case, each.key)}
+    infos["failover/case"] = trial("ringleader", "Killed", kazoo=outcome(1))
+    infos["jobs/case"] = jobs("ringleader with Multi-Paxos", 0, 10)
     for name in contents.NEEDED:
         case = name if "/" in name else f"{name}/case"
         if not any(contents.covers(name, each) for each in infos):
@@ -57,12 +60,36 @@ def results(results_of: dict[str, dict[str, Any]] | None = None, **changes: Any)
         for case, info in (infos | (results_of or {})).items()
     ]
     run = {"format": 1, "began": "2030-01-02T03:04:05+00:00", "commit": COMMIT, "small": False}
-    unfinished: dict[str, list[str]] = {"failed": [], "skipped": [], "pending": []}
-    return run | {"machine": MACHINE, "benchmarks": benchmarks} | unfinished | changes
+    planned = [*(each["case"] for each in benchmarks), *changes.pop("failed", ())]
+    return run | {"machine": MACHINE, "benchmarks": benchmarks, "planned": planned} | changes
+
+
+def outcome(pause_seconds: float | None, **counts: int) -> dict[str, Any]:
+    none = dict.fromkeys(("lost", "restarts", "errors", "repeats"), 0)
+    return {"pause_seconds": pause_seconds, "acknowledged": 10} | none | counts
+
+
+def trial(system: str, fault: str, **clients: dict[str, Any]) -> dict[str, Any]:
+    named = {name.replace("_", "-"): each for name, each in clients.items()}
+    return {"trial": {"system": system, "fault": fault, "clients": named}}
+
+
+def jobs(broker: str, lost: int, acknowledged: int) -> dict[str, Any]:
+    counts = {"Acknowledged jobs": acknowledged, "Lost": lost}
+    return {"trial": {"broker": broker, "counts": counts}}
+
+
+def load(title: str, **rates: list[float]) -> dict[str, Any]:
+    common = alone("", "")["scores"][0]
+    scores = [
+        common | {"name": name, "kind": "peer" if at else "ours", "rates": own}
+        for at, (name, own) in enumerate(rates.items())
+    ]
+    return {"load": {"title": title, "scores": scores}}
 
 
 def alone(case: str, key: str) -> dict[str, Any]:
-    ours = {"name": "ringleader", "kind": "ours", "note": "", "p50_ms": 1, "cpu_us": 2}
+    ours = {"name": "ringleader", "kind": "ours", "note": "", "p50_ms": 1, "p99_ms": 3, "cpu_us": 2}
     ours |= {"version": "1", "settings": "six shards", "guarantee": "It syncs."}
     ours |= dict.fromkeys(("rounds_ns", "rates", "values"), (1, 1))
     return {"title": f"160 {case} {key}", "unit": "s", "scores": [ours], "entries": [ours]}
@@ -128,9 +155,9 @@ def test_the_summary_and_the_tables_name_the_best_peer() -> None:
         "growth/diff": paired("Grow", ringleader=[6, 6], loop=[1, 1], numba=[2, 3]),
     }
     run = joined([results({case: {"paired": it} for case, it in cases.items()})])
-    page, short = blocks.of_tables(run), blocks.of_page(run)
+    page, short = blocks.of_tables(run), Summary(run).of_page()
     summary, link = page["Summary"], "[Changing a ring](#changing-a-ring)"
-    assert "In 4 comparisons with the best peer, ringleader leads in 2, ties in 1 and" in summary
+    assert "In 4 comparisons with peers, ringleader leads in 2, ties in 1 and" in short["Headlines"]
     assert f"- {link}: in 2 of 4 comparisons, from 4.00x over numba to 9.00x over NumPy." in summary
     assert f"ties**\n\n- {link}\n  - Plan: tied with NumPy." in summary
     assert f"loses**\n\n- {link}\n  - Grow: 2.40x slower than numba." in summary
@@ -186,9 +213,9 @@ def test_a_version_follows_the_whole_name_of_its_library() -> None:
         ([results(commit=f"{COMMIT}-dirty")], "uncommitted changes"),
         ([results(commit="")], "commit is unknown"),
         ([results(), results(machine=MACHINE | {"cpus": 4})], r"machine .*\(cpus\)"),
-        ([only(results(), but="wal")], r"lacks wal\. .*--only wal`"),
-        ([results(pending=["curve/other"], skipped=["cluster/other"])], "--only cluster curve`"),
-        ([results(failed=["objects/other"])], "lacks objects/other.*--only objects`"),
+        ([only(results(), but="locks")], r"lacks locks/set_data\[1\], .*`make page` again"),
+        ([only(results(), "wal") | {"planned": []}], "lacks scalar.*, failover, "),
+        ([results(failed=["objects/other"])], "lacks objects/other. "),
     ],
 )
 def test_a_page_needs_one_whole_run(files: list[dict[str, Any]], reason: str) -> None:
@@ -196,15 +223,22 @@ def test_a_page_needs_one_whole_run(files: list[dict[str, Any]], reason: str) ->
         joined(files)
 
 
-def test_a_rerun_at_the_same_commit_replaces_a_failed_suite() -> None:
-    failed = results({"objects/stale": {}}, failed=["objects/other"])
+def test_a_rerun_at_the_same_commit_adds_and_replaces_cases() -> None:
+    first = results({"cluster/again": {"old": 1}}, failed=["cluster/failed"])
+    first["benchmarks"].append({"suite": "cluster", "case": "cluster/last", "extra_info": {}})
+    first["planned"].append("cluster/last")
     later = {"began": "2030-01-03T00:00:00+00:00", "machine": MACHINE | {"load": 2}}
-    rerun = only(results(**later), "objects")
+    rerun = results({"cluster/failed": {}, "cluster/again": {"new": 1}}, **later)
+    del rerun["benchmarks"][:-2], rerun["planned"][:-2]
     older = results(commit="ba9876543210", began="2029-01-01T00:00:00+00:00")
     small = results(small=True, began="2031-01-01T00:00:00+00:00")
-    run = joined(of_newest_commit([rerun, small, older, failed]))
-    assert run.cases("objects") == rerun["benchmarks"]
-    assert run.cases("wal") == only(failed, "wal")["benchmarks"]
+    run = joined(of_newest_commit([rerun, small, older, first]))
+    assert [(it["case"], it["extra_info"]) for it in run.cases("cluster")[-3:]] == [
+        ("cluster/again", {"new": 1}),
+        ("cluster/failed", {}),
+        ("cluster/last", {}),
+    ]
+    assert run.cases("wal") == only(first, "wal")["benchmarks"]
 
 
 def test_a_partial_run_loses_only_the_rows_that_it_names() -> None:
@@ -213,12 +247,12 @@ def test_a_partial_run_loses_only_the_rows_that_it_names() -> None:
     cut["benchmarks"] = [each for each in cut["benchmarks"] if each["case"] != failed]
     rerun = only(results(began="2030-01-03T00:00:00+00:00"), "wal")
     run = joined([cut, rerun], is_partial=True)
-    page, tables = blocks.of_page(run)["Headlines"], blocks.of_tables(run)
-    for text in (page, tables["Summary"]):
-        assert f"This run did not measure `{failed}`, `curve`." in text
+    page, tables = "\n".join(Summary(run).of_page().values()), blocks.of_tables(run)
+    assert f"This run did not measure `{failed}`." in page
+    assert f"This run did not measure `{failed}`, `curve/case`." in tables["Summary"]
     assert "| 160 cluster/load[get-32] load |" in page
     assert f"| 160 {failed} load |" not in page
-    assert blocks.PLOT not in tables["Plot"]
+    assert ".svg" not in tables["Plot"]
 
 
 def test_only_the_blocks_of_a_text_are_rewritten() -> None:
@@ -235,64 +269,79 @@ def test_only_the_blocks_of_a_text_are_rewritten() -> None:
     assert markers.rewrite(block, {}, "another.generator") == block
 
 
+def rows(text: str) -> list[list[str]]:
+    """Return the cells of the generated tables of a text, without their headings."""
+    tables = [part for it in markers.read(text).values() for part in it.split("\n\n")]
+    lines = [line for it in tables if it.startswith("|") for line in it.splitlines()[2:]]
+    return [line[2:-2].split(" | ") for line in lines]
+
+
 def assert_the_readme_repeats_the_page(root: Path) -> None:
-    """And the page repeats the full tables."""
+    """And the page repeats the full tables, but none of its own rows."""
     readme, page, tables = (
-        (root / name).read_text("utf-8") for name in (command.README, command.PAGE, command.TABLES)
+        rows((root / name).read_text("utf-8"))
+        for name in (contents.README, contents.PAGE, contents.TABLES)
     )
-    assert markers.read(readme, digest.GENERATOR) == digest.of_readme(page), DRIFTED
-    page, tables = ("\n".join(markers.read(text).values()) for text in (page, tables))
-    for line in page.splitlines():
-        row = " | ".join(line.strip("| ").split(" | ")[-5:])  # without the column of the subject
-        assert row in tables or " | " not in line, "The page has drifted from the tables."
+    compared = [it[-5:] for it in page if re.match(r"not clearly|tied|\S+x \w+er \(", it[-1])]
+    for _, ours, peer, _ in readme:
+        assert any(it[1].startswith(ours) for it in compared), "The README has drifted."
+        assert any(it[2].startswith(peer) for it in compared), "The README has drifted."
+    titled = [it for it in compared if it[0]]
+    assert len({it[0] for it in titled}) == len(titled)
+    for row in titled:
+        assert row in [it[:5] for it in tables], "The page has drifted from the tables."
 
 
 def test_the_readme_has_the_figures_of_the_page() -> None:
     assert_the_readme_repeats_the_page(ROOT)
-    page, queues = ((ROOT / name).read_text("utf-8") for name in (command.PAGE, digest.QUEUES))
-    assert markers.read(page, digest.GENERATOR) == digest.of_page(queues), DRIFTED
-    assert len(digest.of_readme(page)["Figures"].split("\n- ")) == len(digest.HEADLINES) + 2
+    assert len(rows((ROOT / contents.README).read_text("utf-8"))) >= 6
 
 
-def test_the_readme_says_what_the_cells_of_the_page_say() -> None:
-    def block(generator: str, name: str, *lines: str) -> str:
-        return "\n".join([markers.BEGIN.format(generator, name), *lines, markers.END])
+def test_the_page_counts_every_comparison_and_names_every_loss_once() -> None:
+    cases = {
+        "cluster/load[set-32]": load("SET", ringleader=[7, 7], Valkey=[14, 14], etcd=[1, 1]),
+        "cluster/load[get-32]": load("GET", ringleader=[6, 6, 6], Valkey=[9, 9, 5], etcd=[6, 6, 6]),
+        "production/other": load("Script", ringleader=[1, 1], Redis=[8, 8]),
+        "jobs/ours": jobs("ringleader with Raft", 1, 1300),
+        "jobs/theirs": jobs("Redis with a replica", 5, 50),
+        "failover/a": trial("ringleader", "Killed", redis_py=outcome(3, lost=1), Celery=outcome(6)),
+        "failover/b": trial("Redis", "Killed", redis_py=outcome(2, lost=4), Celery=outcome(6.2)),
+        "failover/c": trial("ringleader", "Silent", redis_py=outcome(2.5)),
+        "failover/d": trial("Redis", "Silent", redis_py=outcome(None)),
+        "failover/e": trial("ringleader", "Rolling restart", Celery=outcome(1, restarts=1)),
+        "failover/f": trial("Redis", "Rolling restart", Celery=outcome(1, repeats=3)),
+    }
+    summary = Summary(joined([results(cases)]))
+    page, readme = summary.of_page(), summary.of_readme()["Figures"]
+    score = "In 13 comparisons with peers, ringleader leads in 5, ties in 4 and loses in 4."
+    assert f"{score} Of these comparisons, 8 are in the tables of faults" in page["Headlines"]
+    assert "\n|  |  | etcd 3.4 | 1/s, " in page["Headlines"]
+    table, named = page["Losses"].split("\n\n")
+    assert [line.split(" | ")[1] for line in table.splitlines()[2:]] == ["Script"]
+    assert named.splitlines() == [
+        "- **Among the headline figures:** SET, to Valkey.",
+        "- **In the tables of faults, to Redis:** redis-py (killed); Celery (rolling restart).",
+    ]
+    assert "| redis-py | 3.0 / 2.0 | 2.5 / down | 1 / 4 |  |" in page["Pauses"]
+    assert "| Celery | 6.0 / 6.2 |  | 0 / 0 | 1, 0, 0 / 0, 3, 0 |" in page["Pauses"]
+    assert "With Redis, 4 of 40 acknowledged writes" in page["Pauses"]
+    assert "| ringleader with Raft | 1,300 | 1 |" in page["Jobs"]
+    assert "".join(page.values()).count(COMMIT) == 1
 
-    def table(*rows: str) -> tuple[str, ...]:
-        return tuple(f"| {row} |" for row in (rows[0], "---", *rows[1:]))
-
-    headlines = table(
-        " | ".join(blocks.PEER_HEAD),
-        "SET, 32 connections | 9/s, 1 ms | V 1.0 | 8/s | not clearly different: 1.1x (1 to 2)",
-        "Linearizable GET, 32 connections | 7/s, 2 ms of CPU | V 1.0 | 14/s | 2x slower (1 to 3)",
-    )
-    pauses = table(
-        "Client | Killed | Silent | Cut off | Lost",
-        "redis-py | 2.0 / 3.0 | 1.0 / 4.0 | 1.5 / down | 0 / 5",
-        "Celery | 6.0 / down | 6.0 / down | down / down | 1 / 0",
-    )
-    queues = table(
-        "broker | framework | acknowledged jobs | lost",
-        "ringleader with Raft | A | 600 | **0**",
-        " | B | 700 | **1**",
-        "Redis with a replica | A | 50 | **5**",
-        "The same with `min-replicas-to-write 1` | A | 40 | **4**",
-    )
-    page = block("bench.page", "Headlines", *headlines, "", "In 2 comparisons, it loses in 1. All.")
-    page += block("bench.failover", "Pauses", *pauses, "With A, 1 of 9 ack", "With B, 5 of 8 ack")
-    page += block(digest.GENERATOR, "Jobs", digest.of_page("\n".join(queues))["Jobs"])
-    said = " ".join(digest.of_readme(page)["Figures"].split())
+    table, sentences = readme.split("\n\n")
+    assert table.splitlines()[2:] == [
+        "| `SET`, 32 clients | 7/s | Valkey | 2.00x slower |",
+        "| `SET`, 32 clients | 7/s | etcd | 7.00x faster |",
+        "| `GET`, 32 clients | 6/s | Valkey | 1.50x slower, but not in every round |",
+        "| `GET`, 32 clients | 6/s | etcd | within 5% |",
+    ]
     for words in (
-        "ringleader lost 1 of 1,300 acknowledged jobs",
-        "lost 5 of 50, and 4 of 40",
-        "redis-py worked again after 1.0 to 2.0 s (Redis with Sentinel: 3.0 to 4.0 s, or it stayed",
-        "Celery after 6.0 s, or it stayed down (Redis with Sentinel: it stayed down)",
-        "lost 1 of 9 acknowledged writes and jobs, and Redis 5 of 8",
-        "9 `SET`s a second from 32 connections, about as fast as V 1.0.",
-        "7 linearizable `GET`s a second, 2x slower than V 1.0.",
-        "In 2 comparisons, it loses in 1.",
+        "ringleader lost 1 of 1,300 acknowledged jobs, and Redis 5 of 50.",
+        "redis-py paused 2.5 to 3.0 s (with Redis: 2.0 s, or until the fault ended)",
+        "Celery 6.0 s (6.2 s).",
+        score,
     ):
-        assert words in said
+        assert words in " ".join(sentences.split())
 
 
 @pytest.fixture
@@ -324,7 +373,7 @@ def test_the_same_run_gives_the_same_files(copy: Path) -> None:
 
 
 def test_a_refusal_changes_no_file(copy: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (copy / command.README).write_text("It has no markers.", encoding="utf-8")
+    (copy / contents.README).write_text("It has no markers.", encoding="utf-8")
     before = written(copy)
     assert command.main([saved(copy, results()), "--root", str(copy)]) == 1
     assert "README.md: The text needs" in capsys.readouterr().err

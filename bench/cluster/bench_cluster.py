@@ -1,6 +1,7 @@
 """Whole clusters beside each other: durable writes, reads, idling, a killed leader, a restart.
 
-Each has three members on this one machine, whose CPUs and disk all of them share.
+Each has three members on this one machine, whose CPUs and disk all of them share. Under the loads
+and while idle, ours is the cluster of `ringleader init`, and all have TLS and a user.
 """
 
 from __future__ import annotations
@@ -20,11 +21,12 @@ from bench.cluster.loads import AtLeast, AtMost, Times
 from bench.cluster.machine import CpuMeter, resident_bytes
 from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.floor import Floor
-from bench.cluster.stores.ours import Encrypted, PlainClient, Ringleader, UnderRedisBenchmark
+from bench.cluster.stores.ours import PlainClient, Ringleader
+from bench.cluster.stores.secured import Deployed, SecuredEtcd, SecuredValkey, SecuredZooKeeper
 from bench.cluster.stores.service import Service
 from bench.cluster.stores.valkey import Valkey
-from bench.cluster.stores.zookeeper import ZooKeeper
-from bench.support.cases import HEADLINES, ONLY_PAGE, SMALL, scaled
+from bench.cluster.stores.zookeeper import READS, WRITES, ZooKeeper
+from bench.support.cases import ONLY_PAGE, SMALL, scaled
 from bench.support.harness import Absent, Record
 from ringleader.node.local import DCS, Options, plan_config
 from ringleader.runtime.config.timing import HEARTBEAT_MS
@@ -35,15 +37,12 @@ FAILOVER_ROUNDS = scaled(3 if ONLY_PAGE else 5, 1)
 RESTART_KEYS = scaled(1_000_000, 2_000)
 RESTART_ROUNDS = scaled(2 if ONLY_PAGE else 3, 1)
 
-OURS, SIX_SHARDS = Ringleader(), Ringleader("ringleader, six shards", shards=6)
-PLAIN = PlainClient(OURS, "ringleader, plain client")
 DIRECT = Ringleader("ringleader, at the leader", shards=1)
 FORWARDED = PlainClient(DIRECT, "ringleader")
-ENCRYPTED, UNENCRYPTED = Encrypted(), Ringleader("ringleader, without TLS")
-TLS_CLIENTS = UnderRedisBenchmark("ringleader", has_tls=True)
-TCP_CLIENTS = UnderRedisBenchmark("ringleader, without TLS", has_tls=False)
-VALKEY, ETCD, ZOOKEEPER = Valkey(), Etcd(), ZooKeeper()
-OTHERS = (SIX_SHARDS, VALKEY, ETCD) if HEADLINES else (PLAIN, SIX_SHARDS, VALKEY, ETCD, ZOOKEEPER)
+OURS, VALKEY, ETCD = Deployed(), SecuredValkey(), SecuredEtcd()
+ZOOKEEPER = SecuredZooKeeper(works=WRITES if ONLY_PAGE else WRITES + READS)
+#: On the page, ZooKeeper's writes stand once, beside those of the lock service.
+PEERS = (VALKEY, ETCD) if ONLY_PAGE else (VALKEY, ETCD, ZOOKEEPER)
 
 LOADS = [
     pytest.param(
@@ -85,15 +84,19 @@ LOADS = [
 
 @pytest.mark.headline("set-32", "set-pipelined", "get-32")
 @pytest.mark.parametrize(("title", "work", "goals"), LOADS)
-def test_load(record: Record, lineup: Lineup, title: str, work: Work, goals: list[AtLeast]) -> None:
+@pytest.mark.usefixtures("tls")
+def test_load(
+    record: Record, lineup: Lineup, turn_s: float, title: str, work: Work, goals: list[AtLeast]
+) -> None:
     floor = [Floor()] if work == Work("put", 1) else []
-    result = loads.measure(title, work, lineup.enter(OURS, *OTHERS, *floor), goals)
+    result = loads.measure(title, work, lineup.enter(OURS, *PEERS, *floor), goals, seconds=turn_s)
     record("load", result.as_json(), result.seconds())
 
 
+@pytest.mark.usefixtures("tls")
 def test_idle(record: Record, lineup: Lineup) -> None:
     """All stores are measured at once. A value is the mean of a store's three members."""
-    entered = lineup.enter(OURS, SIX_SHARDS, VALKEY, ETCD, ZOOKEEPER)
+    entered = lineup.enter(OURS, VALKEY, ETCD, ZOOKEEPER)
     entries = [Times.of(each, []) for each in entered.present]
     note = f"three processes that only exchange heartbeats, every {HEARTBEAT_MS} ms"
     entries.append(Times("heartbeats alone", [], note, "floor"))
@@ -111,6 +114,7 @@ def test_idle(record: Record, lineup: Lineup) -> None:
     record("times", result.as_json())
 
 
+@pytest.mark.usefixtures("tls")
 def test_idle_memory(record: Record, lineup: Lineup) -> None:
     """The stores are new, because they keep memory that a load has made them allocate."""
     lineup.close()
@@ -130,15 +134,16 @@ def test_leader_killed(record: Record, lineup: Lineup) -> None:
     Our default is longer for several datacenters, such as the three of `ringleader up`.
     """
     timeout_ms = plan_config(Path(), Options(dcs=["eu"], nodes_per_dc=3)).election_ms
+    ours = Ringleader()
     apart = Ringleader("ringleader, three datacenters", dcs=dict.fromkeys(DCS, 1))
     peers: dict[str, list[Service]] = {
-        "default": [apart, ETCD, ZOOKEEPER],
+        "default": [apart, Etcd(), ZooKeeper()],
         "equal": [Etcd(election_ms=timeout_ms), ZooKeeper(timeout_ms)],
     }
-    entered = lineup.enter(OURS, *peers["default"], *peers["equal"], is_warm=False)
+    entered = lineup.enter(ours, *peers["default"], *peers["equal"], is_warm=False)
     times = loads.take_times(entered.present, methodcaller("fail_over"), FAILOVER_ROUNDS)
     for key, timeouts in (("times", "default"), ("times at equal timeouts", "equal")):
-        names = {each.name for each in (OURS, *peers[timeouts])}
+        names = {each.name for each in (ours, *peers[timeouts])}
         absent = [each for each in entered.absent if each.name in names]
         result = loads.compare_times(
             f"leader killed, {timeouts} timeouts: until the next acknowledged write",
@@ -166,24 +171,6 @@ def test_leader_killed(record: Record, lineup: Lineup) -> None:
 def test_forwarded(record: Record, lineup: Lineup, title: str, work: Work, goal: float) -> None:
     entered = lineup.enter(FORWARDED, DIRECT)
     result = loads.measure(title, work, entered, [AtLeast(goal, DIRECT.name)])
-    record("load", result.as_json(), result.seconds())
-
-
-@pytest.mark.parametrize("connections", [1, 32])
-def test_encrypted(record: Record, lineup: Lineup, connections: int) -> None:
-    title = f"SET with TLS between the nodes, {connections} connection{'s' * (connections > 1)}"
-    result = loads.measure(title, Work("put", connections), lineup.enter(ENCRYPTED, UNENCRYPTED))
-    record("load", result.as_json(), result.seconds())
-
-
-@pytest.mark.parametrize(
-    ("name", "work"), [("SET", Work("put", 32)), ("GET", Work("get", 32))], ids=["set-32", "get-32"]
-)
-def test_encrypted_clients(record: Record, lineup: Lineup, name: str, work: Work) -> None:
-    if reason := TLS_CLIENTS.missing():
-        pytest.skip(reason)
-    title = f"{name} with TLS to the clients and between the nodes, 32 connections"
-    result = loads.measure(title, work, lineup.enter(TLS_CLIENTS, TCP_CLIENTS))
     record("load", result.as_json(), result.seconds())
 
 

@@ -1,7 +1,8 @@
 """The lock service beside ZooKeeper and etcd: three members each, all asked at their leader.
 
 Locks are taken by Python clients (bench/cluster/lockers.py); `setData` comes from
-bench/cluster/load.c.
+bench/cluster/load.c. For both, ours is the cluster of `ringleader init`, and all have TLS and a
+user.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ from bench.cluster.generator import Sample, Work, pause_of
 from bench.cluster.lineup import Lineup
 from bench.cluster.loads import AtMost, Times
 from bench.cluster.sessions import IDLE_SESSIONS, idle_shares
-from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.ours import Cell, Ringleader
+from bench.cluster.stores.secured import LOGIN, USER, DeployedCell, SecuredEtcd, SecuredZooKeeper
 from bench.cluster.stores.service import Client
 from bench.cluster.stores.zookeeper import WRITES, ZooKeeper
 from bench.support.cases import scaled
@@ -39,17 +40,19 @@ LIBRARIES = {
     "etcd": ("grpc", "the server's Lock and Unlock by grpcio, with one lease for each client"),
 }
 
-CELL, ZOOKEEPER, ETCD = Cell(), ZooKeeper(works=WRITES), Etcd()
+CELL, ETCD = DeployedCell(), SecuredEtcd()
+#: The headlines give its JIT compiler twice the usual time, because TLS adds to its work.
+ZOOKEEPER = SecuredZooKeeper(works=2 * WRITES)
+
+Store = DeployedCell | SecuredZooKeeper | SecuredEtcd
 
 
 class Lockers(Client):
     """One library's locks on one store. Its processes live until `close`."""
 
-    store: Cell | ZooKeeper | Etcd
+    store: Store
 
-    def __init__(
-        self, store: Cell | ZooKeeper | Etcd, name: str, library: str, is_contended: bool
-    ) -> None:
+    def __init__(self, store: Store, name: str, library: str, is_contended: bool) -> None:
         super().__init__(store, name)
         self._library, self._locks = library, "shared" if is_contended else "own"
         self._module, self.note = LIBRARIES[library]
@@ -67,7 +70,9 @@ class Lockers(Client):
     def _command(self, members: list[int], threads: int, locks: str) -> list[str]:
         hosts = ",".join(map(self.store.endpoint, members))
         script = str(Path(__file__).resolve().with_name("lockers.py"))
-        return [sys.executable, "-P", script, self._library, hosts, str(threads), locks]
+        is_etcd = isinstance(self.store, SecuredEtcd)
+        access = self.store.ca, f"{USER}:{self.store.users_token}" if is_etcd else LOGIN
+        return [sys.executable, "-P", script, self._library, hosts, *access, str(threads), locks]
 
     def _answers(self) -> list[str]:
         said = [each.stdout.readline() for each in self._processes]
@@ -115,9 +120,10 @@ def lockers(is_contended: bool = False) -> list[Lockers]:
 
 
 @pytest.mark.parametrize("count", scaled([1, 32, 256], [1, 32]))
-def test_set_data(record: Record, lineup: Lineup, count: int) -> None:
+@pytest.mark.usefixtures("tls")
+def test_set_data(record: Record, lineup: Lineup, turn_s: float, count: int) -> None:
     title = f"setData, {count} connection{'s' * (count > 1)}"
-    result = loads.measure(title, Work("put", count), lineup.enter(CELL, ZOOKEEPER))
+    result = loads.measure(title, Work("put", count), lineup.enter(CELL, ZOOKEEPER), seconds=turn_s)
     record("load", result.as_json(), result.seconds())
 
 
@@ -129,7 +135,10 @@ def test_set_data(record: Record, lineup: Lineup, count: int) -> None:
         pytest.param("clients, one lock", scaled(8, 2), True, id="contended"),
     ],
 )
-def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended: bool) -> None:
+@pytest.mark.usefixtures("tls")
+def test_lock(
+    record: Record, lineup: Lineup, turn_s: float, who: str, count: int, is_contended: bool
+) -> None:
     clients = lockers(is_contended)
     setting = "All clients wait for the same lock." if is_contended else "No lock is contended."
     with ExitStack() as stack:
@@ -137,15 +146,16 @@ def test_lock(record: Record, lineup: Lineup, who: str, count: int, is_contended
             stack.callback(each.close)
         entered = lineup.enter(*clients)
         result = loads.measure(
-            f"lock and unlock, {count} {who}", Work("put", count), entered, (), setting
+            f"lock and unlock, {count} {who}", Work("put", count), entered, (), setting, turn_s
         )
     record("load", result.as_json(), result.seconds())
 
 
 def test_idle_sessions(record: Record, lineup: Lineup) -> None:
-    """All are measured at once. The stores are stopped before their sessions expire."""
-    entered = lineup.enter(CELL, ZOOKEEPER)
-    stores = [store for store in (CELL, ZOOKEEPER) if store in entered.present]
+    """All are measured at once, without TLS, and are stopped before their sessions expire."""
+    both = Cell(), ZooKeeper(works=WRITES)
+    entered = lineup.enter(*both)
+    stores = [store for store in both if store in entered.present]
     leaders = [store.pids()[store.leads()] for store in stores]
     ports = [[int(store.endpoint(at).rpartition(":")[2]) for at in range(3)] for store in stores]
     try:
@@ -167,6 +177,7 @@ def test_idle_sessions(record: Record, lineup: Lineup) -> None:
     record("times", result.as_json())
 
 
+@pytest.mark.usefixtures("tls")
 def test_leader_killed(record: Record, lineup: Lineup) -> None:
     """Each store has its default timeouts."""
     entered = lineup.enter(*lockers()[:3], is_warm=False)

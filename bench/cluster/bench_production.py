@@ -24,13 +24,7 @@ from bench.cluster.generator import HERE, Work
 from bench.cluster.lineup import Lineup
 from bench.cluster.loads import AtMost, Times
 from bench.cluster.machine import cpu_seconds, wait_until_idle
-from bench.cluster.stores.secured import (
-    DefaultUser,
-    SecuredEtcd,
-    SecuredRingleader,
-    SecuredValkey,
-    no_tls,
-)
+from bench.cluster.stores.secured import DefaultUser, Deployed, SecuredValkey
 from bench.cluster.stores.service import Members, Service
 from bench.support import servers
 from bench.support.cases import scaled
@@ -41,12 +35,10 @@ ROUNDS, TURN_SECONDS = scaled((7, 0.4), (2, 0.1))
 SCRIPT_ROUNDS = scaled(4, 2)
 JOBS = scaled(5000, 50)
 
-PLAIN = SecuredRingleader("ringleader, a limited user", has_tls=False)
+PLAIN = Deployed("ringleader, a limited user", has_tls=False)
 DEFAULT = DefaultUser(PLAIN, "ringleader, the user `default`")
 DEFAULT.kind = "floor"
-#: docs/howto/deploy.md advises one to three shards for three nodes. Three cost the most.
-DEPLOYED = SecuredRingleader(shards=3)
-VALKEY, ETCD = SecuredValkey(), SecuredEtcd()
+VALKEY = SecuredValkey()
 
 
 def _cpu_us(work: Work) -> Callable[[Service], float]:
@@ -75,10 +67,9 @@ def test_rights(record: Record, lineup: Lineup, title: str, work: Work) -> None:
     record("times", result.as_json(), result.seconds())
 
 
+@pytest.mark.usefixtures("tls")
 def test_tls(record: Record, lineup: Lineup) -> None:
-    if reason := no_tls():
-        pytest.skip(reason)
-    others = SecuredRingleader(), VALKEY, SecuredValkey("Valkey, without TLS", has_tls=False)
+    others = Deployed(), VALKEY, SecuredValkey("Valkey, without TLS", has_tls=False)
     entered = lineup.enter(PLAIN, *others)
     turn = _cpu_us(Work("get", 32))
     loads.take_times(entered.present, turn, 1)
@@ -94,18 +85,6 @@ def test_tls(record: Record, lineup: Lineup) -> None:
     goals = [AtMost(1, VALKEY.name)]
     result = loads.compare_times(title, "x that without", factors, entered.absent, goals)
     record("times", result.as_json())
-
-
-@pytest.mark.parametrize(
-    ("name", "work"), [("SET", Work("put", 32)), ("GET", Work("get", 32))], ids=["set-32", "get-32"]
-)
-def test_deployed(record: Record, lineup: Lineup, name: str, work: Work) -> None:
-    """The turns are longer than others, so that each has a 99.9th percentile."""
-    if reason := no_tls():
-        pytest.skip(reason)
-    entered = lineup.enter(DEPLOYED, VALKEY, ETCD)
-    result = loads.measure(f"{name}, 32 connections", work, entered, seconds=2.5 * TURN_SECONDS)
-    record("load", result.as_json(), result.seconds())
 
 
 # --- scripts, on one node ------------------------------------------------------------------------

@@ -10,7 +10,7 @@
  *            with endpoints in pairs: a put is a transaction that sets a key of each of the two)
  *            These options may follow it after commas:
  *              tls               needs -DWITH_TLS and OpenSSL; no certificate is checked
- *              login=USER:SECRET for AUTH; grpc sends SECRET as its token
+ *              login=USER:SECRET for AUTH, or ZooKeeper's digest; grpc sends SECRET as its token
  *              cpu=PID:PID...    adds up the CPU time of these processes while the clock runs
  * ENDPOINTS  a.b.c.d:port, with commas; connections are dealt out to them in turn.  An endpoint with
  *            ranges of slots, as in a.b.c.d:port/0-99/200-299, gets only the keys of those slots
@@ -79,6 +79,7 @@ typedef struct {
 
 typedef struct {
     int fd, ready;             /* ready: the protocol's greeting is over */
+    int greetings;             /* ZooKeeper and RESP: the answers that the greeting still awaits */
     void *tls;                 /* its SSL, or NULL */
     struct sockaddr_in to;
     uint8_t *in, *out;
@@ -409,19 +410,32 @@ static void greet(connection_t *c) {
         put_u8(c, 0);
         c->next_id = 1;
         c->ready = 0;
-    } else if (protocol == READONLY) {
-        put_text(c, "READONLY\r\n");
-        c->ready = 0;
-    } else if (user) {
-        char line[256];
-        snprintf(line, sizeof line, "AUTH %s %s\r\n", user, secret);
-        put_text(c, line);
-        c->ready = 0;
-    } else if (operation == STEADY) c->ready = 1;
-    else {
-        put_text(c, "PING\r\n");
-        c->ready = 0;
+        c->greetings = user ? 2 : 1;
+    } else {
+        c->greetings = (user != NULL) + (protocol == READONLY);
+        if (user) {
+            char line[256];
+            snprintf(line, sizeof line, "AUTH %s %s\r\n", user, secret);
+            put_text(c, line);
+        }
+        if (protocol == READONLY) put_text(c, "READONLY\r\n");
+        if (!c->greetings && operation != STEADY) {
+            put_text(c, "PING\r\n");
+            c->greetings = 1;
+        }
+        c->ready = !c->greetings;
     }
+}
+
+static void log_in_zookeeper(connection_t *c) {
+    char login[256];
+    snprintf(login, sizeof login, "%s:%s", user, secret);
+    put_u32(c, (uint32_t)(8 + 4 + 4 + 6 + 4 + strlen(login)));
+    put_u32(c, (uint32_t)-4);
+    put_u32(c, 100);
+    put_u32(c, 0);
+    put_buffer(c, "digest", 6);
+    put_buffer(c, login, strlen(login));
 }
 
 static void dial(connection_t *c) {
@@ -577,8 +591,11 @@ static long take_zookeeper(connection_t *c, const uint8_t *p, size_t size) {
     if (size < 4) return 0;
     size_t length = get_u32(p);
     if (size < 4 + length) return 0;
-    if (!c->ready) c->ready = 1;
-    else if (get_u32(p + 4) & 0x40000000u) asked(c, 0)->is_good = !get_u32(p + 16); /* of a sync */
+    if (!c->ready) {
+        c->ready = !--c->greetings;
+        if (!c->ready) log_in_zookeeper(c); /* now that it has a session */
+        else if (user && get_u32(p + 16)) die("the login was refused");
+    } else if (get_u32(p + 4) & 0x40000000u) asked(c, 0)->is_good = !get_u32(p + 16); /* of a sync */
     else {
         const request_t *of = asked(c, 0);
         int error = (int)get_u32(p + 16);
@@ -603,7 +620,7 @@ static long take_resp(connection_t *c, const uint8_t *p, size_t size) {
             fprintf(stderr, "%.*s\n", (int)head - 2, (const char *)p);
             die("the greeting was refused");
         }
-        c->ready = 1;
+        c->ready = !--c->greetings;
     } else if (c->due.is_asking) c->due.is_asking = 0; /* the answer to ASKING */
     else if (c->unconfirmed && c->unconfirmed == c->open) { /* the answer to WAIT */
         int is_replicated = *p == ':' && atol((const char *)p + 1) >= 1;

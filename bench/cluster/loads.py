@@ -22,6 +22,8 @@ from bench.support.harness import Absent, Seconds, Spread, Verdict, factor
 
 ROUNDS = scaled(5, 2)
 TURN_SECONDS = scaled(0.3 if HEADLINES else 0.4, 0.1)
+#: For the page's headline rows. In a short turn, one slow sync or snapshot can turn a round over.
+LONG_TURN_SECONDS = scaled(TURN_SECONDS if HEADLINES else 2.0, TURN_SECONDS)
 UNIFORM_KEYS = f"Values have {VALUE_BYTES} bytes, and keys are chosen uniformly from {KEYS:,}."
 
 
@@ -105,7 +107,7 @@ def measure(
     setting: str = UNIFORM_KEYS,
     seconds: float = TURN_SECONDS,
 ) -> Result:
-    """Load each service in turns, after one turn that does not count. The first one is ours.
+    """Load each service in turns, after a short turn that does not count. The first one is ours.
 
     Raises:
         RuntimeError: a load broke off or got a wrong reply: ours once, or a peer's in every try.
@@ -113,7 +115,7 @@ def measure(
     services = entered.present
     pids = sorted({pid for service in services for pid in service.pids()})
     for service in services:
-        _turn(service, work, pids, seconds)
+        _turn(service, work, pids, TURN_SECONDS)
     turns: list[list[Turn]] = [[] for _ in services]
     for at in in_turns(len(services), ROUNDS):
         turns[at].append(_turn(services[at], work, pids, seconds))

@@ -1,6 +1,6 @@
 """Python clients that take and release locks: the load of bench_locks.py.
 
-    python lockers.py LIBRARY HOSTS THREADS own|shared|probe
+    python lockers.py LIBRARY HOSTS CA_FILE USER:SECRET THREADS own|shared|probe
 
 Each thread has a session. It has a lock of its own, or shares one with the threads of all sibling
 processes. The process says "ready". For each line of its input, it takes locks for that many
@@ -14,6 +14,7 @@ import json
 import logging
 import os
 import random
+import ssl
 import sys
 import threading
 import time
@@ -21,16 +22,19 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 #: Takes a lock and releases it.  With every library, it returns when the server has confirmed both.
 Once = Callable[[], None]
 
 
-def ours(hosts: str, path: str, is_probe: bool) -> Once:
+def ours(hosts: str, ca: str, login: str, path: str, is_probe: bool) -> Once:
     from ringleader import locks
 
-    cell = locks.connect(hosts)
+    user, _, password = login.partition(":")
+    tls = ssl.create_default_context(cafile=ca)
+    cell = locks.connect(hosts, user=user, password=password, tls=tls)
 
     def once() -> None:
         if not cell.lock(path).release():
@@ -39,11 +43,18 @@ def ours(hosts: str, path: str, is_probe: bool) -> Once:
     return once
 
 
-def kazoo(hosts: str, path: str, is_probe: bool) -> Once:
+def kazoo(hosts: str, ca: str, login: str, path: str, is_probe: bool) -> Once:
     from kazoo.client import KazooClient
 
     at_once = {"max_tries": -1, "delay": 0.01, "backoff": 1}
-    client = KazooClient(hosts, connection_retry=at_once, command_retry=at_once)
+    client = KazooClient(
+        hosts,
+        connection_retry=at_once,
+        command_retry=at_once,
+        auth_data=[("digest", login)],
+        use_ssl=True,
+        ca=ca,
+    )
     client.start()
     lock = client.Lock(path)
 
@@ -54,18 +65,25 @@ def kazoo(hosts: str, path: str, is_probe: bool) -> Once:
     return once
 
 
-def etcd(hosts: str, path: str, is_probe: bool) -> Once:
+def etcd(hosts: str, ca: str, login: str, path: str, is_probe: bool) -> Once:
     """Its server's own Lock and Unlock.  The messages are so small that they are written here."""
     import grpc
 
     own = [("grpc.use_local_subchannel_pool", 1), ("grpc.enable_http_proxy", 0)]
-    channel = grpc.insecure_channel(hosts.partition(",")[0], own)
+    tls = grpc.ssl_channel_credentials(Path(ca).read_bytes())
+    channel = grpc.secure_channel(hosts.partition(",")[0], tls, own)
+    token = [("token", login.partition(":")[2])]
     number = random.getrandbits(48) | 2**48
     lease = b"\x10" + bytes(number >> at & 127 | (128 if at < 42 else 0) for at in range(0, 49, 7))
-    channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")(b"\x08\xd8\x04" + lease)  # for 600 s
+    grant = channel.unary_unary("/etcdserverpb.Lease/LeaseGrant")
+    grant(b"\x08\xd8\x04" + lease, metadata=token)  # for 600 s
     # A request to a dead leader would wait for seconds.
     lock, unlock = (
-        partial(channel.unary_unary(f"/v3lockpb.Lock/{name}"), timeout=0.1 if is_probe else None)
+        partial(
+            channel.unary_unary(f"/v3lockpb.Lock/{name}"),
+            timeout=0.1 if is_probe else None,
+            metadata=token,
+        )
         for name in ("Lock", "Unlock")
     )
     request = b"\x0a" + bytes([len(path)]) + path.encode() + lease
@@ -93,13 +111,13 @@ def probe(once: Once) -> None:
         time.sleep(0.002)
 
 
-def main(library: str, hosts: str, threads: int, locks: str) -> None:
+def main(library: str, hosts: str, ca: str, login: str, threads: int, locks: str) -> None:
     logging.disable()
     connect: Any = {"ours": ours, "kazoo": kazoo, "etcd": etcd}[library]
     paths = [f"/lock-{os.getpid()}-{number}" for number in range(threads)]
     if locks == "shared":
         paths = [f"/lock-{library}"] * threads
-    clients = [connect(hosts, path, locks == "probe") for path in paths]
+    clients = [connect(hosts, ca, login, path, locks == "probe") for path in paths]
     for once in clients:
         once()
     if locks == "probe":
@@ -115,4 +133,4 @@ def main(library: str, hosts: str, threads: int, locks: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2], int(sys.argv[3]), sys.argv[4])
+    main(*sys.argv[1:5], int(sys.argv[5]), sys.argv[6])

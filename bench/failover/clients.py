@@ -21,11 +21,11 @@ from frameworks.run import NODE_MODULES
 from support.needs import GO_SENTINEL, PACKAGES, is_installed
 
 from bench.failover import manual
+from bench.page.faults import INTERVAL_SECONDS
 from bench.queues.application import MISSING, PYTHON, kill, launch
 from bench.support import programs
 
 DRIVERS = Path(__file__).resolve().with_name("drivers")
-INTERVAL_SECONDS = 0.2
 
 
 @dataclass(frozen=True)

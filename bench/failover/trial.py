@@ -3,25 +3,34 @@
 from __future__ import annotations
 
 import re
+import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import ExitStack, closing
-from dataclasses import dataclass, replace
+from contextlib import ExitStack, closing, suppress
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from itertools import combinations, pairwise
 from pathlib import Path
 
 from cluster.processes import wait_until
 from cluster.wan import Wan
+from cluster.wan import missing as missing_network
 
-from bench.failover.clients import Application
+from bench.failover.clients import CLIENTS, Application
+from bench.failover.clients import missing as missing_clients
 from bench.failover.systems import DCS, HOME, NEAR, SYSTEMS, WITNESS, System
+from bench.page import faults
+from bench.support import servers
+from bench.support.cases import progress as say
 
 #: The clients' machine. It is in HOME, but has a network of its own, so that it outlives its node.
 MACHINE = "clients"
 ROUND_TRIP_MS = 10
+OURS, PEER = SYSTEMS
+TITLES = {OURS: faults.OURS, PEER: faults.PEER}
+TRIES_MAX = 3
 _TOKEN = re.compile(r"<\w+-\d+>")
 #: A client works if it has completed so many writes or jobs in the last RECENT_SECONDS. On a busy
 #: machine, a worker of RQ needs seconds for one job.
@@ -61,7 +70,7 @@ FAULTS = {
     "cut-off": Fault("Cut off", lambda system: system.wan.cut(HOME, NEAR, WITNESS)),
     "follower-link": Fault("Link to a follower", _break_link),
     "leader-link": Fault("Link to the leader", _break_link, leaders=(NEAR, HOME)),
-    ROLLING: Fault("Rolling restart", _restart_all),
+    ROLLING: Fault(faults.ROLLING, _restart_all),
 }
 
 
@@ -209,3 +218,53 @@ def run(
                 judged, restarts=each.restarts, errors=errors, repeats=repeats
             )
         return outcomes
+
+
+def missing(system: str, clients: Sequence[str]) -> str | None:
+    """Return what this trial lacks here."""
+    of_peer = servers.needs("redis-server", "redis-server") if system == PEER else None
+    return missing_network() or missing_clients(clients) or of_peer
+
+
+def measure(folder: Path, system: str, fault: str, clients: Sequence[str]) -> dict[str, Outcome]:
+    """Run one trial with those of the clients that the system has, and again if it was disturbed.
+
+    Raises:
+        RuntimeError: every try was disturbed.
+    """
+    names = [name for name in clients if system == OURS or CLIENTS[name].has_counterpart]
+    if not names:
+        return {}
+    for _ in range(TRIES_MAX):
+        say(f"{system}: {FAULTS[fault].title.lower()}")
+        directory = Path(tempfile.mkdtemp(prefix=f"{system}-{fault}-", dir=folder))
+        with suppress(Disturbed):
+            return run(directory, system, FAULTS[fault], names, is_measured=True)
+    raise RuntimeError(
+        f"The machine is too busy: {TRIES_MAX} times, a client left its node before the fault."
+    )
+
+
+def as_json(system: str, fault: str, outcomes: Mapping[str, Outcome]) -> dict[str, object]:
+    """Return a trial as bench/page/faults.py reads it."""
+    return {
+        "title": f"{FAULTS[fault].title}, with {TITLES[system]}",
+        "system": TITLES[system],
+        "fault": FAULTS[fault].title,
+        "clients": {CLIENTS[name].title: asdict(each) for name, each in outcomes.items()},
+    }
+
+
+def broken_promises(fault: str, outcomes: Mapping[str, Outcome]) -> list[str]:
+    """Return the promises that ringleader has broken in a trial. No timing is among them."""
+    found = []
+    for client, each in outcomes.items():
+        name = f"{CLIENTS[client].title} ({FAULTS[fault].title.lower()})"
+        if each.pause_seconds is None:
+            found.append(f"{name} did not work again.")
+        if each.lost:
+            found.append(f"{name} lost {each.lost} acknowledged writes.")
+        if fault == ROLLING and (each.errors or each.restarts or each.repeats):
+            errors = each.errors + each.restarts
+            found.append(f"{name} had {errors} errors and {each.repeats} repeats.")
+    return found

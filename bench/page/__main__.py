@@ -1,7 +1,7 @@
 """Write docs/performance.md, bench/RESULTS.md, its plot and the README's figures from one run.
 
-The run is the newest one in build/bench/, with the reruns of its suites at the same commit, unless
-files are named. Nothing is written if its commit had changes.
+The run is all that was measured at the newest commit in build/bench/, unless files are named.
+Nothing is written if that commit had changes. `make page` measures, and then runs this.
 """
 
 from __future__ import annotations
@@ -11,31 +11,32 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.page import blocks, digest, markers, plot
-from bench.page.contents import PLOT_SUITE
+from bench.page import blocks, markers, plot
+from bench.page.contents import PAGE, PLOT, PLOT_SUITE, README, TABLES
 from bench.page.run import Refused, joined, of_newest_commit
+from bench.page.summary import Summary
 from bench.support.report import ROOT, load, results
-
-PAGE, TABLES, README = "docs/performance.md", "bench/RESULTS.md", "README.md"
-PLOT = f"bench/{blocks.PLOT}"
-BLOCKS = {PAGE: blocks.of_page, TABLES: blocks.of_tables}
 
 
 def write(paths: Sequence[Path], root: Path, is_partial: bool) -> str:
     """Write the files below `root`, and return the commit that they describe."""
-    files = [load(path) for path in paths] or of_newest_commit([load(path) for path in results()])
+    files = [load(path) for path in paths] or [it for it in results() if it["selection"] == "page"]
+    if not files:
+        raise Refused("Nothing is measured yet: run `make page`.")
+    files = files if paths else of_newest_commit(files)
     if root.resolve() == ROOT and any(each["small"] for each in files):
         raise Refused("A small run measures nothing, so it is not published.")
     run = joined(files, is_partial=is_partial)
     contents = {PLOT: plot.drawn(run)} if run.cases(PLOT_SUITE) else {}
-    for name in (*BLOCKS, README):
-        if name == README:
-            generated, generator = digest.of_readme(contents[PAGE].decode()), digest.GENERATOR
-        else:
-            generated, generator = BLOCKS[name](run), "bench.page"
-        text = (root / name).read_text("utf-8")
+    summary = Summary(run)
+    generated = {
+        PAGE: summary.of_page(),
+        TABLES: blocks.of_tables(run),
+        README: summary.of_readme(),
+    }
+    for name, own in generated.items():
         try:
-            contents[name] = markers.rewrite(text, generated, generator).encode()
+            contents[name] = markers.rewrite((root / name).read_text("utf-8"), own).encode()
         except Refused as error:
             raise Refused(f"{name}: {error}") from None
     (root / PLOT).unlink(missing_ok=True)

@@ -1,36 +1,22 @@
-"""The generated blocks of the performance page and of the full tables, in Markdown."""
+"""The generated blocks of the full tables, in Markdown."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from math import inf
 
 from bench.page import cells
 from bench.page.comparisons import MARGIN, Comparison, Entry, Outcome, comparisons
-from bench.page.contents import HEADLINE_ROWS, PLOT_SUITE, SECTIONS, Section
-from bench.page.run import Refused, Run
+from bench.page.contents import PLOT, PLOT_SUITE, SECTIONS, Section
+from bench.page.markdown import paragraphs, table
+from bench.page.run import Run
 from bench.support.harness import factor
 from bench.support.peers import LIBRARIES
 
 PEER_HEAD = ("Work", "ringleader", "Best peer", "The peer's result", "ringleader is")
 BASELINE_HEAD = ("Work", "ringleader", "Baseline", "The baseline's result", "ringleader is")
-PLOT = "lookups.svg"
 
 Versions = Mapping[str, str]
-
-
-def of_page(run: Run) -> dict[str, str]:
-    """Return the blocks of docs/performance.md, by the names in their markers."""
-    losses = [
-        [section.title, *beside(row, row.best_peer, run.machine["peers"])]
-        for section in SECTIONS
-        for row in rows_of(run, section)
-        if row.outcome == "loss"
-    ]
-    return {
-        "Headlines": paragraphs(headlines(run), left_out(run)),
-        "Losses": table(("Subject", *PEER_HEAD), losses) or "ringleader lost none in this run.",
-    }
 
 
 def of_tables(run: Run) -> dict[str, str]:
@@ -38,7 +24,8 @@ def of_tables(run: Run) -> dict[str, str]:
     rows = {section: rows_of(run, section) for section in SECTIONS}
     every = [row for some in rows.values() for row in some]
     versions = run.machine["peers"]
-    plot = f"![The time for one key against the points of the ring, on logarithmic axes]({PLOT})"
+    file = PLOT.removeprefix("bench/")
+    plot = f"![The time for one key against the points of the ring, on logarithmic axes]({file})"
     return {
         "Summary": summary(run, rows),
         "Plot": plot if run.cases(PLOT_SUITE) else "This run did not measure the plot.",
@@ -49,32 +36,8 @@ def of_tables(run: Run) -> dict[str, str]:
     }
 
 
-def headlines(run: Run) -> str:
-    every = [row for section in SECTIONS for row in rows_of(run, section)]
-    by_name = {(row.case, row.key): row for row in every}
-    lines = []
-    for case, key in HEADLINE_ROWS:
-        row = by_name.get((case, key))
-        if row is None and run.cases(case):
-            raise Refused(f"HEADLINE_ROWS names {key!r} of {case}, which is no row of the tables.")
-        if row:
-            lines.append(beside(row, row.best_peer, run.machine["peers"]))
-    return paragraphs(table(PEER_HEAD, lines), f"{score(every)} {origin(run)}")
-
-
 def rows_of(run: Run, section: Section) -> list[Comparison]:
     return [row for name in section.cases for case in run.cases(name) for row in comparisons(case)]
-
-
-def paragraphs(*parts: str) -> str:
-    return "\n\n".join(part for part in parts if part)
-
-
-def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Return a table, or nothing if there are no rows."""
-    lines = [head, ["---"] * len(head), *rows]
-    escaped = ([cell.replace("|", r"\|") for cell in line] for line in lines)
-    return "\n".join(f"| {' | '.join(line)} |" for line in escaped) if lines[2:] else ""
 
 
 # --- the summary ---------------------------------------------------------------------------------
@@ -83,31 +46,21 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 def origin(run: Run) -> str:
     machine = run.machine
     return (
-        f"All figures are from one run of commit {run.commit} on {run.date}, on {machine['cpus']} "
+        f"These figures are from commit {run.commit} on {run.date}, on {machine['cpus']} "
         f"cores ({machine['cpu']}, {machine['simd']}) with {machine['python']}."
     )
 
 
-def left_out(run: Run) -> str:
-    names = ", ".join(f"`{name}`" for name in run.lacking)
+def left_out(lacking: Sequence[str]) -> str:
+    names = ", ".join(f"`{name}`" for name in lacking)
     return f"This run did not measure {names}." if names else ""
 
 
-def score(rows: Sequence[Comparison]) -> str:
-    outcomes = [row.outcome for row in rows if row.outcome]
-    leads, ties, losses = map(outcomes.count, ("lead", "tie", "loss"))
-    return (
-        f"In {len(outcomes)} comparisons with the best peer, ringleader leads in {leads}, ties in "
-        f"{ties} and loses in {losses}."
-    )
-
-
 def summary(run: Run, rows: Mapping[Section, Sequence[Comparison]]) -> str:
-    every = [row for some in rows.values() for row in some]
     leads = [line for section, some in rows.items() if (line := leads_in(section, some))]
     return paragraphs(
-        f"{score(every)} {origin(run)}",
-        left_out(run),
+        origin(run),
+        left_out(run.lacking),
         listed("Where ringleader leads", leads),
         listed("Where it ties", each_of(rows, "tie")),
         listed("Where it loses", each_of(rows, "loss")),

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from math import inf
 
-from bench.page.comparisons import NANOSECONDS, RATE, Comparison, Entry, Ratio
+from bench.page.comparisons import MARGIN, NANOSECONDS, RATE, Comparison, Entry, Ratio
 from bench.support.harness import duration, factor
 from bench.support.report import figure
 
@@ -16,16 +16,20 @@ TIMES = {NANOSECONDS: 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
 PARTS = {"key", "node", "proposal", "voter", "entry", "message"}
 
 
-def value(row: Comparison, entry: Entry, *, with_wait: bool = True) -> str:
+def amount(row: Comparison, entry: Entry) -> str:
     """Return a contestant's median, with its unit."""
     if row.unit in TIMES:
-        text = duration(entry.median * TIMES[row.unit]) + f" per {row.per}" * (row.per in PARTS)
-    elif row.unit.startswith(("/", "x ", "% ")):
-        text = figure(entry.median) + row.unit
-    else:
-        text = f"{figure(entry.median)} {row.unit}"
-    if with_wait and entry.median_wait_ms is not None:
-        text += f", median wait {duration(entry.median_wait_ms * 1e6)}"
+        return duration(entry.median * TIMES[row.unit]) + f" per {row.per}" * (row.per in PARTS)
+    if row.unit.startswith(("/", "x ", "% ")):
+        return figure(entry.median) + row.unit
+    return f"{figure(entry.median)} {row.unit}"
+
+
+def value(row: Comparison, entry: Entry, *, with_wait: bool = True) -> str:
+    """Return a contestant's `amount`, with what else is known of it."""
+    text = amount(row, entry)
+    if with_wait and entry.waits_ms:
+        text += ", median wait {}, p99 {}".format(*(duration(it * 1e6) for it in entry.waits_ms))
     if entry.cpu_us is not None:
         text += f", {duration(entry.cpu_us * 1e3)} of CPU"
     if missed := len(row.ours.values) - len(entry.values):
@@ -55,6 +59,16 @@ def verdict(row: Comparison, other: Entry) -> str:
     if shown.most == inf:
         return text
     return f"{text} ({factor(shown.least)[:-1]} to {factor(shown.most)[:-1]})"
+
+
+def glance(row: Comparison, other: Entry) -> str:
+    """Return the median ratio alone. A tie does not hide which side was ahead in it."""
+    ratio = row.ratio(other)
+    if ratio.outcome != "tie":
+        return size(row, ratio)
+    if 1 / MARGIN < ratio.median < MARGIN:
+        return f"within {MARGIN - 1:.0%}"
+    return f"{size(row, ratio)}, but not in every round"
 
 
 def named_in(contestant: str, names: Mapping[str, object]) -> list[re.Match[str]]:

@@ -28,7 +28,7 @@ class Entry:
     name: str
     kind: str
     values: Sequence[float]
-    median_wait_ms: float | None = None
+    waits_ms: tuple[float, float] | None = None  # the median and the 99th percentile
     cpu_us: float | None = None
     version: str = ""
     settings: str = ""
@@ -150,7 +150,7 @@ def _load(data: dict[str, Any]) -> tuple[str, list[Entry]]:
             it["name"],
             it["kind"],
             it["rates"],
-            median_wait_ms=it["p50_ms"],
+            waits_ms=(it["p50_ms"], it["p99_ms"]),
             cpu_us=it["cpu_us"],
             version=it["version"],
             settings=it["settings"],

@@ -6,9 +6,19 @@ section, also give bench/RESULTS.md a heading and the two markers of the section
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 
+#: The files that are written from a run.
+WRITTEN = PAGE, TABLES, README, PLOT = (
+    "docs/performance.md",
+    "bench/RESULTS.md",
+    "README.md",
+    "bench/lookups.svg",
+)
 PLOT_SUITE = "curve"
+#: What the performance page shows in tables of their own.
+JOBS_SUITE, PAUSES_SUITE, LATENCY_CASE = "jobs", "failover", "databases/latency[raft]"
 
 
 @dataclass(frozen=True)
@@ -122,11 +132,20 @@ SECTIONS = (
         ),
         lists_all=True,
     ),
+    Section("The cost of security and of scripts", ("production",)),
+    Section("The cost of shards and of snapshots", ("writes",)),
     Section("Replicated objects", ("objects",), lists_all=True),
     Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
-    Section("Transactions across shards", ("transactions",)),
-    Section("Importing from Redis", ("transfer",)),
 )
+
+#: The sections of the full tables that have no peers, and that are each measured by a run of their
+#: own, by their suites.
+SEPARATE = {
+    "sizes": "Large objects",
+    "plain": "Plain types",
+    "transactions": "Transactions across shards",
+    "transfer": "Importing from Redis",
+}
 
 #: Other forms of ours that get a row of their own, by the case.
 VARIANTS = {
@@ -144,24 +163,48 @@ VARIANTS = {
     ),
 }
 
-#: The rows of docs/performance.md: a case, and the key of one of its results.
+
+@dataclass(frozen=True)
+class Headline:
+    """A row of docs/performance.md, which has the best peer and those of `readme`.
+
+    Attributes:
+        key: that of one of the case's results.
+        readme: the README's words for the work, by how the name of a peer begins. "" is any peer.
+    """
+
+    case: str
+    key: str
+    readme: Mapping[str, str] = field(default_factory=dict)
+
+
 HEADLINE_ROWS = (
-    ("scalar/subscript[arriving]", "paired"),
-    ("bulk_u64/bulk_u64[medium]", "paired"),
-    ("strings/arrow_strings", "paired"),
-    ("change/build", "paired"),
-    ("raft/propose_to_applied[3-1024]", "paired"),
-    ("cluster/load[set-1]", "load"),
-    ("cluster/load[set-32]", "load"),
-    ("cluster/load[set-pipelined]", "load"),
-    ("cluster/load[get-32]", "load"),
-    ("cluster/leader_killed", "times at equal timeouts"),
-    ("objects/counter", "times of serial"),
-    ("locks/lock[32]", "load"),
+    Headline("scalar/subscript[arriving]", "paired", {"": "Find one key's server"}),
+    Headline("bulk_u64/bulk_u64[medium]", "paired"),
+    Headline("strings/arrow_strings", "paired"),
+    Headline("change/build", "paired"),
+    Headline("raft/propose_to_applied[3-1024]", "paired"),
+    Headline("cluster/load[set-1]", "load"),
+    Headline(
+        "cluster/load[set-32]", "load", dict.fromkeys(("Valkey", "etcd"), "`SET`, 32 clients")
+    ),
+    Headline("cluster/load[set-pipelined]", "load"),
+    Headline(
+        "cluster/load[get-32]", "load", dict.fromkeys(("Valkey", "etcd"), "`GET`, 32 clients")
+    ),
+    Headline("locks/set_data[1]", "load", {"ZooKeeper": "`setData`, 1 client"}),
+    Headline("locks/set_data[32]", "load"),
+    Headline("locks/lock[32]", "load", {"ZooKeeper": "Lock and unlock, 32 clients"}),
+    Headline("objects/counter", "times of serial", {"": "A replicated object's command"}),
 )
 
 #: All that a run for the page has to measure.
-NEEDED = (*(name for section in SECTIONS for name in section.cases), PLOT_SUITE)
+NEEDED = (
+    *(name for section in SECTIONS for name in section.cases),
+    *(PLOT_SUITE, JOBS_SUITE, PAUSES_SUITE, LATENCY_CASE),
+)
+#: These suites have no peers, so the performance page shows nothing of them.
+ONLY_IN_TABLES = ("routing", "mapped", "balance", "growth", "paxos", "sim", PLOT_SUITE)
 
 
 def suite_of(name: str) -> str:
@@ -169,9 +212,11 @@ def suite_of(name: str) -> str:
 
 
 def rank(suite: str) -> int:
-    """Return a suite's place in a run for the page, in which those with headlines come first."""
-    first = [suite_of(case) for case, _ in HEADLINE_ROWS]
-    return first.index(suite) if suite in first else len(first)
+    """Return a suite's place in a run for the page: first the headlines and the page's own tables,
+    and last what the page does not show."""
+    first = [suite_of(row.case) for row in HEADLINE_ROWS]
+    first += [PAUSES_SUITE, JOBS_SUITE, suite_of(LATENCY_CASE)]
+    return first.index(suite) if suite in first else len(first) + (suite in ONLY_IN_TABLES)
 
 
 def covers(name: str, case: str) -> bool:

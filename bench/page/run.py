@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from bench.page.contents import NEEDED, covers, is_needed, suite_of
+from bench.page.contents import NEEDED, covers, is_needed
 
 #: What may differ between the parts of a run without changing the machine.
 PASSING = {"load"}
@@ -39,43 +39,28 @@ def of_newest_commit(files: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def joined(files: Sequence[dict[str, Any]], *, is_partial: bool = False) -> Run:
-    """Join a run and the reruns of its suites. A suite comes from the newest file that has it all.
+    """Join the parts of a run. A case that was measured again has its newest result.
 
     Args:
-        is_partial: if no file has all of a suite, take it from the one that lacks least.
+        is_partial: whether cases may be lacking.
 
     Raises:
-        Refused: the files are not of one clean commit and one machine, or a suite is incomplete.
+        Refused: the files are not of one clean commit and one machine, or a case is lacking.
     """
     files = sorted(files, key=lambda each: each["began"])
     commit = _one_commit(files)
     machine = _one_machine([each["machine"] for each in files])
-    benchmarks, lacking = [], {}
-    for suite in dict.fromkeys(map(suite_of, NEEDED)):
-        having = [it for it in files if any(each["suite"] == suite for each in it["benchmarks"])]
-        best = min(reversed(having or files), key=lambda each: len(_lacking(each, suite)))
-        benchmarks += [each for each in best["benchmarks"] if each["suite"] == suite]
-        if some := _lacking(best, suite):
-            lacking[suite] = some
-    names = [name for some in lacking.values() for name in some]
+    found = {each["case"]: each for file in files for each in file["benchmarks"]}
+    planned = dict.fromkeys(case for file in files for case in file["planned"] if is_needed(case))
+    lacking = [case for case in planned if case not in found]
+    lacking += [name for name in NEEDED if not any(covers(name, case) for case in planned)]
     if lacking and not is_partial:
         raise Refused(
-            f"The run of commit {commit} lacks {', '.join(names)}. Complete it at that commit with "
-            f"`python -m bench --page --only {' '.join(lacking)}`, or pass --partial to write the "
-            "pages without those rows."
+            f"The run of commit {commit} lacks {', '.join(lacking)}. Run `make page` again at that "
+            "commit, or `python -m bench.page --partial` to write the pages without those rows."
         )
-    return Run(commit, files[0]["began"][:10], machine, benchmarks, names)
-
-
-def _lacking(file: dict[str, Any], suite: str) -> list[str]:
-    """Return what the page needs of a suite, and this file does not have."""
-    measured = [each["case"] for each in file["benchmarks"] if each["suite"] == suite]
-    if not measured:
-        return [suite]
-    unfinished = [*file["failed"], *file["skipped"], *file["pending"]]
-    names = [case for case in unfinished if is_needed(case)]
-    names += [name for name in NEEDED if not any(covers(name, case) for case in measured)]
-    return [name for name in dict.fromkeys(names) if suite_of(name) == suite]
+    benchmarks = [found[case] for case in planned if case in found]
+    return Run(commit, files[0]["began"][:10], machine, benchmarks, lacking)
 
 
 def _one_commit(files: Sequence[dict[str, Any]]) -> str:
@@ -89,7 +74,7 @@ def _one_commit(files: Sequence[dict[str, Any]]) -> str:
     if commits[0].endswith("-dirty"):
         raise Refused(
             f"The run measured uncommitted changes ({commits[0]}). Commit them, and run "
-            "`python -m bench --page` again."
+            "`make page` again."
         )
     return commits[0]
 
@@ -101,6 +86,6 @@ def _one_machine(machines: Sequence[dict[str, Any]]) -> dict[str, Any]:
         if differing := [key for key in keys if first.get(key) != other.get(key)]:
             raise Refused(
                 f"The files differ in their machine or its software ({', '.join(differing)}). "
-                "Name the files of one machine, or run `python -m bench --page` again."
+                "Name the files of one machine, or delete the others and run `make page` again."
             )
     return first

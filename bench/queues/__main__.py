@@ -3,7 +3,7 @@
     .ci/frameworks --install
     sudo .venv/bin/python -m bench.queues [--broker raft redis] [--runs 3] [--keep DIR]
 
-bench/queues/README.md has the method and the results. It needs Linux, root and redis-server.
+bench/queues/README.md has the method. It needs Linux, root and redis-server.
 """
 
 from __future__ import annotations

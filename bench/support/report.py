@@ -59,6 +59,8 @@ SERVICES = {
     "production": "TLS, users and scripts",
     "transactions": "Transactions across shards",
     "transfer": "Importing from Redis",
+    "failover": "Real clients while a node or a link fails",
+    "jobs": "Task queues while a datacenter fails",
 }
 #: In the order in which they run.
 SUITES = (*TITLES, *SERVICES)
@@ -74,13 +76,9 @@ def load(path: Path) -> dict[str, Any]:
     return run
 
 
-def results() -> list[Path]:
-    """The files of runs that measured whole suites, or all that the page shows of them."""
-    paths = sorted(RESULTS.glob("raw-*.json"))
-    found = [path for path in paths if load(path).get("selection", "all") in {"all", "page"}]
-    if not found:
-        raise SystemExit(f"there are no results in {RESULTS}; run `python -m bench --page` first")
-    return found
+def results(folder: Path = RESULTS) -> list[dict[str, Any]]:
+    """All runs in a folder, the oldest first."""
+    return [load(path) for path in sorted(folder.glob("raw-*.json"))]
 
 
 # --- rows ----------------------------------------------------------------------------------------

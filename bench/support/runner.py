@@ -24,6 +24,8 @@ OTHER_PEERS = (
     *("NumPy", "bisect", "dict", "hashlib", "zlib", "floor", "ringleader"),
 )
 NO_PEER = "none"
+#: The status of a pytest during which this process was interrupted, as a shell has it.
+INTERRUPTED = 130
 
 
 class UsageError(Exception):
@@ -44,9 +46,17 @@ class Listed:
 
 
 def run_pytest(
-    arguments: Iterable[str], variables: Mapping[str, str], *, capture: bool = False
+    arguments: Iterable[str],
+    variables: Mapping[str, str],
+    *,
+    capture: bool = False,
+    keeps_interrupted: bool = False,
 ) -> tuple[subprocess.CompletedProcess[str], list[dict[str, Any]]]:
-    """Run pytest, and return its process and the entries of its journal."""
+    """Run pytest, and return its process and the entries of its journal.
+
+    Args:
+        keeps_interrupted: return the status `INTERRUPTED` with the entries, instead of raising.
+    """
     command = [sys.executable, "-m", "pytest", "-c", str(ROOT / "bench" / "pytest.ini")]
     command += ["-qq", "-s", "--no-header", "--tb=short", "--disable-warnings", *arguments]
     inherited = {
@@ -64,12 +74,14 @@ def run_pytest(
             encoding="utf-8",
         ) as process:
             try:
-                output, _ = process.communicate()
+                output, status = process.communicate()[0], process.returncode
             except KeyboardInterrupt:
                 process.communicate()  # it was interrupted too, and stops its servers
-                raise
+                if not keeps_interrupted:
+                    raise
+                output, status = "", INTERRUPTED
         entries = [json.loads(line) for line in journal.read_text("utf-8").splitlines()]
-    return subprocess.CompletedProcess(command, process.returncode, output), entries
+    return subprocess.CompletedProcess(command, status, output), entries
 
 
 def catalog(suites: Sequence[str], variables: Mapping[str, str]) -> list[Listed]:

@@ -39,5 +39,9 @@ def version(name: str) -> str:
     return found[0] if found else "unknown"
 
 
+def absent() -> list[str]:
+    return [name for name in _COMMANDS if not version(name)]
+
+
 def versions() -> dict[str, str]:
     return {name: version(name) for name in _COMMANDS if version(name)}

@@ -108,7 +108,18 @@ def memory(data: Data) -> list[str]:
     return [wrapped(f"The peak was {before} before the work, and {after} after it.")]
 
 
-KINDS = {"paired": paired, "load": load, "times": times, "churn": churn, "memory": memory}
+def trial(data: Data) -> list[str]:
+    """The outcomes of a fault for each client, or its counts of jobs."""
+    rows = data.get("clients") or {"all": data["counts"]}
+    head = ["", *next(iter(rows.values()))]
+    cells = (
+        [name, *("none" if it is None else figure(it) for it in own.values())]
+        for name, own in rows.items()
+    )
+    return [table(head, cells)]
+
+
+KINDS = {each.__name__: each for each in (paired, load, times, churn, memory, trial)}
 REACHED = {True: "reached", False: "MISSED"}
 
 

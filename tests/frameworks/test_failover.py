@@ -15,7 +15,7 @@ from support.needs import give_up
 
 sys.path.append(str(ROOT))
 
-from bench.failover import clients, manual, redelivery, table, trial
+from bench.failover import clients, manual, redelivery, trial
 from bench.failover.trial import FAULTS, Outcome
 
 
@@ -29,14 +29,14 @@ def require(names) -> None:
 def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str, Outcome]:
     require(names)
     # No speed is asserted, so a busy machine gets much more time than the benchmark gives.
-    seconds_max = 90 if system == table.OURS else 10
+    seconds_max = 90 if system == trial.OURS else 10
     return trial.run(directory, system, FAULTS[fault], names, seconds_max=seconds_max)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str) -> None:
-    outcomes = run(tmp_path, table.OURS, fault, list(clients.CLIENTS))
-    assert table.failures({(table.OURS, fault, name): [it] for name, it in outcomes.items()}) == []
+    outcomes = run(tmp_path, trial.OURS, fault, list(clients.CLIENTS))
+    assert trial.broken_promises(fault, outcomes) == []
 
 
 @pytest.mark.parametrize("part", ["short", "1", "2", "3", "4"])
@@ -51,7 +51,7 @@ def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) 
 
 @pytest.mark.needs("redis-server")
 def test_the_same_trial_finds_the_writes_that_redis_loses(tmp_path: Path) -> None:
-    outcomes = run(tmp_path, table.PEER, "cut-off", ["plain"])
+    outcomes = run(tmp_path, trial.PEER, "cut-off", ["plain"])
     assert outcomes["plain"].lost > 0
     assert outcomes["plain"].pause_seconds is None
 
@@ -88,37 +88,13 @@ def test_a_queue_is_down_while_its_worker_is() -> None:
     assert trial.outcome([sent, ran], waiting, 10, 20) == Outcome(None, len(sent), 0)
 
 
-def test_the_table_shows_where_ringleader_falls_short() -> None:
-    results = {
-        ("ringleader", "killed", "plain"): [Outcome(3.0, 10, 1)],
-        ("redis", "killed", "plain"): [Outcome(2.0, 10, 4)],
-        ("ringleader", "leader-link", "plain"): [Outcome(2.5, 10, 0)],
-        ("redis", "leader-link", "plain"): [Outcome(None, 10, 0)],
-        ("ringleader", "killed", "sidekiq"): [Outcome(1.0, 10, 1)],
-        ("ringleader", "leader-link", "sidekiq"): [Outcome(1.0, 10, 0), Outcome(None, 10, 0)],
-    }
-    text = table.pauses(results)
-    assert "| redis-py | 3.0 / 2.0 | 2.5 / down | 1 / 4 |" in text
-    assert "| Sidekiq | 1.0 | down | 1 |" in text
-    assert "in 1 cells, equal within 0.2 s in 0, and longer in 1: redis-py (killed)." in text
-    assert "two election timeouts for redis-py (link to the leader), Sidekiq" in text
-    assert table.failures(results) == [
+def test_each_broken_promise_is_named() -> None:
+    outcomes = {"plain": Outcome(3.0, 10, 1), "sidekiq": Outcome(None, 10, 0, errors=5)}
+    assert trial.broken_promises("killed", outcomes) == [
         "redis-py (killed) lost 1 acknowledged writes.",
-        "Sidekiq (killed) lost 1 acknowledged writes.",
-        "Sidekiq (link to the leader) did not work again.",
+        "Sidekiq (killed) did not work again.",
     ]
-
-
-def test_a_rolling_restart_shows_errors_repeats_and_losses() -> None:
-    results = {
-        ("ringleader", "rolling", "rq"): [Outcome(1.0, 10, 0, restarts=1, errors=1, repeats=3)],
-        ("redis", "rolling", "rq"): [Outcome(1.0, 10, 4)],
-    }
-    earlier = table.pauses({("ringleader", "killed", "rq"): [Outcome(3.0, 10, 1)]})
-    text = table.with_rolling(earlier, results, "Its origin.")
-    assert "| Killed | Lost | Rolling restart |" in text
-    assert "| RQ | 3.0 | 1 | 2, 3, 0 / 0, 0, 4 |" in text
-    assert "With Redis, there were 0 errors, 0 repeats and 4 losses in 10 " in text
-    assert table.with_rolling(text, results, "Its origin.") == text
-    assert "| 2, 3, 0 / 0, 0, 4 |" in table.with_rolling(table.pauses(results), results)
-    assert table.failures(results) == ["RQ (rolling restart) had 2 errors and 3 repeats."]
+    disturbed = {"rq": Outcome(1.0, 10, 0, restarts=1, errors=1, repeats=3)}
+    assert trial.broken_promises("rolling", disturbed) == [
+        "RQ (rolling restart) had 2 errors and 3 repeats."
+    ]

@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import csv
-import shutil
-import subprocess
 import time
 from collections import defaultdict
 from pathlib import Path
 
-from cluster.pages import health
 from cluster.processes import Cluster, Node, wait_until
-from support.certificates import Authority
 
 import ringleader
-from bench.cluster.generator import KEYS, VALUE_BYTES, Sample, Work, fill, pause_after, run_load
+from bench.cluster.generator import KEYS, Sample, Work, fill, pause_after, run_load
 from bench.cluster.machine import resident_bytes
 from bench.cluster.stores.service import Client, Service
 from bench.cluster.stores.zookeeper import mode_of
@@ -134,75 +129,6 @@ class Ringleader(Service):
         return time.monotonic() - began_s, max(map(resident_bytes, self.pids()))
 
 
-def tls_settings(directory: Path) -> dict[str, object]:
-    """Make certificates for three nodes, and return the settings for mutual TLS between them."""
-    authority = Authority(directory / "certificates")
-    names = ",".join(f"DNS:eu-{number}" for number in (1, 2, 3))
-    cert = authority.issue("nodes", f"subjectAltName={names},IP:127.0.0.1")
-    files = {"cert": cert, "key": cert.with_suffix(".key"), "ca": authority.pem}
-    return {"peers": True, **{key: str(path) for key, path in files.items()}}
-
-
-class Encrypted(Ringleader):
-    """Three nodes with mutual TLS between them."""
-
-    def start(self, directory: Path) -> None:
-        self._settings["tls"] = tls_settings(directory)
-        super().start(directory)
-
-
-class UnderRedisBenchmark(Ringleader):
-    """Three nodes under redis-benchmark, which has TLS, unlike our load generator.
-
-    Args:
-        has_tls: whether all connections use TLS, those of the clients too.
-    """
-
-    note = "redis-benchmark at the leader, which fails on an error but checks no value"
-    #: A turn is this much longer than others, so that its handshakes count little.
-    _LONGER = 5
-
-    def __init__(self, name: str, *, has_tls: bool) -> None:
-        super().__init__(name)
-        self._has_tls = has_tls
-        #: The last rate of each work, because redis-benchmark takes a count and not a time.
-        self._rates: dict[Work, float] = {}
-
-    def missing(self) -> str | None:
-        return None if shutil.which("redis-benchmark") else "redis-benchmark is not on the PATH"
-
-    def start(self, directory: Path) -> None:
-        if self._has_tls:
-            self._settings["tls"] = tls_settings(directory) | {"clients": True}
-        self.cluster = cluster = Cluster(directory, self._dcs, self._settings)
-        cluster.launch()
-        self._started_s = time.monotonic()
-        wait_until(lambda: all(health(cluster, it)[0] == 200 for it in cluster.nodes), "all serve")
-        self._run(Work("put", 8, 64), 10 * KEYS)
-
-    def load(self, work: Work, seconds: float) -> Sample:
-        count = round(self._rates.get(work, 1000) * seconds * self._LONGER)
-        sample = self._run(work, max(count, 10 * work.connections))
-        self._rates[work] = sample.rate
-        return sample
-
-    def _run(self, work: Work, count: int) -> Sample:
-        config = self.config
-        leader = self.running.nodes[config.layout.shards[0].replicas[0]]
-        command = f"redis-benchmark --csv -p {leader.port} -r {KEYS} -d {VALUE_BYTES} -n {count}"
-        command += f" -c {work.connections} -P {work.depth}"
-        command += " -t set" if work.operation == "put" else " -t get"
-        tls = ["--tls", "--cacert", config.tls.ca] if self._has_tls else []
-        done = subprocess.run(
-            [*command.split(), *tls], capture_output=True, encoding="utf-8", timeout=120
-        )
-        if done.returncode:
-            raise RuntimeError(f"redis-benchmark has failed: {done.stderr.strip()}")
-        (row,) = csv.DictReader(done.stdout.splitlines())
-        p50_ms, p99_ms = float(row["p50_latency_ms"]), float(row["p99_latency_ms"])
-        return Sample(float(row["rps"]), p50_ms, p99_ms, count)
-
-
 class PlainClient(Client):
     """A client that knows one node. With one shard, that node does not lead."""
 
@@ -218,9 +144,7 @@ class PlainClient(Client):
 
 
 class Cell(Ringleader):
-    """Three nodes with the lock service."""
-
-    note = "ZooKeeper's protocol, at the leader"
+    """Three nodes with the lock service, without TLS."""
 
     def __init__(self) -> None:
         super().__init__(locks={})
@@ -243,12 +167,3 @@ class Cell(Ringleader):
         node = self.running.nodes[cell.replicas[0]]
         wait_until(lambda: mode_of(node.locks_port) == "leader", "the cell has a leader")
         return self.nodes.index(node)
-
-    def kill(self, member: int) -> None:
-        self.running.kill(self.nodes[member].name)
-
-    def revive(self, member: int) -> None:
-        self._start_nodes(self.nodes[member].name)
-
-    def load(self, work: Work, seconds: float) -> Sample:
-        return run_load("zookeeper", [self.endpoint(self.leads())], work, seconds)

@@ -19,6 +19,8 @@ from bench.support.cases import progress, scaled
 
 #: The settings of the `zoo.cfg` that ZooKeeper comes with.
 TICK_MS, SYNC_TICKS, INIT_MS = 2000, 5, 20_000
+#: TLS needs these, and the manifest of Debian's ZooKeeper does not name them.
+TLS_JARS = "netty-codec.jar", "netty-resolver.jar", "netty-transport-native-unix-common.jar"
 #: The loads that the JIT compiler sees before one that counts, and the time for each in a lap.
 WRITES = (Work("put", 32, 16), Work("put", 32))
 READS = (Work("get", 32), Work("local", 32, 16))
@@ -93,12 +95,19 @@ class ZooKeeper(Members):
             folder.mkdir(parents=True)
             (folder / "myid").write_text(f"{member + 1}\n", encoding="utf-8")
             own = {**settings, "dataDir": folder, "clientPort": self.ports[member]}
+            own |= self._more_settings(member)
             text = "".join(f"{key}={value}\n" for key, value in own.items())
             (folder / "zoo.cfg").write_text(text, encoding="utf-8")
             self.launch(member)
         for member in range(self.member_count):
             self._wait_for(member)
-        fill("zookeeper", self.endpoint(self.leads()))
+        fill(self._protocol(), self.endpoint(self.leads()))
+
+    def _more_settings(self, member: int) -> dict[str, object]:
+        return {}
+
+    def _protocol(self) -> str:
+        return "zookeeper"
 
     def warm_up(self) -> None:
         """Load it in laps. The pauses leave the CPUs to the compilers, which then finish sooner."""
@@ -127,8 +136,9 @@ class ZooKeeper(Members):
 
     def command(self, member: int) -> list[str]:
         """The heap is that of `zkServer.sh`. Unlike that script, this opens no port for JMX."""
+        jars = [servers.ZOOKEEPER_JAR, *map(servers.ZOOKEEPER_JAR.with_name, TLS_JARS)]
         return [
-            *("java", "-Xmx1000m", "-cp", f"/etc/zookeeper/conf:{servers.ZOOKEEPER_JAR}"),
+            *("java", "-Xmx1000m", "-cp", ":".join(["/etc/zookeeper/conf", *map(str, jars)])),
             *("-Dzookeeper.root.logger=ERROR,CONSOLE", "-Dzookeeper.log.dir=."),
             *("org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"),
         ]
@@ -151,7 +161,7 @@ class ZooKeeper(Members):
 
     def load(self, work: Work, seconds: float) -> Sample:
         members = range(self.member_count) if work.operation == "local" else [self.leads()]
-        return run_load("zookeeper", [*map(self.endpoint, members)], work, seconds)
+        return run_load(self._protocol(), [*map(self.endpoint, members)], work, seconds)
 
     def fail_over(self) -> float:
         leader = self.leads()

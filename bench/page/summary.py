@@ -1,0 +1,164 @@
+"""The generated blocks of the performance page and of the README."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from statistics import median
+
+from bench.page import cells, faults
+from bench.page.blocks import PEER_HEAD, beside, left_out, origin, rows_of
+from bench.page.comparisons import Comparison, Outcome
+from bench.page.contents import (
+    HEADLINE_ROWS,
+    JOBS_SUITE,
+    LATENCY_CASE,
+    ONLY_IN_TABLES,
+    PAUSES_SUITE,
+    SECTIONS,
+    Headline,
+    suite_of,
+)
+from bench.page.markdown import paragraphs, table
+from bench.page.run import Refused, Run
+from bench.support.harness import duration
+
+NOT_MEASURED = "This run did not measure it."
+_LED = "at the leader, in a database led from the client's {}"
+#: The rows of the table of latencies, each with the title of its result in a datacenter.
+LATENCIES = {
+    "`SET`, with a replica in each datacenter": f"SET {_LED}",
+    "`GET`, with a replica in each datacenter": f"GET {_LED}",
+    "kazoo's lock and unlock": "kazoo's lock and unlock at the leader in {}",
+    "`SET`, with `replicas eu=3`": "SET at the leader, in a database with replicas {}=3",
+}
+DCS = "eu", "us", "ap"
+
+
+def _against(row: Comparison, peer: str) -> Comparison:
+    """Return the row with only the contestants whose names begin so."""
+    return replace(row, others=[each for each in row.others if each.name.startswith(peer)])
+
+
+class Summary:
+    """What the performance page shows of a run. The README repeats a part of it."""
+
+    def __init__(self, run: Run) -> None:
+        self._run, self._versions = run, run.machine["peers"]
+        self._rows = [(it.title, row) for it in SECTIONS for row in rows_of(run, it)]
+        self._pauses = faults.Pauses(it["extra_info"]["trial"] for it in run.cases(PAUSES_SUITE))
+        self._jobs = faults.Jobs(it["extra_info"]["trial"] for it in run.cases(JOBS_SUITE))
+        self._cells = [*self._pauses.judged(), *self._jobs.judged()]
+        self._headlines = list(self._find_headlines())
+
+    def _find_headlines(self) -> Iterator[tuple[Headline, Comparison, list[Comparison]]]:
+        """Yield each headline with its row, and with the rows of its further peers."""
+        by_name = {(row.case, row.key): row for _, row in self._rows}
+        for headline in HEADLINE_ROWS:
+            if row := by_name.get((headline.case, headline.key)):
+                named = (_against(row, peer) for peer in headline.readme)
+                yield (
+                    headline,
+                    row,
+                    [it for it in named if it.best_peer not in (None, row.best_peer)],
+                )
+            elif self._run.cases(headline.case):
+                raise Refused(
+                    f"HEADLINE_ROWS names {headline.key!r} of {headline.case}, which is no row of "
+                    "the tables."
+                )
+
+    def _score(self) -> str:
+        rows = [row for _, row in self._rows] + [it for *_, more in self._headlines for it in more]
+        outcomes = [row.outcome for row in rows if row.outcome] + [it for _, it in self._cells]
+        return f"In {len(outcomes)} comparisons with peers, ringleader {_counted(outcomes)}."
+
+    def of_page(self) -> dict[str, str]:
+        """Return the blocks of docs/performance.md, by the names in their markers."""
+        run, lines = self._run, []
+        for _, row, more in self._headlines:
+            lines.append(beside(row, row.best_peer, self._versions))
+            lines += [["", "", *beside(it, it.best_peer, self._versions)[2:]] for it in more]
+        of_faults = (
+            f"Of these comparisons, {len(self._cells)} are in the tables of faults below, where it "
+            f"{_counted([it for _, it in self._cells])}."
+        )
+        lacking = [name for name in run.lacking if suite_of(name) not in ONLY_IN_TABLES]
+        return {
+            "Origin": paragraphs(origin(run), left_out(lacking)),
+            "Headlines": paragraphs(table(PEER_HEAD, lines), f"{self._score()} {of_faults}"),
+            "Losses": self._losses() or "ringleader lost none in this run.",
+            "Jobs": self._jobs.text() or NOT_MEASURED,
+            "Latency": self._latency() if run.cases(LATENCY_CASE) else NOT_MEASURED,
+            "Pauses": self._pauses.text() or NOT_MEASURED,
+        }
+
+    def _losses(self) -> str:
+        """Name the losses whose figures stand elsewhere on the page, and show all others."""
+        shown = [it for _, row, more in self._headlines for it in (row, *more)]
+        places = {
+            "Among the headline figures": [
+                f"{row.title}, to {row.best_peer.name.partition(',')[0]}"
+                for row in shown
+                if row.best_peer and row.outcome == "loss"
+            ],
+            "In the tables of faults, to Redis": [
+                title for title, outcome in self._cells if outcome == "loss"
+            ],
+        }
+        named = [f"- **{at}:** {'; '.join(titles)}." for at, titles in places.items() if titles]
+        others = [
+            [section, *beside(row, row.best_peer, self._versions)]
+            for section, row in self._rows
+            if row.outcome == "loss" and row not in shown
+        ]
+        return paragraphs(table(("Subject", *PEER_HEAD), others), "\n".join(named))
+
+    def _latency(self) -> str:
+        (case,) = self._run.cases(LATENCY_CASE)
+        found = {
+            it["title"].removesuffix(" (raft)"): duration(1e6 * median(it["entries"][0]["values"]))
+            for it in case["extra_info"].values()
+        }
+        rows = (
+            [name, *(found.get(title.format(dc), "") for dc in DCS)]
+            for name, title in LATENCIES.items()
+        )
+        return table(("Command", *(f"In `{dc}`" for dc in DCS)), rows)
+
+    def of_readme(self) -> dict[str, str]:
+        lines = []
+        for headline, row, _ in self._headlines:
+            for peer, work in headline.readme.items():
+                if other := (own := _against(row, peer)).best_peer:
+                    name = other.name.partition(",")[0]
+                    lines.append(
+                        [work, cells.amount(own, own.ours), name, cells.glance(own, other)]
+                    )
+        said = []
+        brokers = "ringleader with Raft", "Redis with a replica"
+        if set(brokers) <= self._jobs.counts.keys():
+            own, theirs = map(self._jobs.lost, brokers)
+            said.append(
+                f"When a datacenter failed, ringleader lost {own} acknowledged jobs, and Redis "
+                f"{theirs}."
+            )
+        spans = [
+            self._pauses.span(system, client, ("Killed", "Silent"))
+            for client in ("redis-py", "Celery")
+            for system in (faults.OURS, faults.PEER)
+        ]
+        if all(spans):
+            said.append(
+                "When their node died or fell silent, redis-py paused {} (with Redis: {}), and "
+                "Celery {} ({}).".format(*spans)
+            )
+        text = textwrap.fill(" ".join([*said, self._score()]), 100, break_on_hyphens=False)
+        head = "Work", "ringleader", "Peer", "ringleader is"
+        return {"Figures": paragraphs(table(head, lines), text)}
+
+
+def _counted(outcomes: Sequence[Outcome]) -> str:
+    leads, ties, losses = map(outcomes.count, ("lead", "tie", "loss"))
+    return f"leads in {leads}, ties in {ties} and loses in {losses}"
