@@ -7,6 +7,7 @@ import resource
 import selectors
 import socket
 import time
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -39,6 +40,15 @@ BROKEN = {
     "zeros": bytes(1000),
     "a line without an end": b"a" * (2 * MIB),
 }
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    """With the default timeout, a flood on a busy machine would make a write `UNCERTAIN`."""
+    settings = {"timing": {"election_ms": 1000}}
+    with Cluster(tmp_path_factory.mktemp("cluster"), settings=settings) as shared:
+        shared.start()
+        yield shared
 
 
 def resident_bytes(node: Node) -> int:
@@ -199,7 +209,7 @@ def test_a_client_that_never_reads(cluster: Cluster) -> None:
             except OSError:
                 break
             grown = max(grown, resident_bytes(cluster.nodes["eu-1"]) - before)
-        assert grown < 256 * MIB
+        assert grown < 256 * MIB, f"the node has grown by {grown // MIB} MiB"
         assert_served(cluster)
     cluster.call("eu-1", "DEL", "large")
 

@@ -19,7 +19,7 @@ LARGE = b"x" * 2**15
 @pytest.mark.skipif(sys.platform != "linux", reason="Only Linux reports acknowledged bytes.")
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_only_unconfirmed_elements_return(tmp_path, has_tls):
-    settings = {"shards": 1}
+    settings = {"shards": 1, "timing": {"election_ms": 1000}}  # a busy machine keeps its leaders
     if has_tls:
         authority = Authority(tmp_path / "tls", extensions=["keyUsage=critical,keyCertSign"])
         cert = authority.issue("nodes", "subjectAltName=IP:127.0.0.1")

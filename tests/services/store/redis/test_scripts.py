@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator
 from pathlib import Path
-from time import thread_time
 from typing import Any
 
 import pytest
@@ -26,6 +26,11 @@ INCR = "return redis.call('incr', KEYS[1])"
 SHA = script_sha(INCR.encode())
 STOPPED = "ERR The script was stopped and has changed nothing"
 OOM = ReplyError("OOM no room")
+
+
+def with_few_steps() -> Supervisor:
+    """Stop a script after 10 steps. In CPU time, a collection of garbage would stop a short one."""
+    return Supervisor(0.01, itertools.count(step=0.001).__next__)
 
 
 @pytest.fixture
@@ -148,7 +153,7 @@ def test_a_stopped_script_changes_nothing(
     for name, value in (limits | {"SCRIPT_BYTES_MAX": 2**20, "LUA_REPLY_ITEMS_MAX": 2000}).items():
         monkeypatch.setattr(scripts if name.startswith("LUA") else script_calls, name, value)
     if why == "script_ms_max":
-        talk.router.supervisor = Supervisor(0.01, thread_time)
+        talk.router.supervisor = with_few_steps()
     script = f"redis.call('set', 'w', 1) {rest}"
     talk.line("WATCH w")
     talk.send("EVAL", script, 0)
@@ -174,7 +179,7 @@ def test_without_room_only_scripts_that_add_no_data_take_effect(talk: Talk) -> N
 def test_messages_are_sent_after_the_commit_unless_the_script_is_stopped(talk: Talk) -> None:
     listener = Talk(talk.router, state=talk.state)
     listener.line("SUBSCRIBE c")
-    talk.router.supervisor = Supervisor(0.05, thread_time)
+    talk.router.supervisor = with_few_steps()
     publish = "redis.call('publish', 'c', ARGV[1]) "
     talk.send("EVAL", publish + "return {false, 1}", 0, "one")
     assert listener.read() == []
