@@ -26,7 +26,7 @@ a lease. Such a leader quiesces between reads.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
@@ -225,15 +225,16 @@ class Quiescer:
         """
         if self._awake or self._used:
             return 1
-        due = self.now + most
+        due, patience = self.now + most, self._election_ticks - 1
+        heartbeat = self._heartbeat_tick + self._heartbeat_ticks
         for link in self._leaders.values():
-            if not link.is_silent:
-                due = min(due, link.heard + self._election_ticks - 1)
+            if not link.is_silent and link.heard + patience < due:
+                due = link.heard + patience
         for link in self._followers.values():
-            if not link.is_silent:
-                due = min(due, link.heard + self._election_ticks - 1)
-            if link.groups:
-                due = min(due, self._heartbeat_tick + self._heartbeat_ticks)
+            if not link.is_silent and link.heard + patience < due:
+                due = link.heard + patience
+            if link.groups and heartbeat < due:
+                due = heartbeat
         return due - self.now
 
     def receive(self, node: str, message: CoalescedHeartbeat | CoalescedResponse) -> None:
@@ -252,12 +253,14 @@ class Quiescer:
             else:
                 self._wake(group)
 
-    def _groups_in(self, bits: int) -> Iterator[_Group]:
-        """Yield the groups whose bits are set."""
+    def _groups_in(self, bits: int) -> list[_Group]:
+        """Return the groups whose bits are set. Usually there is none."""
+        found = []
         while bits:
             number = bits.bit_length() - 1
             bits ^= 1 << number
-            yield self._groups[number]
+            found.append(self._groups[number])
+        return found
 
     def _suspend(self, group: _Group, on_wake: Callable[[_Group], None]) -> None:
         """Stop ticking a group. Its driver calls `on_wake` before its core is used again."""
@@ -344,8 +347,9 @@ class Quiescer:
             if group.since <= response.tick:
                 self._wake(group)
         link.proven, link.heard, link.is_silent = response.tick, self.now, False
-        for number in [it for it in link.requests if self._groups[it].since <= response.tick]:
-            del link.requests[number]
+        for number in [*link.requests]:
+            if self._groups[number].since <= response.tick:
+                del link.requests[number]
 
     def _use(self, group: _Group) -> None:
         """Update a quiesced leader's clock and lease, because its core is about to be used.

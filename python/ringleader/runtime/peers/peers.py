@@ -523,8 +523,9 @@ class Peers:
         A working peer answers pings, so a silent one is cut off or stalled.
         """
         peer = self._peer(peer_name)
-        links = [link for link in (peer.out, peer.incoming) if link is not None]
-        return all(link.quiet >= PEER_QUIET_TICKS for link in links)
+        if peer.out is not None and peer.out.quiet < PEER_QUIET_TICKS:
+            return False
+        return peer.incoming is None or peer.incoming.quiet >= PEER_QUIET_TICKS
 
     def answers(self, peer_name: str) -> bool:
         """Return whether a node is a peer that is connected and not silent."""

@@ -129,6 +129,6 @@ class Caches:
     def poll(self) -> None:
         """Forget which cache invalidations were acknowledged by sessions that have ended."""
         sessions = self.machine.sessions
-        for session in [each for each in self._acked if each not in sessions]:
-            if self._acked[session] <= self.machine.tree.zxid:
+        for session in [*self._acked]:
+            if session not in sessions and self._acked[session] <= self.machine.tree.zxid:
                 del self._acked[session]

@@ -193,13 +193,27 @@ class Cell(CellObserver):
         """Do the periodic work: close connections whose time is up, answer overdue pings, send a
         session heartbeat and, on the leader, propose to end sessions that have timed out."""
         shared, is_cut_off = self.shared, self.forwarder.is_cut_off
-        misplaced = CONNECTING if is_cut_off else READ_ONLY
-        due: list[ClientConnection] = []
         if is_cut_off or now_s > shared.check_s:
-            connections = shared.connections
-            due = [s for s in connections if now_s > s.pings.until_s or s.state == misplaced]
-            until_s = min([each.pings.until_s for each in connections], default=math.inf)
-            shared.check_s = -math.inf if due or is_cut_off else until_s
+            self._close_due(now_s, is_cut_off)
+        if connecting := shared.connecting:
+            shared.connecting = {k: it for k, it in connecting.items() if now_s <= it.pings.until_s}
+        if shared.overtaking:
+            late = [each for each, at_s in shared.overtaking.items() if at_s <= now_s]
+            for each in late[:CELL_PIECE_ITEMS]:
+                each.answer_pings(overtakes=True)
+        if shared.unauthenticated:
+            self._free_sessions(now_s)
+        self.forwarder.poll(has_clients=bool(shared.connections))
+        self.tracker.poll()
+        self.caches.poll()
+
+    def _close_due(self, now_s: float, is_cut_off: bool) -> None:
+        """End the connections whose time is up, or whose state no longer fits that of the node."""
+        shared, connections = self.shared, self.shared.connections
+        misplaced = CONNECTING if is_cut_off else READ_ONLY
+        due = [s for s in connections if now_s > s.pings.until_s or s.state == misplaced]
+        until_s = min([each.pings.until_s for each in connections], default=math.inf)
+        shared.check_s = -math.inf if due or is_cut_off else until_s
         shared.dirty.update(dict.fromkeys(due[CELL_PIECE_ITEMS:]))  # `flush` closes late ones too
         for each in due[:CELL_PIECE_ITEMS]:
             if now_s > each.pings.until_s:
@@ -208,16 +222,6 @@ class Cell(CellObserver):
                 each.on_cut_off()
             else:
                 each.close("no longer read-only")
-        shared.connecting = {
-            token: each for token, each in shared.connecting.items() if now_s <= each.pings.until_s
-        }
-        late = [each for each, at_s in shared.overtaking.items() if at_s <= now_s]
-        for each in late[:CELL_PIECE_ITEMS]:
-            each.answer_pings(overtakes=True)
-        self._free_sessions(now_s)
-        self.forwarder.poll(has_clients=bool(shared.connections))
-        self.tracker.poll()
-        self.caches.poll()
 
     def _free_sessions(self, now_s: float) -> None:
         """If the limit of sessions is nearly reached, close the connections whose new session has

@@ -167,14 +167,15 @@ class Deadlines:
         if self.pending and self.pending.number > recorded.number:
             return self.pending
         has_overdue = len(until_s) > len(self._overdue_s)
+        known, self.pending = recorded.deadlines, None
+        if not (has_overdue or known or delays_s):
+            return None
         overdue = until_s.keys() - self._overdue_s.keys() if has_overdue else set()
-        known = recorded.deadlines
         ends_s = {each: until_s[each] for each in _some(overdue.difference(known))}
         for czxid in _some(delays_s.keys() - known.keys()):
             ends_s[czxid] = self.latest_s(now_s) + max(0.0, delays_s[czxid] - now_s)
         removed = _some(known.keys() - overdue - delays_s.keys())
         is_old = self.uptime_s >= recorded.uptime_ms / 1000 + CELL_CHECKPOINT_S
-        self.pending = None
         if ends_s or removed or (known and is_old):
             added = {each: math.ceil(end_s * 1000) for each, end_s in ends_s.items()}
             term, uptime_ms = self.machine.term, math.floor(self.uptime_s * 1000)

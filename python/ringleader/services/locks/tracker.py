@@ -117,7 +117,9 @@ class SessionTracker:
     def poll(self) -> None:
         """On the leader, propose the checkpoints, session expiries and removals that are due. Call
         this every `CELL_HEARTBEAT_S`, on followers too."""
-        self._find_delays(now_s := self.group.now_s())
+        now_s = self.group.now_s()
+        if self._delays or self.machine.tree.placeholders:
+            self._find_delays(now_s)
         if self._is_active_leader():
             self._deadlines.review(now_s)
             due = [*self._checkpoint(now_s), *self._expiries(), *self._reaps(now_s)]

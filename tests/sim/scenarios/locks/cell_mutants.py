@@ -242,7 +242,7 @@ MUTANTS = {
     "let-go-at-whole-timeout": Mutant(
         "S5", Pings.confirm, " * _SILENT - 2 * CELL_HEARTBEAT_S", ""),
     "silent-clients-stay": Mutant(
-        "S5", Cell._poll, 'each.close("no confirmed news")', "pass"),
+        "S5", Cell._close_due, 'each.close("no confirmed news")', "pass"),
     "replies-first": Mutant(
         "S6", Cell.on_write, "if self.watches.by_path:",
         "writer = writer and writer.on_write(code, body, hold)\n        if self.watches.by_path:"),

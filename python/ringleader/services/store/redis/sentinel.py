@@ -255,11 +255,11 @@ class Sentinel:
     def _survey(self, links: Links) -> tuple[int, frozenset[str]]:
         """Return how many other nodes this one hears, and all nodes that serve. Tell the others
         of which it knows that at first hand."""
-        presence, own = self._presence, self._cluster.name
+        presence, own, names = self._presence, self._cluster.name, links.names
         has_tables = self._cluster.level.active >= level.PRESENCE
         is_ready = {own: not self._cluster.why_unready(0)}
         reported: set[bytes] = set()
-        for name in filter(links.answers, links.names):
+        for name in filter(links.answers, names):
             if table := presence.current(name):
                 is_ready[name] = name.encode() in table.counts[SERVING] and not links.draining(name)
                 reported |= table.counts[SERVING].keys()
@@ -267,10 +267,11 @@ class Sentinel:
                 is_ready[name] = not links.draining(name)  # or the level has only just risen
         self._known = frozenset(is_ready)
         serving = [name for name in is_ready if is_ready[name]]
-        counts = dict.fromkeys(map(str.encode, serving), 1)
-        for key, count in (dict.fromkeys(presence.own.counts[SERVING], 0) | counts).items():
-            presence.set(SERVING, key, count)
-        serving += (it for it in links.names if it not in is_ready and it.encode() in reported)
+        counts, told = dict.fromkeys(map(str.encode, serving), 1), presence.own.counts[SERVING]
+        if counts != told:
+            for key, count in (dict.fromkeys(told, 0) | counts).items():
+                presence.set(SERVING, key, count)
+        serving += [it for it in names if it not in is_ready and it.encode() in reported]
         return len(is_ready) - 1, frozenset(serving)
 
     def _publish_switches(self, links: Links, now_s: float) -> None:
@@ -320,7 +321,10 @@ class Sentinel:
                     until_s, users = min(until_s, replacement.wall_s), self._hosts_of(old, CLIENTS)
                 yield old, partial(_wants, None, users, until_s)
                 continue
-            replacement = named[old] = replacement or _Replacement(now_s, self._clock_s())
+            # Without clients, as when nodes start one by one, nobody can be using the old master.
+            told_count = 0 if self.has_clients or self._pubsub.subscribers else FAILBACK_SPREAD_S
+            replacement = replacement or _Replacement(now_s, self._clock_s(), told_count)
+            named[old] = replacement
             count = math.ceil(now_s - replacement.since_s - FAILBACK_DELAY_S)
             if groups := range(replacement.told_count, min(count, FAILBACK_SPREAD_S)):
                 replacement.told_count = groups.stop
