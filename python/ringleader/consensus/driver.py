@@ -290,10 +290,11 @@ class Driver:
         #: Set while the group rests and gets no ticks; see `consensus.quiescence`.
         self.on_wake: Callable[[], None] | None = None
         self._strict_callbacks = strict_callbacks
-        #: None until somebody waits for a notice, so that other drivers do not look for any.
-        self._notices: Notices | None = None
-        if on_leader is not None or on_members is not None:
-            self._notices = Notices(on_leader, on_members)
+        #: The leader that `on_leader` got last.
+        self._leader: NodeId | None = None
+        self._on_leader = on_leader
+        #: None until somebody waits for news of the members, so that other drivers look for none.
+        self._notices = None if on_members is None else Notices(on_members)
         self._pumping = False
         self._unwritten = 0
         #: `_durable`, bound once. `_fail` ends this cycle of references.
@@ -466,7 +467,7 @@ class Driver:
         index = core.change_config(change)
         if done is not None:
             if self._notices is None:
-                self._notices = Notices(None, None)
+                self._notices = Notices(None)
             deadline = core.now + self.patience_ticks
             self._notices.expect(core, change, index, deadline, partial(_end_change, core, done))
         self.pump()
@@ -499,14 +500,21 @@ class Driver:
             payloads = self._log()._c_payload_size(since + 1, applied + 1)
             if payloads + ENTRY_BYTES * (applied - since) > self.snapshot_bytes:
                 self.take_snapshot()
-        if self._notices is not None:
-            self._announce()
+        self._announce()
 
     def _announce(self) -> None:
         """Give the notices that are due. Each is chosen after the last has returned, because a
         callback may change what is due."""
-        notices: Any = self._notices
-        while (notice := notices.next(self.core, self.failed is not None)) is not None:
+        while True:
+            has_stopped = self.failed is not None
+            if self._on_leader is not None:
+                leader = None if has_stopped else self.core.leader
+                if leader != self._leader:
+                    self._leader = leader
+                    self._tell(self._on_leader, leader)
+                    continue
+            if self._notices is None or not (notice := self._notices.next(self.core, has_stopped)):
+                return
             self._tell(notice[0], notice[1])
 
     def _tell(self, callback: Callable[[Any], object], value: Any) -> None:
@@ -692,8 +700,7 @@ class Driver:
             self._tell(proposal.done, Outcome("unknown"))
         for done in readers:
             self._tell(done, Outcome("refused"))
-        if self._notices is not None:
-            self._announce()
+        self._announce()
 
     def _skip_to(self, index: int) -> None:
         """End the requests up to `index`, whose entries a snapshot has replaced."""

@@ -1,4 +1,4 @@
-"""Finds what a driver has to announce: another leader, other members, or the end of a change.
+"""Finds what a driver has to announce: other members, or the end of a change.
 
 It only reads the core, and compares it with what was last announced. So a notice describes the
 present, and a state that began and ended between two looks is never announced.
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from ringleader.consensus.interface import Core
-from ringleader.consensus.membership import ConfChange, Membership, NodeId
+from ringleader.consensus.membership import ConfChange, Membership
 
 #: A callback, and its argument.
 Notice = tuple[Callable[[Any], object], Any]
@@ -46,15 +46,10 @@ class _Change(NamedTuple):
 
 
 class Notices:
-    """What one driver has announced so far, and the changes of members that are pending."""
+    """The members that one driver has announced, and the changes of them that are pending."""
 
-    def __init__(
-        self,
-        on_leader: Callable[[NodeId | None], object] | None,
-        on_members: Callable[[Membership], object] | None,
-    ) -> None:
-        self._on_leader, self._on_members = on_leader, on_members
-        self._leader: NodeId | None = None
+    def __init__(self, on_members: Callable[[Membership], object] | None) -> None:
+        self._on_members = on_members
         self._members = Membership()
         self.changes: list[_Change] = []
 
@@ -75,10 +70,6 @@ class Notices:
 
     def next(self, core: Core, has_stopped: bool) -> Notice | None:
         """Return a notice that is due, and count it as given."""
-        leader = None if has_stopped else core.leader
-        if self._on_leader is not None and leader != self._leader:
-            self._leader = leader
-            return self._on_leader, leader
         if has_stopped:
             return (self.changes.pop().end, "unknown") if self.changes else None
         if self._on_members is None and not self.changes:
