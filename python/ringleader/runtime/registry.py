@@ -11,9 +11,7 @@ from operator import attrgetter
 from typing import Any
 
 from ringleader.consensus.driver import Driver, StateMachine
-from ringleader.consensus.message import Message
 from ringleader.consensus.pacing import Pacer
-from ringleader.consensus.repair import LossNotice
 from ringleader.errors import RingleaderError
 from ringleader.limits import DRAIN_SECONDS_MAX
 from ringleader.runtime.base.callbacks import ignore
@@ -156,7 +154,7 @@ class ReplicaRegistry:
             number, core, storage, transport, machine,
             forward=False, snapshot_bytes=sizes.snapshot_bytes_min,
             keep_entries=sizes.keep_entries_max, patience_ticks=self.config.patience_ticks,
-            pacer=self._pacer, strict_callbacks=True,
+            pacer=self._pacer, on_leader=owner.on_leader if owner else None, strict_callbacks=True,
         )  # fmt: skip
         replica = self.running[number] = (owner.make_replica if owner else Replica)(
             number,
@@ -276,23 +274,6 @@ class ReplicaRegistry:
     def shard_bytes(self) -> int:
         """Return the size of this node's shards, which counts towards `memory_bytes_max`."""
         return sum(self.sizes.values()) - sum(self.sizes.get(it, 0) for it in RESERVED_GROUPS)
-
-    def receive(self, messages: Sequence[tuple[int, Message]]) -> None:
-        """Deliver a peer's consensus messages to their replicas, in one batch for each group.
-
-        A message for a replica id that does not run here is dropped. A leader's notice of lost
-        entries never reaches a core, which would repair itself under its old id.
-        """
-        running = self.running
-        by_driver: dict[Driver, list[Message]] = {}
-        for number, message in messages:
-            if (replica := running.get(number)) is not None and message.to == replica.core.id:
-                if type(message) is LossNotice:
-                    self.on_loss(f"the leader of {replica.title or title(number)} has noticed that")
-                    return
-                by_driver.setdefault(replica.driver, []).append(message)
-        for driver, batch in by_driver.items():
-            driver.receive_all(batch)
 
     async def hand_over(self, wake: Callable[[], None]) -> bool:
         """Transfer the leadership of each group that this node leads, if another node can lead it,

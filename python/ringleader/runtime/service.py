@@ -238,6 +238,9 @@ class GroupOwner(Service, ABC):
     def transport(self, group: int) -> Transport:
         """Return the object through which a new replica sends its consensus messages."""
 
+    def on_leader(self, leader: object) -> None:
+        """Handle that one of this service's replicas has learned of another leader, or of none."""
+
     def after_loss(self, group: int, now_ms: int) -> list[bytes]:
         """Return the log entries that follow a forced recovery, which may have lost entries."""
         return []
@@ -304,7 +307,7 @@ class Worker(Service):
         polls_lazily: whether an idle node may call `poll` only every `IDLE_POLL_PERIOD_S`.
         inputs: the containers that hold the work of `before_turn` and `needs_ticks`. While all are
             empty, a turn may leave these two out. With None, every turn calls them. The service
-            names the containers in `attach`, and must never replace one.
+            sets the sequence in `attach` at the latest, and may then only change it in place.
         outputs: the same for `after_turn`.
     """
 

@@ -5,8 +5,7 @@ from libc.stdint cimport int64_t
 
 @cython.final
 cdef class _Step:
-    cdef object call
-    cdef tuple queues
+    cdef object call, queues
 
     cdef bint is_due(self) except -1
 
@@ -19,6 +18,7 @@ cdef class Turn:
     cdef object _clock, _catch_up
     cdef object _loop, _call_soon, _run, _registry, _router, _requests, _slow_turns, _poll_disk
     cdef list _before, _after, _needs_ticks
+    cdef dict _running
     cdef bint _is_due
     cdef int64_t _heartbeat_ticks
 

@@ -26,9 +26,12 @@ from collections.abc import Callable, Sequence, Sized
 from typing import Any
 
 from ringleader.consensus.message import Message
+from ringleader.consensus.repair import LossNotice
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.timer import NodeTimer
 from ringleader.runtime.groups.proposer import Proposer
+from ringleader.runtime.groups.replica import Replica
+from ringleader.runtime.membership.map.cluster_map import title
 from ringleader.runtime.observer import NodeObserver
 from ringleader.runtime.registry import ReplicaRegistry
 from ringleader.runtime.service import Worker
@@ -40,7 +43,7 @@ class _Step:
 
     def __init__(self, call: Callable[[], Any], queues: Sequence[Sized] | None = None) -> None:
         self.call = call
-        self.queues = None if queues is None else tuple(queues)
+        self.queues = queues
 
     def is_due(self) -> bool:
         if self.queues is None:
@@ -82,7 +85,7 @@ class Turn:
         has_log: bool,
     ) -> None:
         """Name the parts that a turn drives. The services must be attached."""
-        self._registry = registry
+        self._registry, self._running = registry, registry.running
         self._router, self._requests = registry.router, registry.router.requests
         self._slow_turns, self._poll_disk = observer.turns, poll_disk
         self._heartbeat_ticks = registry.config.heartbeat_ticks
@@ -120,11 +123,25 @@ class Turn:
         self._work(False)
 
     def on_messages(self, peer: str, messages: list[tuple[int, Message]]) -> None:
-        """Deliver a peer's consensus messages, once this node knows the cluster's time."""
+        """Deliver a peer's consensus messages to their replicas, in one batch for each group.
+
+        A message for a replica id that does not run here is dropped. A leader's notice of lost
+        entries never reaches a core, which would repair itself under its old id.
+        """
         if not self._clock.is_set:
             return  # a message could make this node a leader, whose time enters the log
         self._catch_up()
-        self._registry.receive(messages)
+        batches: dict[Replica, list[Message]] = {}
+        for number, message in messages:
+            if (replica := self._running.get(number)) is not None and message.to == replica.id:
+                if type(message) is LossNotice:
+                    whose = replica.title or title(number)
+                    self._registry.on_loss(f"the leader of {whose} has noticed that")
+                    batches.clear()
+                    break
+                batches.setdefault(replica, []).append(message)
+        for replica, batch in batches.items():
+            replica.receive(batch)
         self.wake()
 
     def _on_overdue(self) -> None:

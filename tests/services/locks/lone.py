@@ -96,6 +96,8 @@ class Lone:
         self.cell = Cell(self.cell.settings, self.machine, self)
         self.settle()
 
+    throttled = ()
+
     def admit(self) -> None:
         pass
 

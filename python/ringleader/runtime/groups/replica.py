@@ -44,12 +44,12 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
+from operator import attrgetter
 from typing import Any, TypeAlias, cast
 
 from ringleader.consensus.constants import LEADER, NEVER
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.membership import NodeId
-from ringleader.consensus.message import Message
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
@@ -197,7 +197,8 @@ class Replica:
         has_time: returns whether this turn of the event loop has time for more costly reads.
 
     Attributes:
-        core: the driver's Raft or Multi-Paxos core.
+        core, id: the driver's Raft or Multi-Paxos core, and its name in the group.
+        receive: handles messages from the group's other replicas, in order.
         title: the shard's name in errors. The caller replaces it for a database.
         generation: the shard's split counter in the table by which the caller routes commands.
             Change it only after `drain` has returned True.
@@ -233,6 +234,7 @@ class Replica:
         self.number = number
         self.driver = driver
         self.core: Any = driver.core
+        self.id, self.receive = driver.core.id, driver.receive_all
         self.machine = machine
         self.clock = clock
         self.stall = range(0)
@@ -302,7 +304,7 @@ class Replica:
     @property
     def leads(self) -> bool:
         """Return whether this replica believes that it is the group's leader."""
-        return bool(self.core.role_number == LEADER)
+        return self.core.role_number == LEADER  # type: ignore[no-any-return]
 
     @property
     def leader(self) -> NodeId | None:
@@ -313,15 +315,9 @@ class Replica:
             self._leader = node_of(leader) if isinstance(leader, str) else leader
         return self._leader
 
-    @property
-    def term(self) -> int:
-        """Return the current Raft term or Paxos ballot."""
-        return int(self.core.term)
-
-    @property
-    def failed(self) -> BaseException | None:
-        """Return the error that stopped this replica, or None."""
-        return self.driver.failed
+    # Every batch asks for these, so they run no Python code.
+    term: Any = property(attrgetter("core.term"), doc="The current Raft term or Paxos ballot.")
+    failed: Any = property(attrgetter("driver.failed"), doc="The error that stopped it, or None.")
 
     @property
     def restoring(self) -> bool:
@@ -611,7 +607,7 @@ class Replica:
         Returns:
             Whether commands are left. If so, flush again after `SHARD_GATHER_S`.
         """
-        if self._budget.renew() or self._has_unlocked:
+        if (self._budget.used_s and self._budget.renew()) or self._has_unlocked:
             self._has_unlocked = False
             if not self.restoring and not self.driver.defers(self.stale.answer_fresh):
                 self.stale.answer_fresh()
@@ -792,14 +788,13 @@ class Replica:
         """Deliver each command's reply to its receiver, even if another receiver raises."""
         if len(waiters) != len(replies):
             raise MisuseError(f"{len(replies)} replies for {len(waiters)} commands")
-        pairs = zip(waiters, replies, strict=True)
-        while True:
+        at = 0  # for a short batch, `zip` costs more than all the rest
+        for waiter in waiters:
             try:
-                for waiter, reply in pairs:
-                    waiter.resolve(reply)
-                return
+                waiter.resolve(replies[at])
             except Exception as error:
                 self.on_fault(waiter, error)
+            at += 1  # noqa: SIM113
 
     def on_fault(self, waiter: ReplyWaiter, error: Exception) -> None:
         """Log that delivering a reply to `waiter` raised, and try to deliver an error instead.
@@ -894,10 +889,6 @@ class Replica:
 
     # --- the group -----------------------------------------------------------------------------
 
-    def receive(self, messages: Sequence[Message]) -> None:
-        """Handle messages from the group's other replicas, in order."""
-        self.driver.receive_all(messages)
-
     def match_indexes(self) -> dict[str, int]:
         """Return, on a leader, the index up to which each other node is known to hold the log."""
         return {node_of(peer.id): peer.held() for peer in self.core.progress.values()}
@@ -919,7 +910,7 @@ class Replica:
             priority = priorities.get(id, 0)
             if peer.held() < commit:
                 behind.append(id)
-                best_behind = max(best_behind, priority)
+                best_behind = priority if priority > best_behind else best_behind
             elif priority > best_other:
                 best_other = priority
         return behind if best_behind <= best_other else None

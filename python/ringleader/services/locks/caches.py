@@ -118,7 +118,8 @@ class Caches:
         """Tell all replicas which cache invalidations this node's clients have acknowledged, and
         release the replies to writes that need wait no longer."""
         if self.unsent_acks:
-            message, self.unsent_acks = InvalidationAck(self.unsent_acks), {}
+            message = InvalidationAck(self.unsent_acks.copy())
+            self.unsent_acks.clear()
             for node in self.settings.replicas:
                 self.group.send(node, message)
         if self.waiting:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Sized
 from dataclasses import replace
 from itertools import islice
 
@@ -24,7 +24,7 @@ from ringleader.services.locks.connection import (
     ClientConnection,
     SharedState,
 )
-from ringleader.services.locks.forwarder import Forwarder
+from ringleader.services.locks.forwarder import Forwarder, take_all
 from ringleader.services.locks.group import CellSettings, ConsensusGroup
 from ringleader.services.locks.machine import CellObserver, CellSession, CellStateMachine
 from ringleader.services.locks.reads import Reads
@@ -40,6 +40,11 @@ class Cell(CellObserver):
     After any input, and at each tick, the owner does three things in order. It calls `turn` to
     process requests, lets the consensus group propose commands and send messages, and calls `flush`
     to write the replies.
+
+    Attributes:
+        inputs: between two polls, `turn` has nothing to do while all these containers are empty,
+            provided that the owner calls `on_leader`.
+        outputs: the same for `flush`.
     """
 
     def __init__(
@@ -61,6 +66,16 @@ class Cell(CellObserver):
         self._leadership: object = None
         self._poll_due_s = 0.0
         self._poll_period_s = CELL_HEARTBEAT_S
+        #: It is not empty from a change of leaders until the next turn.
+        self._leader_changes: list[None] = []
+        shared, closed_watchers = self.shared, self.watches.closed_watchers
+        self.inputs: tuple[Sized, ...] = (
+            *(shared.busy, shared.pinged, closed_watchers, self._leader_changes, group.throttled),
+            *(self.forwarder.outbox, self.forwarder.confirmations),
+            *(self.caches.unsent_acks, self.caches.waiting),
+        )
+        self.outputs: tuple[Sized, ...] = (shared.dirty, shared.busy, closed_watchers)
+        self.attached = shared.attached
         machine.observer = self
 
     def _word(self, word: bytes) -> bytes:
@@ -135,9 +150,9 @@ class Cell(CellObserver):
         their writes and session heartbeats to the leader."""
         now_s = self.group.now_s()
         if self.shared.pinged:
-            pinged, self.shared.pinged = self.shared.pinged, []
-            for connection in pinged:
+            for connection in take_all(self.shared.pinged):
                 connection.on_ping(now_s)
+        self._leader_changes.clear()
         # This runs twice for each leader, because the leader may ignore commands and heartbeats
         # until its `Lead` is applied.
         if (leadership := (self.group.leadership(), self.machine.term)) != self._leadership:
@@ -151,7 +166,8 @@ class Cell(CellObserver):
         if now_s >= self._poll_due_s:
             self._poll_due_s = now_s + self._poll_period_s
             self._poll(now_s)
-        self.group.admit()
+        if self.group.throttled:
+            self.group.admit()
         self.forwarder.send()
         if self.forwarder.confirmations:  # a leader has just confirmed its own heartbeat
             self.forwarder.complete_rounds()
@@ -183,7 +199,7 @@ class Cell(CellObserver):
         left."""
         shared = self.shared
         if shared.dirty:
-            for connection in list(islice(shared.dirty, CELL_PIECE_ITEMS)):
+            for connection in [*islice(shared.dirty, CELL_PIECE_ITEMS)]:
                 del shared.dirty[connection]
                 connection.flush()
         if shared.busy or shared.dirty or self.watches.closed_watchers:
@@ -234,6 +250,10 @@ class Cell(CellObserver):
 
     # --- what the machine reports ---------------------------------------------------------------
 
+    def on_leader(self) -> None:
+        """Note that this replica knows of another leader, or has applied its first command."""
+        self._leader_changes.append(None)
+
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
         """Pass the outcome of creating or resuming a session to the connection that asked for it,
         if that is on this node. `token` identifies the connection."""
@@ -266,4 +286,5 @@ class Cell(CellObserver):
     def on_restore(self) -> None:
         """Close all connections after a snapshot was loaded, because they have missed replies and
         watch events."""
+        self.on_leader()
         self.close_all("replica was behind")

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.group import CellSettings, ConsensusGroup
@@ -23,6 +23,15 @@ from ringleader.services.locks.pings import Pings
 _RETRY, _CUT_OFF, _GIVE_UP = 2, 8, 32
 #: The election timeouts between the heartbeats of a node without clients.
 _UNUSED = 1
+
+_T = TypeVar("_T")
+
+
+def take_all(queue: list[_T]) -> list[_T]:
+    """Remove and return the items of a list. The list itself must stay, if a turn watches it."""
+    items = queue.copy()
+    queue.clear()
+    return items
 
 
 class ForwardingClient(Protocol):
@@ -73,7 +82,7 @@ class Forwarder:
         self.settings = settings
         self.machine = machine
         self.group = group
-        self._outbox: list[c.Open | c.Attach | c.Write] = []
+        self.outbox: list[c.Open | c.Attach | c.Write] = []
         self._pending: dict[ForwardingClient, _PendingCommands] = {}
         #: The number of the next heartbeat round. It starts at random, so that no confirmation from
         #: before a restart matches.
@@ -106,7 +115,7 @@ class Forwarder:
     ) -> None:
         """Queue a command for the leader, and repeat it until `on_applied` is called for it. A
         command without a client is sent only once."""
-        self._outbox.append(command)
+        self.outbox.append(command)
         self._has_clients = True
         if client is not None:
             if client not in self._pending:
@@ -164,15 +173,14 @@ class Forwarder:
     def resend_all(self) -> None:
         """Queue all unapplied commands and a session heartbeat again, because there is a new
         leader."""
-        self._outbox = [each for pending in self._pending.values() for each in pending.commands]
+        self.outbox[:] = [each for pending in self._pending.values() for each in pending.commands]
         self._wants_round = True
 
     def send(self) -> None:
         """Send the queued commands to the leader, and a session heartbeat if a client needs one at
         once."""
-        if self._outbox:
-            commands, self._outbox = self._outbox, []
-            self._send_to_leader(c.Forward(commands))
+        if self.outbox:
+            self._send_to_leader(c.Forward(take_all(self.outbox)))
         if self._wants_round:
             self._begin_round(self._urgent)
 
@@ -195,7 +203,7 @@ class Forwarder:
                 client.close("limits.patience_ms")
             elif now_s - pending.since_s >= pending.retry_s:
                 pending.retry_s *= 2  # an overloaded leader must not get ever more copies
-                self._outbox += pending.commands
+                self.outbox += pending.commands
         oldest_s = now_s - _GIVE_UP * election_s
         self._rounds = {n: each for n, each in self._rounds.items() if each.sent_s > oldest_s}
         self._begin_round(self._touched)
@@ -235,8 +243,7 @@ class Forwarder:
     def complete_rounds(self) -> None:
         """Notify the clients that wait for a session heartbeat, if the leader has confirmed it and
         this replica has applied all that the leader had then."""
-        answers, self.confirmations = self.confirmations, []
-        for answer in answers:
+        for answer in take_all(self.confirmations):
             if answer.round not in self._rounds:
                 continue
             if answer.zxid > self.machine.tree.zxid:

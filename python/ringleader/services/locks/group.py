@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -79,6 +79,11 @@ class ConsensusGroup(Protocol):
     """The consensus group, the network and the clocks, as one replica of the lock service uses
     them."""
 
+    @property
+    def throttled(self) -> Sized:
+        """One container, which is not empty while commands wait for `admit`."""
+        ...
+
     def leadership(self) -> tuple[str | None, int]:
         """Return the leader that this replica knows of, or None, and the current term."""
         ...
@@ -89,7 +94,7 @@ class ConsensusGroup(Protocol):
 
     def admit(self) -> None:
         """Queue for the log the throttled commands for which there is room now. The lock service
-        calls this in each iteration of the event loop."""
+        calls this in each iteration of the event loop in which some wait."""
         ...
 
     def when_current(self, call: Callable[[], None]) -> None:

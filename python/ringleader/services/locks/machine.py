@@ -6,7 +6,7 @@ changes nothing by itself: sessions and znodes expire only by commands of the le
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
@@ -99,7 +99,15 @@ class CellObserver:
     """Is notified of each command that the lock service applies, before the next one runs.
 
     This base class ignores all notifications.
+
+    Attributes:
+        attached: the attachments of the writers for which `on_write` needs the body of the reply.
     """
+
+    attached: Container[int] = ()
+
+    def on_leader(self) -> None:
+        """Handle that the first command (`Lead`) of a new leader was applied."""
 
     def on_connect(self, token: bytes, session: CellSession | None) -> None:
         """Handle an applied command that creates or resumes a session (`Open` or `Attach`). It
@@ -157,7 +165,8 @@ class CellStateMachine:
         results = []
         for payload in entries.commands():
             time_ms, commands = c.decode(c.BATCH, payload)
-            self.tree.now = max(self.tree.now, time_ms)
+            if time_ms > self.tree.now:
+                self.tree.now = time_ms
             for command in commands:
                 self.run(command)
             results.append([None] * len(commands))
@@ -261,6 +270,7 @@ class CellStateMachine:
                 self._expire(c.Expire(attachment, self.term))
         elif command.term > self.term:
             self.term, self.writes.bounds = command.term, command.bounds
+            self.observer.on_leader()
         elif command.term == self.term:
             most = command.bounds.listing_bytes_max
             self.writes.bounds = msgspec.structs.replace(self.writes.bounds, listing_bytes_max=most)
@@ -279,6 +289,7 @@ class CellStateMachine:
             elif type(op) is c.Cache:
                 body = self._cache(session, op, write.identities)
             else:
+                self.writes.answering = write.attachment in self.observer.attached
                 body = self.writes.run(op, session.id, write.identities)
         except KeeperError as refusal:
             code = refusal.code

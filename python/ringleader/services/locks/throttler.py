@@ -46,8 +46,8 @@ class RequestThrottler:
         self._connects: set[bytes] = set()
         #: The waiting commands: a queue for the writes of each attachment, and one for each other
         #: type of command.
-        self._queues: dict[object, deque[c.Command]] = {}
-        #: The keys of `_queues`, in the order in which the queues are served.
+        self.queues: dict[object, deque[c.Command]] = {}
+        #: The keys of `queues`, in the order in which the queues are served.
         self._order: deque[object] = deque()
         self.waiting = 0
 
@@ -70,17 +70,17 @@ class RequestThrottler:
             _, operations, connect = in_flight.popleft()
             self._operations -= operations
             self._connects.discard(connect)
-        while order and self._admit((queue := self._queues[order[0]])[0]):
+        while order and self._admit((queue := self.queues[order[0]])[0]):
             queue.popleft()
             self.waiting -= 1
             if queue:
                 order.rotate(-1)
             else:
-                del self._queues[order.popleft()]
+                del self.queues[order.popleft()]
 
     def clear(self) -> None:
         """Drop all waiting commands. Their senders repeat them for the next leader."""
-        self._queues.clear()
+        self.queues.clear()
         self._order.clear()
         self.waiting = 0
         self._connects = {connect for _, _, connect in self._in_flight if connect}
@@ -91,10 +91,10 @@ class RequestThrottler:
             self._connects.discard(_connect_key(command))
             return
         key = command.attachment if type(command) is c.Write else type(command)
-        if key not in self._queues:
-            self._queues[key] = deque()
+        if key not in self.queues:
+            self.queues[key] = deque()
             self._order.append(key)
-        self._queues[key].append(command)
+        self.queues[key].append(command)
         self.waiting += 1
 
     def _admit(self, command: c.Command) -> bool:

@@ -25,13 +25,15 @@ class Writes:
     """Checks write operations against ACLs, versions, quotas and limits, and applies them to a
     tree.
 
-    `exceeded` names the last limit that refused an operation.
+    `exceeded` names the last limit that refused an operation. While `answering` is False, the
+    writer is a client of another node, and replies may be incomplete.
     """
 
     def __init__(self, tree: DataTree, bounds: Bounds) -> None:
         self.tree = tree
         self.bounds = bounds
         self.exceeded = ""
+        self.answering = True
         #: The different ACLs that a multi has checked so far, and their bytes.
         self._acls: set[bytes] | None = None
         self._acl_bytes = 0
@@ -89,7 +91,8 @@ class Writes:
         zxid, now = tree.zxid, tree.now
         node = Znode(op.data, op.acl, zxid, zxid, zxid, now, now, op.kind, owner, op.ttl_ms)
         tree.add(path, node)
-        return jute.buffer(path) + (tree.stat(path, node) if op.wants_stat else b"")
+        stat = tree.stat(path, node) if op.wants_stat and self.answering else b""
+        return jute.buffer(path) + stat
 
     def _delete(self, op: c.Delete, identities: Identities) -> bytes:
         tree, path = self.tree, op.path
@@ -115,7 +118,7 @@ class Writes:
         if (more := len(op.data or b"") - len(node.data or b"")) > 0:
             self._check_room(path, 0, more, 0)
         tree.set_data(path, op.data)
-        return tree.stat(path, tree.nodes[path])
+        return tree.stat(path, tree.nodes[path]) if self.answering else b""
 
     def _set_acl(self, op: c.SetAcl, identities: Identities) -> bytes:
         node = self.tree.get(op.path)

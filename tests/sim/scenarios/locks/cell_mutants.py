@@ -287,7 +287,7 @@ MUTANTS = {
     "open-before-the-bounds": Mutant(MIRROR, Cell.receive, "if self.machine.term:", "if True:"),
     # With all faults, a run ends with a new leader, which gets everything again.
     "never-sent-again": Mutant(
-        LIVENESS, Forwarder.poll, "self._outbox += pending.commands", "pass", "network"),
+        LIVENESS, Forwarder.poll, "self.outbox += pending.commands", "pass", "network"),
     "due-znodes-stay": Mutant(LIVENESS, SessionTracker._reaps, "list(tree.timed)", "[]"),
 }
 # fmt: on

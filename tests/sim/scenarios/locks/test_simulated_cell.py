@@ -19,6 +19,7 @@ from sim.scenarios.locks.cell_mutants import (
 from support.scale import seeds
 
 from ringleader.cli.simulate import simulate
+from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.commands import Expire, Lead
 from ringleader.sim.cluster import Cluster
 from ringleader.sim.family import family
@@ -67,6 +68,28 @@ def test_the_rules_hold_and_everything_happens() -> None:
     assert total.coverage["cell: leaders"] > 2 * total.runs
     assert total.coverage["operations checked"] > 10 * total.runs
     assert not total.coverage["histories undecided"]
+
+
+@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=20))
+def test_a_turn_without_inputs_does_nothing(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """A node leaves such turns out. So the same run must follow if the simulator does that too."""
+    expected = sound(settings(seed))
+    turn, flush, leaderships, skipped = Cell.turn, Cell.flush, {}, []
+
+    def turn_if_due(cell: Cell) -> None:
+        if leaderships.get(cell) != cell.group.leadership():
+            leaderships[cell] = cell.group.leadership()
+            cell.on_leader()
+        if any(cell.inputs) or cell.group.now_s() >= cell._poll_due_s:
+            turn(cell)
+        else:
+            skipped.append(cell)
+
+    monkeypatch.setattr(Cell, "turn", turn_if_due)
+    monkeypatch.setattr(Cell, "flush", lambda cell: any(cell.outputs) and flush(cell))
+    found = sound(settings(seed))
+    assert len(skipped) > 100
+    assert (found.digest, found.coverage) == (expected.digest, expected.coverage)
 
 
 def test_the_rules_hold_for_the_client_library() -> None:

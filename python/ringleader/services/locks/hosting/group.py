@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from operator import attrgetter
+from typing import Any, Final
 
 from ringleader.limits import BATCH_BYTES
 from ringleader.runtime.groups.machine import ReplicaMachine
@@ -22,10 +23,10 @@ class CellMachine(CellStateMachine, ReplicaMachine):
     nothing in that machine expires without a command.
     """
 
-    @property
-    def now(self) -> int:
-        """The latest time of any applied batch, in ms since 1970."""
-        return self.tree.now
+    # Every batch asks for these, so they run no Python code.
+    now: Any = property(attrgetter("tree.now"))
+    has_costly_entries: Final = False
+    is_chained: Final = False
 
     @property
     def count(self) -> int:
@@ -71,6 +72,7 @@ class CellGroup:
         self.when_current = replica.when_current
         self._send = send
         self._throttler = RequestThrottler(replica.machine, self._enqueue)
+        self.throttled = self._throttler.queues
         self.cell = Cell(settings, replica.machine, self)
 
     def leadership(self) -> tuple[str | None, int]:
@@ -86,11 +88,10 @@ class CellGroup:
 
     def admit(self) -> None:
         """Propose the throttled commands for which there is room now. A follower drops them all."""
-        if self._throttler.waiting:
-            if self.replica.leads:
-                self._throttler.release(self.replica.settled)
-            else:
-                self._throttler.clear()
+        if self.replica.leads:
+            self._throttler.release(self.replica.settled)
+        else:
+            self._throttler.clear()
 
     def _enqueue(self, command: Any) -> int:
         """Queue a command in the replica. Return its sequence number, or 0 if the queue is full."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence, Sized
 from contextlib import suppress
 from typing import Any
 
@@ -71,9 +71,8 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
     def __init__(self) -> None:
         self.replica: Replica | None = None
         self.cell: Cell | None = None
-        #: Holds `cell` while there is one. Only then does the service have work in a turn.
-        self._cells: list[Cell] = []
-        self.inputs = self.outputs = (self._cells,)
+        self.inputs: list[Sized] = []
+        self.outputs: list[Sized] = []
         self._group: CellGroup | None = None
         #: The obstacle to the bootstrap, and the counts of refusals, as they were last logged.
         self._logged_obstacle = ""
@@ -171,6 +170,11 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self._to_idle = PiggybackTransport(self.peers, group, lambda: self.replica)
         return self
 
+    def on_leader(self, leader: object) -> None:
+        """Have the server follow the new leader in the next turn."""
+        if self.cell is not None:
+            self.cell.on_leader()
+
     def after_loss(self, group: int, now_ms: int) -> list[bytes]:
         """Return the entry that keeps fencing tokens from repeating after a forced recovery."""
         return [CellMachine().encode(now_ms, [Resume()])]
@@ -197,7 +201,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         self.replica = replica
         self._group = CellGroup(settings, replica, self._send_data, self.wake)
         self.cell = self._group.cell
-        self._cells[:] = [self.cell]
+        self.inputs[:], self.outputs[:] = self.cell.inputs, self.cell.outputs
         self._reconfigure()
 
     def replica_dropped(self, group: int) -> None:
@@ -205,7 +209,7 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         if self.replica is not None:
             self._listener.stop("replica has moved")
             self.replica = self.cell = self._group = self._listen_error = None
-            self._cells.clear()
+            del self.inputs[:], self.outputs[:]
             self._logged_refusals = self._listener.refused.copy()
 
     def use_map(self, map: ClusterMap) -> None:
