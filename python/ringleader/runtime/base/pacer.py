@@ -59,15 +59,15 @@ class LoopPacer:
         Such work, like applying entries or restoring a snapshot, gets `REPLICAS_TURN_S` in total.
         """
         if self._until_s is None:
-            self._begin_turn()
+            self._until_s = self._now_s() + REPLICAS_TURN_S
+            self._loop.call_soon(self._next_turn)
             return True
         return self._now_s() < self._until_s
 
     def soon(self, call: Callable[[], None]) -> None:
         """Queue a replica's long work, to run in a later event-loop iteration with time left."""
         self._waiting.append(call)
-        if self._until_s is None:
-            self._begin_turn()
+        self.has_time()  # this schedules `_next_turn`
 
     def read(self, cut: Cut, done: Callable[[list[bytes] | Exception], None]) -> None:
         """Serialize the next pieces of a snapshot in a thread, and call `done` on the event loop.
@@ -86,17 +86,11 @@ class LoopPacer:
         self._closed = True
         self._thread.shutdown(cancel_futures=True)
 
-    def _begin_turn(self) -> None:
-        """Start the time allowance for replicas' long work in this iteration of the event loop.
-
-        The allowance is renewed in the next iteration.
-        """
-        self._until_s = self._now_s() + REPLICAS_TURN_S
-        self._loop.call_soon(self._next_turn)
-
     def _next_turn(self) -> None:
-        """Run replicas' queued work in a new event-loop iteration, up to its time limit."""
+        """Renew the budget in a new event-loop iteration, and run queued work within it."""
         self._until_s = None
+        if not self._waiting:
+            return
         now_s = self._now_s()
         until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
         while self._waiting and not self._closed and self.has_time() and self._now_s() < until_s:

@@ -6,6 +6,7 @@ of an earlier replica on the same node are not credited to the new one.
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import Final
 
 #: Separates the node's name from the replica id. No node's name contains it.
@@ -20,6 +21,7 @@ def member(node: str, replica_id: int) -> str:
     return f"{node}{MARK}{replica_id}" if replica_id else node
 
 
+@lru_cache(1024)  # most messages ask
 def node_of(member: object) -> str:
     """Return the name of the node that holds a group member: "eu-4" for "eu-4#7"."""
     return str(member).partition(MARK)[0]

@@ -282,14 +282,13 @@ class Store(ReplicaMachine):
         return replies if self.answering else None
 
     def applying(self, index: int, payload: bytes) -> Steps:
-        """Apply one log entry in short steps, and return its replies as `apply` would.
-
-        Do not read the store between the steps.
+        """Begin to apply one log entry, and return the short steps that finish it. They return its
+        replies as `apply` would. Do not read the store until they have ended.
         """
         self.applied = index
         if (start := self._enter(payload)) is None:
-            return (yield from self._applying_other(payload))
-        return (yield from self.applying_batch(memoryview(payload)[start:] if start else payload))
+            return self._applying_other(payload)
+        return self.applying_batch(memoryview(payload)[start:])
 
     def applying_batch(self, batch: Any) -> Steps:
         """Apply an encoded batch in short steps, and return its replies."""

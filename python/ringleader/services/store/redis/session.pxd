@@ -6,6 +6,9 @@ from ringleader.services.store.redis.requests cimport RequestParser
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.waiters cimport ReplySlot
 
+# Once compiled, these constants are C variables and not module attributes.
+cdef int64_t CLIENT_READS_BYTES_TARGET, CLIENT_READS_MAX, CLIENT_READS_MIN
+
 
 @cython.final
 cdef class RedisSession:
@@ -95,7 +98,7 @@ cdef class RedisSession:
     cpdef bint has_output(self) except -1
     cpdef bint can_resume(self) except -1
     cdef _release_pushed(self)
-    @cython.locals(slot=ReplySlot, count=int64_t, answered=int64_t)
+    @cython.locals(slot=ReplySlot, count=int64_t, answered=int64_t, bytes_before=int64_t)
     cdef _answer(self)
     @cython.locals(target=int64_t, widest=int64_t, left=int64_t)
     cdef _adjust_read_limit(self, int64_t answered, int64_t size)
@@ -126,5 +129,5 @@ cdef class RedisSession:
     cdef list _run(self, list commands)
     cdef _begin_slow_path(self, args, waiter)
     cdef _begin(self, command, local, args, waiter)
-    @cython.locals(has_more=bint, limit=int64_t)
+    @cython.locals(has_more=bint, limit=int64_t, pending_count=int64_t)
     cdef _update_is_full(self)
