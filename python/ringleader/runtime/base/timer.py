@@ -29,20 +29,21 @@ _ROUNDING_S: Final = 1e-6
 
 @dataclass(slots=True)
 class _Job:
-    """A periodic job. `due_s` counts from the start of the node's clock."""
+    """A periodic job."""
 
     period_s: float
     call: Callable[[], None]
     is_lazy: bool
-    due_s: float = 0.0
     #: While the node is idle, the job is left out until this time.
     idle_due_s: float = 0.0
 
-    def plan(self, now_s: float) -> None:
-        """Make the job due at the next multiple of its period, or at the first poll after that."""
-        self.due_s = (int(now_s / self.period_s) + 1) * self.period_s
-        if self.period_s > POLL_PERIOD_S:
-            self.due_s = math.ceil((self.due_s - _ROUNDING_S) / POLL_PERIOD_S) * POLL_PERIOD_S
+
+def _next_due_s(period_s: float, now_s: float) -> float:
+    """Return the next multiple of a period, or the time of the first poll after that."""
+    due_s = (int(now_s / period_s) + 1) * period_s
+    if period_s > POLL_PERIOD_S:
+        return math.ceil((due_s - _ROUNDING_S) / POLL_PERIOD_S) * POLL_PERIOD_S
+    return due_s
 
 
 @final
@@ -68,30 +69,32 @@ class NodeTimer:
         self._on_timer = on_timer
         self._margin_s = min(_MARGIN_S, clock.tick_s / 2)
         self._jobs: list[_Job] = []
+        #: When the jobs of each period are due, from the start of the node's clock.
+        self._periods: dict[float, float] = {}
         self._jobs_due_s = self._due_s = math.inf
         self._handle: asyncio.TimerHandle | None = None
 
     def every(self, period_s: float, call: Callable[[], None], *, is_lazy: bool = False) -> None:
         """Add a job that runs every `period_s` seconds on average. Jobs run in this order."""
-        job = _Job(period_s, call, is_lazy)
-        job.plan(self._clock.age_s())
-        self._jobs.append(job)
-        self._jobs_due_s = min(self._jobs_due_s, job.due_s)
+        self._jobs.append(_Job(period_s, call, is_lazy))
+        self._periods.setdefault(period_s, _next_due_s(period_s, self._clock.age_s()))
+        self._jobs_due_s = min(self._periods.values())
 
     def run_jobs(self, run: Callable[[Callable[[], None]], None]) -> None:
         """Pass each job that is due to `run`. A job that has missed several periods runs once."""
         now_s = self._clock.age_s() + _ROUNDING_S
-        if now_s >= self._jobs_due_s:
-            self._jobs_due_s = math.inf
-            self.is_idle = now_s - self._busy_s >= IDLE_AFTER_S
-            for job in self._jobs:
-                if now_s >= job.due_s:
-                    job.plan(now_s)
-                    if not (job.is_lazy and self.is_idle and now_s < job.idle_due_s):
-                        job.idle_due_s = (now_s // IDLE_POLL_PERIOD_S + 1) * IDLE_POLL_PERIOD_S
-                        run(job.call)
-                if job.due_s < self._jobs_due_s:
-                    self._jobs_due_s = job.due_s
+        if now_s < self._jobs_due_s:
+            return
+        self.is_idle = now_s - self._busy_s >= IDLE_AFTER_S
+        idle_due_s = (now_s // IDLE_POLL_PERIOD_S + 1) * IDLE_POLL_PERIOD_S
+        due = {it: _next_due_s(it, now_s) for it, due_s in self._periods.items() if now_s >= due_s}
+        self._periods |= due
+        self._jobs_due_s = min(self._periods.values())
+        for job in self._jobs:
+            is_left_out = job.is_lazy and self.is_idle and now_s < job.idle_due_s
+            if not is_left_out and job.period_s in due:
+                job.idle_due_s = idle_due_s
+                run(job.call)
 
     def set(self, ticks: int) -> float:
         """Set the timer to the tick that is `ticks` ahead, or to the next job if that is earlier.

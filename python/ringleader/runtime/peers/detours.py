@@ -84,10 +84,9 @@ class Detours:
                 has_sent = window is not None and window.sent > window.pinged
                 if has_sent and (incoming is None or incoming.heard_s < now_s):
                     self._ping(peer, out)  # a peer that gets something mostly answers
-                if not (out.route or peer.spares):
-                    continue
-            self.choose(peer, is_tested=False)
-            self._tend_spares(peer, now_s)
+            if out is None or out.route or peer.spares or self._is_overdue(out, now_s):
+                self.choose(peer, is_tested=False)
+                self._tend_spares(peer, now_s)
 
     def on_tunnel(self, peer: Peer) -> None:
         """Test the connection to a peer at once, because that peer seeks a detour to this node."""

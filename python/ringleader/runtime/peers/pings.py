@@ -72,7 +72,9 @@ class Pings:
         peer.round_trips.append((rtt_ms, skew_ms))
         if hello.clock is not None:
             hello.clock.record_peer_clock(peer.name, pong.wall_ms, rtt_ms, peer.about.ahead_ms)
-        skew = peer.skew_ms
+        if (abs(skew_ms) > CLOCK_SKEW_MS_MAX) == peer.is_skewed:
+            return
+        skew = peer.skew_ms  # which is more exact
         assert skew is not None
         if abs(skew) > CLOCK_SKEW_MS_MAX and not peer.is_skewed:
             peer.is_skewed = True
