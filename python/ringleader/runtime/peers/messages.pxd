@@ -18,10 +18,6 @@ cdef class MessageLayout:
     cdef readonly tuple inserts
 
 
-@cython.locals(name=str, size=int64_t)
-cdef int64_t _parts_bytes(MessageLayout layout, message) except -1
-
-
 @cython.final
 cdef class MessagesWriter:
     cdef object _core
@@ -35,11 +31,9 @@ cdef class MessagesWriter:
 
     @cython.locals(
         layout=MessageLayout, name=str, ints=list, size=int64_t, strings=int64_t, word=int64_t,
-        bit=int64_t,
+        bit=int64_t, total=int64_t,
     )
-    cpdef add(self, group, message)
-    @cython.locals(layout=MessageLayout)
-    cpdef int64_t size(self, message) except -1
+    cpdef int64_t add(self, group, message, int64_t bytes_max=*) except -1
     cdef _put_string(self, data)
     cdef _make_room(self, int64_t size, int64_t ints)
     cdef _close(self)

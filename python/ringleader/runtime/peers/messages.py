@@ -115,18 +115,6 @@ def _is_part(name: str) -> bool:
     return name in _BYTES or name in ("block", "payloads")
 
 
-def _parts_bytes(layout: MessageLayout, message: Any) -> int:
-    """Return the number of bytes that a message adds to the tail of a frame."""
-    size = 0
-    for name in layout.parts:
-        value = getattr(message, name)
-        if name == "block":
-            size += 0 if value is None else value.nbytes
-        else:
-            size += sum(map(len, value)) if name == "payloads" else len(value)
-    return size
-
-
 @cache
 def message_layouts(codec: Codec) -> tuple[dict[type, MessageLayout], dict[int, MessageLayout]]:
     """Return the wire layouts of an algorithm's messages, by class and by kind number."""
@@ -159,8 +147,11 @@ class MessagesWriter:
     def __len__(self) -> int:
         return self.count
 
-    def add(self, group: int, message: Any) -> None:
-        """Queue one consensus message of a group. The cost is O(fields); entries are not copied.
+    def add(self, group: int, message: Any, bytes_max: int = 2**62) -> int:
+        """Queue one consensus message of a group, unless `bytes` would then exceed `bytes_max`.
+
+        Return `bytes` with the message, in either case. The cost is O(fields); entries are not
+        copied.
 
         Raises:
             FormatError: its kind is unknown, or it is too large for any frame. Nothing was added.
@@ -170,8 +161,18 @@ class MessagesWriter:
             raise FormatError(
                 f"{type(message).__name__} has no number among {self._core}'s messages"
             )
-        size, word = _parts_bytes(layout, message), layout.word
-        strings = len(message.payloads) if "payloads" in layout.parts else 0
+        size, strings, word = 0, 0, layout.word
+        for name in layout.parts:
+            value = getattr(message, name)
+            if name == "block":
+                size += 0 if value is None else value.nbytes
+            elif name == "payloads":
+                size, strings = size + sum(map(len, value)), len(value)
+            else:
+                size += len(value)
+        total = self.bytes + size + _MESSAGE_BYTES
+        if total > bytes_max:
+            return total
         self._make_room(size, 2 + len(layout.numbers) + 2 * (len(layout.parts) + strings))
         for name, bit in layout.flags:
             if getattr(message, name):
@@ -194,13 +195,9 @@ class MessagesWriter:
             else:
                 self._put_string(value)
         self._tail_bytes += size
-        self.bytes += size + _MESSAGE_BYTES
+        self.bytes = total
         self.count += 1
-
-    def size(self, message: Message) -> int:
-        """Return by how many bytes `add` would increase `bytes` for this message."""
-        layout = self._layouts.get(type(message))
-        return _MESSAGE_BYTES + (0 if layout is None else _parts_bytes(layout, message))
+        return total
 
     def add_data(self, data: bytes) -> None:
         """Queue a byte string for the peer node itself, which belongs to no consensus group.

@@ -226,13 +226,13 @@ class Outbox:
             window.sent += size
             self._unacknowledged.append((window.sent, _SHARED, pieces, size))
             self.room -= size
-            if window.needs_ping():
+            if window.sent >= window.ping_at:
                 self._ping()
 
     def open_wide(self) -> None:
         """Let `drain` send everything from now on, because the node is stopping."""
         if self.window is not None:
-            self.window.bytes = _UNLIMITED
+            self.window.resize(_UNLIMITED)
 
     def drain(self) -> None:
         """Send as much of the waiting frames as the window allows."""
@@ -305,7 +305,7 @@ class Outbox:
     def _send_and_ping(self, pieces: list[Any], window: Window) -> None:
         assert self._link is not None
         self._link.write(pieces, self._link.peer)
-        if window.needs_ping():
+        if window.sent >= window.ping_at:
             self._ping()
 
     def on_pong(self, number: int, now_s: float) -> None:
@@ -317,5 +317,5 @@ class Outbox:
         while kept and kept[0][0] <= window.acknowledged:
             kept.popleft()
         self._set_room()
-        if window.needs_ping():  # the window has shrunk
+        if window.sent >= window.ping_at:  # the window has shrunk
             self._ping()

@@ -110,6 +110,8 @@ class Peer:
     flush_deadline: Deadline | None = None
     flush_delay_s: float = 0.0
     is_draining: bool = False
+    #: Whether the node has left the cluster. If it joins again, it gets another `Peer`.
+    is_removed: bool = False
     #: Set when there is a reason to dial at once.
     wake: asyncio.Event = field(default_factory=asyncio.Event)
     #: The last round trips, each with the clock skew that it measured, both in ms.

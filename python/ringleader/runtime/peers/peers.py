@@ -332,6 +332,7 @@ class Peers:
         if self.disks is not None:
             self.disks.use_map({name: disks.get(name, b"") for name in nodes if name != self.name})
         for peer in dialer.use(config, epoch, nodes):
+            peer.is_removed = True
             bye = c.Bye(*hello.non_member_refusal(peer.name)) if nodes else c.Bye("drain")
             dialer.drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
             self.loop.call_later(CLIENT_DRAIN_SECONDS, dialer.drop, peer, bye)
@@ -375,17 +376,16 @@ class Peers:
                     continue
                 number += replica_id_bits(message.sender, message.to)
             writer, outbox = peer.writer, peer.outbox
-            size = writer.bytes
-            if size >= peer.room and not peer.find_room(self._queue_bytes_max):
+            if writer.bytes >= peer.room and not peer.find_room(self._queue_bytes_max):
                 peer.counters.messages_dropped += 1
                 continue
-            size += writer.size(message)
             try:
-                if size > outbox.room and outbox.diverts((c.MESSAGES, group), size):
-                    self._lone_writer.add(number, message)
-                    self._divert(peer, (c.MESSAGES, group))
-                else:
-                    writer.add(number, message)
+                if (size := writer.add(number, message, outbox.room)) > outbox.room:
+                    if outbox.diverts((c.MESSAGES, group), size):
+                        self._lone_writer.add(number, message)
+                        self._divert(peer, (c.MESSAGES, group))
+                    else:
+                        writer.add(number, message)
             except FormatError as error:
                 peer.counters.messages_dropped += 1
                 self.dialer.log_refusal(peer.name, "message", str(error), DROPPED)
@@ -617,8 +617,8 @@ class Peers:
         assert peer is not None
         counters = peer.counters
         counters.frames_in += 1
-        if self.dialer.peers.get(peer.name) is not peer and kind in (c.MESSAGES, c.HELLO):
-            return  # it was removed: see `use`
+        if peer.is_removed and kind in (c.MESSAGES, c.HELLO):
+            return  # see `use`
         if kind == c.MESSAGES:
             messages, data = value
             if messages:

@@ -46,12 +46,13 @@ class Window:
         bytes: the present limit, from `bytes_min` to `PEER_WINDOW_BYTES_MAX`.
         sent, acknowledged: the bytes that were written to the connection, and that have arrived.
         pinged: the bytes that were written before the last ping.
+        ping_at: once `sent` has reached this, it is time for another acknowledgment.
     """
 
     def __init__(self, bytes_min: int, bytes: int = 0) -> None:
         self._bytes_min = bytes_min
-        self.bytes = max(bytes, bytes_min)
         self.sent = self.acknowledged = self.pinged = 0
+        self.resize(max(bytes, bytes_min))
         self._pings: deque[_Ping] = deque()
         self._answered_s = -math.inf
         #: The shortest round trips of the present period and of the one before.
@@ -63,13 +64,14 @@ class Window:
         """How many more bytes fit into the window. The number is negative if it is overdrawn."""
         return self.bytes - self.sent + self.acknowledged
 
-    def needs_ping(self) -> bool:
-        """Return whether so much was written since the last ping that another one is due."""
-        return _PINGS * (self.sent - self.pinged) >= self.bytes
+    def resize(self, bytes: int) -> None:
+        """Set the limit, and with it the place of the next ping."""
+        self.bytes, self.ping_at = bytes, self.pinged + (bytes + _PINGS - 1) // _PINGS
 
     def on_ping(self, number: int, now_s: float) -> None:
         """Note that a ping follows the bytes that were sent so far."""
         self.pinged = self.sent
+        self.resize(self.bytes)
         self._pings.append(_Ping(number, now_s, self.sent, 2 * self.free_bytes <= self.bytes))
 
     def on_pong(self, number: int, now_s: float) -> None:
@@ -87,4 +89,4 @@ class Window:
         self.acknowledged, self._answered_s = ping.offset, now_s
         goal = delivered * (base_s + PEER_QUEUE_SECONDS) / max(spent_s, _INSTANT_S)
         most = min(PEER_WINDOW_BYTES_MAX, self.bytes * _STEP if ping.is_limited else self.bytes)
-        self.bytes = int(max(self._bytes_min, self.bytes / _STEP, min(goal, most)))
+        self.resize(int(max(self._bytes_min, self.bytes / _STEP, min(goal, most))))
