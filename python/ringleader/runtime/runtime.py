@@ -520,8 +520,8 @@ class Runtime:
     def disk_silent_s(self) -> float:
         """The seconds for which the disk has had work and has completed none of it."""
         # The writes of a failed replica never end, whatever the disk does.
-        working = (replica for replica in self.registry.running.values() if replica.failed is None)
-        ticks = max((replica.disk_silent_ticks for replica in working), default=0)
+        replicas = self.registry.running.values()
+        ticks = max([it.disk_silent_ticks for it in replicas if it.failed is None], default=0)
         return max(ticks * self.config.tick_ms / 1000, self.observer.space.silent_s)
 
     def _watch_disk(self) -> None:
@@ -561,8 +561,10 @@ class Runtime:
 
     def _receive_heartbeat(self, peer: str, data: bytes) -> None:
         """Handle the heartbeat that a peer sends for all its quiesced shards, or its answer."""
-        with contextlib.suppress(FormatError):
+        try:  # noqa: SIM105, because `suppress` makes three calls
             self.registry.quiescence.receive(peer, data)
+        except FormatError:
+            pass
         self.wake()
 
     def _on_peer(self, peer: str, is_connected: bool) -> None:

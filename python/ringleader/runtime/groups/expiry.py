@@ -26,9 +26,10 @@ class KeyExpiry:
 
         Call this several times a second.
         """
-        if not self._is_running and any(replica.has_expired_keys for replica in replicas):
-            self._is_running = True
-            self._scheduler.add(self._expire_all(list(replicas)))
+        for replica in replicas:
+            if not self._is_running and replica.has_expired_keys:
+                self._is_running = True
+                self._scheduler.add(self._expire_all(list(replicas)))
 
     def _expire_all(self, replicas: list[Replica]) -> Job:
         """Remove expired keys from the shards in repeated passes, until no shard has many left."""

@@ -32,6 +32,7 @@ _BYTES_MAX: Final = 1024 * SHARDS_MAX
 
 _Bits = Annotated[bytes, msgspec.Meta(max_length=SHARDS_MAX // 8)]
 _Requests = Annotated[list[QuiesceRequest], msgspec.Meta(max_length=SHARDS_MAX)]
+_encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[int, int, _Bits, _Requests | None]).decode
 
 
@@ -39,7 +40,7 @@ def pack(message: CoalescedHeartbeat | CoalescedResponse) -> bytes:
     """Encode a heartbeat that stands for all idle groups between two nodes, or its response."""
     bits = message.groups.to_bytes((message.groups.bit_length() + 7) // 8, "little")
     requests = message.requests if isinstance(message, CoalescedHeartbeat) else None
-    return MARK + msgspec.msgpack.encode((message.boot, message.tick, bits, requests))
+    return MARK + _encode((message.boot, message.tick, bits, requests))
 
 
 def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
@@ -55,11 +56,9 @@ def unpack(data: bytes) -> CoalescedHeartbeat | CoalescedResponse:
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise FormatError(f"invalid coalesced heartbeat: {error}") from error
     groups = int.from_bytes(bits, "little")
-    return (
-        CoalescedResponse(boot, tick, groups)
-        if requests is None
-        else CoalescedHeartbeat(boot, tick, groups, requests)
-    )
+    if requests is None:
+        return CoalescedResponse(boot, tick, groups)
+    return CoalescedHeartbeat(boot, tick, groups, requests)
 
 
 @final

@@ -220,6 +220,8 @@ class Coordinator:
             departing = {n for n, _, target in repairs if _leaves_next(map, n, target)}
             map = self._begun(map, [move for move in repairs if move[0] not in departing])
             yield None
+            if not (self._full or any(group.goal for group in map.groups.values())):
+                return map
             # A group with a lost replica replaces that one before any other move.
             observed = self.observed(map)
             blocked = {*(set(observed.damaged_groups) - departing), *self.postponed}
