@@ -183,7 +183,7 @@ OPEN_ACL: Final = INT.pack(1) + INT.pack(31) + buffer(b"world") + buffer(b"anyon
 
 def is_path(path: bytes) -> bool:
     """Whether ZooKeeper takes this as a path."""
-    text = path.decode(errors="replace")
+    text = path.decode("utf-8", "replace")
     if "/." not in text and text.isascii() and text.isprintable():  # several times as fast
         return text == "/" or (text[:1] == "/" and text[-1] != "/" and "//" not in text)
     return text[:1] == "/" and not _BAD_IN_PATH.search(text)

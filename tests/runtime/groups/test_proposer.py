@@ -72,6 +72,25 @@ def test_a_shard_without_a_quorum_delays_the_others_only_briefly() -> None:
     asyncio.run(test())
 
 
+@pytest.mark.parametrize("callers", [1, 2])
+def test_only_a_round_of_several_callers_needs_a_turn_at_its_end(callers: int) -> None:
+    async def test() -> None:
+        overdue: list[None] = []
+        loop = asyncio.get_running_loop()
+        proposer = Proposer(loop, lambda: 0.0, lambda: None, print, lambda: overdue.append(None))
+        shard = Shard()
+        shard.queued = callers - 1
+        write(proposer, shard)
+        assert any(proposer.queues) == (callers > 1)
+        shard.inflight = 0
+        await asyncio.sleep(5 * limits.SHARD_GATHER_S)
+        assert not overdue
+        write(proposer, shard)
+        assert shard.inflight == 1
+
+    asyncio.run(test())
+
+
 def test_the_turns_of_a_long_script_do_not_grow() -> None:
     async def test() -> None:
         turns: list[int] = []

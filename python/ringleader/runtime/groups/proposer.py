@@ -46,13 +46,15 @@ class Proposer:
         #: The replicas with new work, and those whose commands wait for the next round.
         self._dirty: list[Replica] = []
         self._waiting: dict[Replica, None] = {}
-        #: The replicas of the last round. It is empty once the next round may begin.
+        #: The replicas of the last round, until `flush` finds that the next round may begin.
         self._round: list[Replica] = []
+        #: Not empty while that round has several callers. Otherwise its end needs no `flush`.
+        self._watched: list[Replica] = []
         #: When that round began, and the number of its commands whose callers may return.
         self._began_s = 0.0
         self._count = 0
         self._delay = CommitDelay()
-        self.queues = self._dirty, self._waiting, self._round
+        self.queues = self._dirty, self._waiting, self._watched
         self._deadline = Deadline(loop, self._end_round)
 
     def add(self, replica: Replica) -> None:
@@ -77,7 +79,7 @@ class Proposer:
                 if replica.inflight:
                     break
             else:
-                self._round.clear()
+                del self._round[:], self._watched[:]
                 self._deadline.clear()
                 if self._count and (self._count > 1 or self._waiting):
                     self._delay.begin(self._count, self._queued(), self._began_s, self._now_s())
@@ -110,6 +112,8 @@ class Proposer:
                     self._round.append(replica)
                     if replica.inflight:
                         self._count += count
+                    if self._count > 1:
+                        self._watched.append(replica)
             except Exception as error:
                 self._report(error)
         if len(self._dirty) > 1:
@@ -129,9 +133,9 @@ class Proposer:
 
     def _end_round(self) -> None:
         """Let the next round begin, although the last one is in flight or its callers are late."""
-        if self._round:
+        if any(replica.inflight for replica in self._round):
             self._on_overdue()
-        self._round.clear()
+        del self._round[:], self._watched[:]
         self._delay.until_s = 0.0
         if self._waiting:
             self._wake()

@@ -110,9 +110,10 @@ class Writes:
 
     def _set_data(self, op: c.SetData, identities: Identities) -> bytes:
         tree, path = self.tree, op.path
-        if path.startswith(_DELAYS):
-            return self._set_delay(path, op.data, identities)
-        node = tree.get(path)
+        if (node := tree.nodes.get(path)) is None:
+            if path.startswith(_DELAYS):  # these paths are virtual
+                return self._set_delay(path, op.data, identities)
+            raise KeeperError(Code.NO_NODE)
         self._require(node.acl, identities, acl.WRITE)
         _check_version(op.version, node.version)
         if (more := len(op.data or b"") - len(node.data or b"")) > 0:
