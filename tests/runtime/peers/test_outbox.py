@@ -185,3 +185,12 @@ def test_a_flow_that_fills_the_queue_leaves_room_for_others() -> None:
         line.send(2, 10_000)
     assert line.outbox.bytes < 10**6
     assert line.outbox.has_room((c.REQUESTS, 1), 10**6)
+
+
+def test_the_last_fragment_frees_its_lane_even_amid_a_frame() -> None:
+    line = Line(10**6, 0.01)
+    request = c.PeerRequest(1, 0, "write", [bytes(100)], 1)
+    frame = c.frame(c.REQUESTS, [request])
+    for data in (frame, frame[:-1], frame):
+        line.far.add_fragment(c.Fragment(0, True, -1), data)
+    assert [it for it, _ in line.arrived] == [request, request]

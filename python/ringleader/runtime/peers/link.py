@@ -132,7 +132,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.transport: Any = None
         self._codec = codec
         self._frames = FrameReader(codec)
-        #: The frames that are arriving in fragments, by lane.
+        #: The readers of frames in fragments, by lane. They stay, because new pages are costly.
         self._lanes: dict[int, FrameReader] = {}
         self._peer_name = ""
         self._closing = False
@@ -230,9 +230,9 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
             frames = self._lanes[fragment.lane] = FrameReader(self._codec)
             frames.introduce(self._peer_name, self.owner.name)
         frames.feed(data)
-        if fragment.is_last:
-            del self._lanes[fragment.lane]
         self._decode(frames)
+        if fragment.is_last and frames.unread_bytes:
+            self._lanes.pop(fragment.lane, None)
 
     def introduce(self, peer: P, name: str) -> None:
         """Attach the connection to its peer and mark it as ready, once the peer is identified."""
