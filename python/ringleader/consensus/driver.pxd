@@ -66,7 +66,7 @@ cdef class Driver:
     cdef public object failed
     cdef public object on_wake
     cdef bint _strict_callbacks
-    cdef object _leader, _on_leader, _notices
+    cdef object _costly, _leader, _on_leader, _notices
     cdef bint _pumping
     cdef int64_t _unwritten
     cdef object _on_durable

@@ -310,6 +310,7 @@ class Driver:
         self._applied_term = 0
         self._terms_stay = core.terms_stay
         self._pacer: Any = pacer
+        self._costly = () if pacer is None else pacer.costly
         #: Whether the pacer will call `_resume`.
         self._resumes = False
         #: With a pacer: the last entry that the core has handed over for applying.
@@ -508,8 +509,9 @@ class Driver:
         while True:
             has_stopped = self.failed is not None
             if self._on_leader is not None:
-                leader = None if has_stopped else self.core.leader
-                if leader != self._leader:
+                leader = self._typed.leader if self.core is self._typed else self.core.leader
+                leader = None if has_stopped else leader
+                if leader is not self._leader and leader != self._leader:
                     self._leader = leader
                     self._tell(self._on_leader, leader)
                     continue
@@ -770,7 +772,7 @@ class Driver:
     # --- work in slices ----------------------------------------------------------------------
 
     def _postpones(self, message: Any) -> bool:
-        if not isinstance(message, self._pacer.costly):
+        if not isinstance(message, self._costly):
             return False
         if not self._postponed and self._pacer.has_time():
             return False

@@ -49,7 +49,7 @@ class _Step:
         if self.queues is None:
             return True
         for queue in self.queues:  # noqa: SIM110, because a generator costs more than the checks
-            if queue:
+            if len(queue):
                 return True
         return False
 

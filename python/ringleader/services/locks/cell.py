@@ -188,7 +188,7 @@ class Cell(CellObserver):
         Connections that were not reached in time are served first at the next call.
         """
         busy = self.shared.busy
-        for connection in list(busy):
+        for connection in [*busy]:
             del busy[connection]
             connection.turn(until_s)
             if busy and self.group.now_s() > until_s:
@@ -198,10 +198,9 @@ class Cell(CellObserver):
         """Write pending output to the clients, and ask for another event-loop turn if work is
         left."""
         shared = self.shared
-        if shared.dirty:
-            for connection in [*islice(shared.dirty, CELL_PIECE_ITEMS)]:
-                del shared.dirty[connection]
-                connection.flush()
+        for connection in [*islice(shared.dirty, CELL_PIECE_ITEMS)]:
+            del shared.dirty[connection]
+            connection.flush()
         if shared.busy or shared.dirty or self.watches.closed_watchers:
             self.group.wake()
 

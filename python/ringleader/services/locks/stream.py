@@ -16,6 +16,7 @@ from ringleader.locks.jute import INT, Op
 from ringleader.services.locks.caches import Caches, ReplyHold
 
 _LONG_OPS = (INT.pack(Op.SET_WATCHES), INT.pack(Op.SET_WATCHES2))
+_SIZE_BYTES, _unpack_size = INT.size, INT.unpack_from
 
 
 class ClientTransport(Protocol):
@@ -77,18 +78,18 @@ class FrameStream:
             FormatError: the frame is too long.
         """
         received = self.received
-        if len(received) < INT.size:
+        if len(received) < _SIZE_BYTES:
             return None
-        (size,) = INT.unpack_from(received)
+        (size,) = _unpack_size(received)
         most = CELL_REQUEST_BYTES_MAX if is_trusted else CELL_HANDSHAKE_BYTES_MAX
         if size > most and is_trusted and (len(received) < 12 or received[8:12] in _LONG_OPS):
             most = CELL_WATCH_BYTES_MAX
         if not 0 <= size <= most:
             raise FormatError(f"a frame of {size} bytes: at most {most}")
-        end = INT.size + size
+        end = _SIZE_BYTES + size
         if len(received) < end:
             return None
-        frame = bytes(received[INT.size : end])
+        frame = bytes(received[_SIZE_BYTES:end])
         del received[:end]
         return frame
 

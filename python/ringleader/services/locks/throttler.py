@@ -18,11 +18,8 @@ from ringleader.limits import CELL_INFLIGHT_OPERATIONS, SHARD_QUEUE_COMMANDS_MAX
 from ringleader.services.locks import commands as c
 from ringleader.services.locks.machine import CellStateMachine
 
-
-def _connect_key(command: c.Command) -> bytes:
-    """Return the bytes that identify a command that creates or resumes a session (`Open` or
-    `Attach`), so that copies are recognized. Return b"" for any other command."""
-    return c.encode(command) if type(command) in (c.Open, c.Attach) else b""
+#: The commands that create or resume a session. Copies of them are recognized by their encoding.
+_CONNECTS = frozenset((c.Open, c.Attach))
 
 
 class RequestThrottler:
@@ -39,14 +36,14 @@ class RequestThrottler:
     def __init__(self, machine: CellStateMachine, enqueue: Callable[[c.Command], int]) -> None:
         self._machine = machine
         self._enqueue = enqueue
-        #: The sequence number, the operations and the `_connect_key` of each command in flight.
+        #: The sequence number, the operations and the key, or b"", of each command in flight.
         self._in_flight: deque[tuple[int, int, bytes]] = deque()
         self._operations = 0
-        #: The keys of all `Open` and `Attach` commands that are waiting or in flight.
+        #: The keys (encodings) of all `Open` and `Attach` commands that are waiting or in flight.
         self._connects: set[bytes] = set()
         #: The waiting commands: a queue for the writes of each attachment, and one for each other
         #: type of command.
-        self.queues: dict[object, deque[c.Command]] = {}
+        self.queues: dict[object, deque[tuple[c.Command, bytes]]] = {}
         #: The keys of `queues`, in the order in which the queues are served.
         self._order: deque[object] = deque()
         self.waiting = 0
@@ -55,12 +52,13 @@ class RequestThrottler:
         """Admit commands to the log, or queue them. Drop a repeated command to create or resume a
         session while the original is pending."""
         for command in commands:
-            if connect := _connect_key(command):
-                if connect in self._connects:
+            key = b""
+            if type(command) in _CONNECTS:
+                if (key := c.encode(command)) in self._connects:
                     continue
-                self._connects.add(connect)
-            if self.waiting or not self._admit(command):
-                self._defer(command)
+                self._connects.add(key)
+            if self.waiting or not self._admit(command, key):
+                self._defer(command, key)
 
     def release(self, settled: int) -> None:
         """Stop counting the commands up to this sequence number, which are applied or lost, and
@@ -70,7 +68,7 @@ class RequestThrottler:
             _, operations, connect = in_flight.popleft()
             self._operations -= operations
             self._connects.discard(connect)
-        while order and self._admit((queue := self.queues[order[0]])[0]):
+        while order and self._admit(*(queue := self.queues[order[0]])[0]):
             queue.popleft()
             self.waiting -= 1
             if queue:
@@ -85,26 +83,26 @@ class RequestThrottler:
         self.waiting = 0
         self._connects = {connect for _, _, connect in self._in_flight if connect}
 
-    def _defer(self, command: c.Command) -> None:
+    def _defer(self, command: c.Command, connect: bytes) -> None:
         """Queue a command that cannot be admitted yet, or drop it if too many are waiting."""
         if self.waiting >= SHARD_QUEUE_COMMANDS_MAX:
-            self._connects.discard(_connect_key(command))
+            self._connects.discard(connect)
             return
         key = command.attachment if type(command) is c.Write else type(command)
         if key not in self.queues:
             self.queues[key] = deque()
             self._order.append(key)
-        self.queues[key].append(command)
+        self.queues[key].append((command, connect))
         self.waiting += 1
 
-    def _admit(self, command: c.Command) -> bool:
+    def _admit(self, command: c.Command, connect: bytes) -> bool:
         """Pass a command to the log if the limit of operations in flight allows it. Return False if
         it has to wait."""
         operations = self._weigh(command)
         if self._in_flight and self._operations + operations > CELL_INFLIGHT_OPERATIONS:
             return False
         self._operations += operations
-        number, connect = self._enqueue(command), _connect_key(command)
+        number = self._enqueue(command)
         if not number:  # the command is lost, so its next copy must get through
             self._connects.discard(connect)
             connect = b""

@@ -295,7 +295,9 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
         A node without clients learns of a commit from the next batch or heartbeat. While the quorum
         does not need it, it gets several entries together, as the follower of a shard does.
         """
-        idle = () if self.cell is None else self.cell.nodes_without_clients
+        if self.cell is None or not (idle := self.cell.nodes_without_clients):
+            self.peers.send(CELL_GROUP, messages)
+            return
         may_wait = []
         for message in messages:
             if type(message) not in APPENDS or node_of(message.to) not in idle:
