@@ -57,7 +57,7 @@
 
 enum { PROBE_MS = 5, PROBE_OPEN_MAX = 1000, DEPTH_MAX = 1024, ENDPOINTS_MAX = 16 };
 enum { IN_BYTES = 1 << 16, OUT_BYTES = 1 << 20, VALUE_BYTES_MAX = 4096 };
-enum { KEY_BYTES = 12, SILENCE_S = 30 };
+enum { KEY_BYTES = 12, SILENCE_S = 30, HANDSHAKES_MAX = 32 };
 enum { SLOTS = 16384, LATE_S = 10, WAITING_MAX = 1 << 20, POOL_MAX = 1024 };
 
 typedef enum { GRPC, ZOOKEEPER, RESP, READONLY, WAIT, MULTI } protocol_t;
@@ -696,10 +696,13 @@ static int turn(int wait_ms) {
     return count;
 }
 
+static void await_greeting(const connection_t *c) {
+    while (!c->ready)
+        if (!turn(SILENCE_S * 1000)) die("no greeting");
+}
+
 static void measure(connection_t *all, int connections, const char *amount) {
-    for (int i = 0; i < connections; i++)
-        while (!all[i].ready)
-            if (!turn(SILENCE_S * 1000)) die("no greeting");
+    for (int i = 0; i < connections; i++) await_greeting(&all[i]);
     double cpu_before = cpu_seconds();
     uint64_t began = now_ns();
     if (strchr(amount, 's')) stop_ns = began + (uint64_t)(atof(amount) * 1e9);
@@ -880,7 +883,11 @@ int main(int argc, char **argv) {
     }
     connection_t *all = calloc((size_t)connections, sizeof *all);
     if (epoll_fd < 0 || !all) die("memory");
-    for (int i = 0; i < connections; i++) connect_to(&all[i], i % endpoint_count);
+    for (int i = 0; i < connections; i++) {
+        /* A server may close slow handshakes while many others wait. */
+        if (has_tls && i >= HANDSHAKES_MAX) await_greeting(&all[i - HANDSHAKES_MAX]);
+        connect_to(&all[i], i % endpoint_count);
+    }
     if (operation == PROBE) probe(all, connections);
     else measure(all, connections, argv[4]);
     return 0;
