@@ -231,6 +231,7 @@ class RingleaderDict(Ringleader):
             def value(self) -> int:
                 return self.total
 
+        Items.__annotations__["items"] = Table[str, bytes]  # the module does not know that name
         self._replicate(Items, me, ports, secret)
 
     def fill(self, name: str, count: int) -> None:
