@@ -215,7 +215,7 @@ def test_a_version_follows_the_whole_name_of_its_library() -> None:
         ([results(), results(machine=MACHINE | {"cpus": 4})], r"machine .*\(cpus\)"),
         ([only(results(), but="locks")], r"lacks locks/set_data\[1\], .*`make page` again"),
         ([only(results(), "wal") | {"planned": []}], "lacks scalar.*, failover, "),
-        ([results(failed=["objects/other"])], "lacks objects/other. "),
+        ([results(failed=["cluster/other"])], "lacks cluster/other. "),
     ],
 )
 def test_a_page_needs_one_whole_run(files: list[dict[str, Any]], reason: str) -> None:

@@ -134,7 +134,7 @@ SECTIONS = (
     ),
     Section("The cost of security and of scripts", ("production",)),
     Section("The cost of shards and of snapshots", ("writes",)),
-    Section("Replicated objects", ("objects",), lists_all=True),
+    Section("Replicated objects", ("objects/counter",), lists_all=True),
     Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
 )
 
