@@ -321,10 +321,7 @@ class Sentinel:
                     until_s, users = min(until_s, replacement.wall_s), self._hosts_of(old, CLIENTS)
                 yield old, partial(_wants, None, users, until_s)
                 continue
-            # Without clients, as when nodes start one by one, nobody can be using the old master.
-            told_count = 0 if self.has_clients or self._pubsub.subscribers else FAILBACK_SPREAD_S
-            replacement = replacement or _Replacement(now_s, self._clock_s(), told_count)
-            named[old] = replacement
+            replacement = named[old] = replacement or _Replacement(now_s, self._clock_s())
             count = math.ceil(now_s - replacement.since_s - FAILBACK_DELAY_S)
             if groups := range(replacement.told_count, min(count, FAILBACK_SPREAD_S)):
                 replacement.told_count = groups.stop
