@@ -360,6 +360,14 @@ def test_replicas_share_one_budget_for_each_turn() -> None:
         loop.pop()()
         assert done == list(range(count))
     assert not loop
+    # That also holds for the first work after turns in which none was queued.
+    others += 9
+    pacer.has_time()
+    loop.pop()()
+    for number in range(3):
+        pacer.soon(lambda number=number: done.append(number))
+    loop.pop()()
+    assert done[10:] == [0]
 
 
 @pytest.mark.skipif(

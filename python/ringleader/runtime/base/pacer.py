@@ -89,14 +89,15 @@ class LoopPacer:
     def _next_turn(self) -> None:
         """Renew the budget in a new event-loop iteration, and run queued work within it."""
         self._until_s = None
-        if not self._waiting:
-            return
-        now_s = self._now_s()
+        if self._waiting:
+            self._serve(self._now_s())
+        self._served_s = self._now_s()
+
+    def _serve(self, now_s: float) -> None:
         until_s = now_s + max(now_s - self._served_s, REPLICAS_WAITING_S_MIN)
         while self._waiting and not self._closed and self.has_time() and self._now_s() < until_s:
             self._run(self._waiting.popleft())
             self._flush()
-        self._served_s = self._now_s()
 
 
 def _read_pieces(cut: Cut) -> list[bytes] | Exception:
