@@ -316,8 +316,10 @@ class Replica:
         return self._leader
 
     # Every batch asks for these, so they run no Python code.
-    term: Any = property(attrgetter("core.term"), doc="The current Raft term or Paxos ballot.")
-    failed: Any = property(attrgetter("driver.failed"), doc="The error that stopped it, or None.")
+    #: The current Raft term or Paxos ballot.
+    term = cast(int, property(attrgetter("core.term")))
+    #: The error that stopped this replica, or None.
+    failed = cast(BaseException | None, property(attrgetter("driver.failed")))
 
     @property
     def restoring(self) -> bool:

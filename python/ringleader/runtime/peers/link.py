@@ -132,7 +132,8 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.transport: Any = None
         self._codec = codec
         self._frames = FrameReader(codec)
-        #: The readers of frames in fragments, by lane. They stay, because new pages are costly.
+        #: The readers of frames in fragments, by lane. They stay, because new pages are costly, and
+        #: then hold at most 8 MiB together.
         self._lanes: dict[int, FrameReader] = {}
         self._peer_name = ""
         self._closing = False

@@ -43,7 +43,7 @@ class Cell(CellObserver):
 
     Attributes:
         inputs: between two polls, `turn` has nothing to do while all these containers are empty,
-            provided that the owner calls `on_leader`.
+            provided that the owner calls `on_leader`. A new term of the same leader can wait.
         outputs: the same for `flush`.
     """
 
@@ -66,8 +66,8 @@ class Cell(CellObserver):
         self._leadership: object = None
         self._poll_due_s = 0.0
         self._poll_period_s = CELL_HEARTBEAT_S
-        #: It is not empty from a change of leaders until the next turn.
-        self._leader_changes: list[None] = []
+        #: It is not empty from the start, or from a change of leaders, until the next turn.
+        self._leader_changes: list[None] = [None]
         shared, closed_watchers = self.shared, self.watches.closed_watchers
         self.inputs: tuple[Sized, ...] = (
             *(shared.busy, shared.pinged, closed_watchers, self._leader_changes, group.throttled),

@@ -74,7 +74,7 @@ def term_of(router: Router, number: int) -> int:
     """Return the term of a shard's leader, or 0 if this node does not know it."""
     replica = router.local_replicas[number]
     if replica is not None:
-        return int(replica.term)
+        return replica.term
     return router.leaders.claimed_term(number)
 
 

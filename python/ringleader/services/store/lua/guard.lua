@@ -170,7 +170,7 @@ function guard.offer_pause()
   look_after(PERIOD)
   if not guard.due then check_time() end
   if guard.due then guard.pause() end
-  look_after(math.max(period(guard.run), shortest_period()))
+  if guard.run then look_after(math.max(period(guard.run), shortest_period())) end
 end
 
 -- A script that builds long strings soon ends a cycle of the collector.
