@@ -33,7 +33,8 @@ def restored(snapshot: bytes) -> CellStateMachine:
 
 def contents(tree: DataTree) -> dict[str, object]:
     """A copy of the znodes and of all indexes, in no order."""
-    fields = {key: value for key, value in vars(tree).items() if key not in ("zxid", "now")}
+    others = ("zxid", "now", "_shared_zxid")
+    fields = {key: value for key, value in vars(tree).items() if key not in others}
 
     def copied(value: object) -> object:
         if isinstance(value, dict):

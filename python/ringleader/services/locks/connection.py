@@ -51,6 +51,9 @@ def _ping_reply(zxid: int) -> bytes:
     return jute.reply(Xid.PING, zxid)
 
 
+_HEAD_BYTES, _unpack_head = jute.REQUEST.size, jute.REQUEST.unpack_from
+
+
 @dataclass
 class SharedState:
     """The state that all client connections of one node share.
@@ -258,13 +261,13 @@ class ClientConnection:
                 or self._request_bytes >= limits.CELL_PENDING_BYTES_MAX
             ):
                 break
-            frame = stream.take(is_trusted=self._is_authenticated)
+            frame = stream.take(self._is_authenticated)
             if frame is None:
                 stream.pause(False)
                 return
-            if len(frame) < jute.REQUEST.size:
+            if len(frame) < _HEAD_BYTES:
                 raise FormatError("a request has no header")
-            xid, op = jute.REQUEST.unpack_from(frame)
+            xid, op = _unpack_head(frame)
             shared.requests += 1
             self.received += 1
             if op == Op.PING:
@@ -272,7 +275,7 @@ class ClientConnection:
             elif op == Op.CONFIRM and xid == Xid.GO_AWAY:
                 self.can_resend = True
             elif op == Op.CONFIRM:
-                shared.caches.confirm(self.session, Reader(frame, jute.REQUEST.size).int64())
+                shared.caches.confirm(self.session, Reader(frame, _HEAD_BYTES).int64())
             else:
                 round, pings = shared.forwarder.next_round, self.pings.received
                 self._waiting.append(_Request(xid, op, frame, round, pings, now_s))
@@ -539,7 +542,7 @@ class ClientConnection:
     def _set_watches(self, op: int, frame: bytes) -> int | None:
         """Run a `setWatches` request, or one step of a long one. Return its result code when it is
         done, and None otherwise."""
-        reader, code = Reader(frame, jute.REQUEST.size), Code.OK
+        reader, code = Reader(frame, _HEAD_BYTES), Code.OK
         self._watching = self._watching or self.shared.reads.set_watches(op, reader, self)
         try:
             for _ in self._watching:
@@ -561,7 +564,7 @@ class ClientConnection:
         if op == Op.ADVANCE and self.shared.settings.level() < limits.CELL_ADVANCE_LEVEL:
             return Code.UNIMPLEMENTED
         try:
-            operation = requests.operation(op, Reader(frame, jute.REQUEST.size), self.identities)
+            operation = requests.operation(op, Reader(frame, _HEAD_BYTES), self.identities)
             if self.scope is not None:
                 operation = self.scope.confined(operation)
             if type(operation) is c.Cache and operation.begins:
@@ -603,7 +606,7 @@ class ClientConnection:
             request = self._started[0]
             op, frame, code, body = request.op, request.frame, request.code, b""
             if op == Op.AUTH:
-                if not self._authenticate(Reader(frame, jute.REQUEST.size)):
+                if not self._authenticate(Reader(frame, _HEAD_BYTES)):
                     code, self.state = Code.AUTH_FAILED, ENDING
                     self.shared.closed["failed authentication"] += 1
                 elif self._record_login():
@@ -612,7 +615,7 @@ class ClientConnection:
                 if op in requests.WRITES:
                     return
                 try:
-                    body = self.shared.reads.answer(op, Reader(frame, jute.REQUEST.size), self)
+                    body = self.shared.reads.answer(op, Reader(frame, _HEAD_BYTES), self)
                 except KeeperError as refusal:
                     code = self._counted(refusal)
             elif op == Op.CLOSE:

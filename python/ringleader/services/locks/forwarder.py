@@ -9,7 +9,6 @@ round.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, Protocol, TypeVar
 
@@ -67,7 +66,7 @@ class _PendingCommands:
     __slots__ = ("commands", "retry_s", "since_s")
 
     def __init__(self) -> None:
-        self.commands: deque[c.Open | c.Attach | c.Write] = deque()
+        self.commands: list[c.Open | c.Attach | c.Write] = []
         self.since_s: float | None = None
         self.retry_s = 0.0
 
@@ -118,14 +117,14 @@ class Forwarder:
         self.outbox.append(command)
         self._has_clients = True
         if client is not None:
-            if client not in self._pending:
-                self._pending[client] = _PendingCommands()
-            self._pending[client].commands.append(command)
+            if (pending := self._pending.get(client)) is None:
+                pending = self._pending[client] = _PendingCommands()
+            pending.commands.append(command)
 
     def on_applied(self, client: ForwardingClient) -> None:
         """Stop repeating a client's oldest command, because it has been applied."""
         pending = self._pending[client]
-        pending.commands.popleft()
+        del pending.commands[0]
         pending.since_s = None
         if not pending.commands:
             del self._pending[client]

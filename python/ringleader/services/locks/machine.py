@@ -153,7 +153,9 @@ class CellStateMachine:
 
     def encode(self, time_ms: int, commands: Sequence[Any], /) -> bytes:
         """Encode a batch of commands as a log entry that runs them at this time."""
-        return c.encode((max(0, min(time_ms, CLOCK_MS_MAX)), commands))
+        if not 0 <= time_ms <= CLOCK_MS_MAX:
+            time_ms = 0 if time_ms < 0 else CLOCK_MS_MAX
+        return c.encode((time_ms, commands))
 
     def apply(self, entries: Entries) -> list[list[None]]:
         """Apply committed log entries. The results of their commands go to `observer`, so the
@@ -179,7 +181,7 @@ class CellStateMachine:
     def cut(self) -> pieces.CellCut:
         """Capture the state for a snapshot that is read in pieces while further commands are
         applied."""
-        return pieces.CellCut(self._head(), self.tree.nodes.copy())
+        return pieces.CellCut(self._head(), self.tree.share())
 
     def _head(self) -> bytes:
         """Encode the part of a snapshot that comes before the znodes."""

@@ -67,7 +67,7 @@ class FrameStream:
         self._held: deque[tuple[bytes, ReplyHold | None]] = deque()
         self._is_paused = False
 
-    def take(self, *, is_trusted: bool) -> bytes | None:
+    def take(self, is_trusted: bool) -> bytes | None:
         """Remove the next frame from the input and return it, or return None if it is incomplete.
 
         Args:

@@ -106,6 +106,8 @@ class DataTree:
         self.used: dict[bytes, tuple[int, int]] = {}
         self.size = 0
         self._undo: list[Callable[[], object]] | None = None
+        #: The zxid at the last `share`. A znode that has changed since then is in no snapshot.
+        self._shared_zxid = 0
         if not is_bare:
             nodes = {path: Znode(b"", acl.OPEN) for path in BUILT_IN}
             nodes[CONFIG].acl = acl.encode([(acl.READ, b"world", b"anyone")])
@@ -119,6 +121,11 @@ class DataTree:
         if node is None:
             raise KeeperError(Code.NO_NODE)
         return node
+
+    def share(self) -> dict[bytes, Znode]:
+        """Return all znodes for a snapshot. Later writes do not change them."""
+        self._shared_zxid = self.zxid
+        return self.nodes.copy()
 
     def stat(self, path: bytes, node: Znode) -> bytes:
         """Encode the metadata of a znode as ZooKeeper's Stat record."""
@@ -207,9 +214,11 @@ class DataTree:
             node.sequence, node.cversion = sequence, (changes + 2**31) % 2**32 - 2**31
 
     def edit(self, path: bytes) -> Znode:
-        """Replace a znode by a copy, and return that copy for the caller to change. A snapshot in
-        progress may still hold the original."""
+        """Return a znode for the caller to change. It is first replaced by a copy, if a snapshot
+        may still hold it or the change may be undone."""
         old = self.nodes[path]
+        if self._undo is None and (old.mzxid > self._shared_zxid or old.pzxid > self._shared_zxid):
+            return old
         node = self.nodes[path] = replace(old)
         if self._undo is not None:
             self._undo.append(partial(self._put_back, path, old))
