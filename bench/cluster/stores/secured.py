@@ -122,6 +122,9 @@ class Deployed(Ringleader):
         self.fill()
 
     def _serves(self, name: str) -> bool:
+        process = self.running.nodes[name].process
+        status = process and process.poll()
+        assert status is None, f"{name} is not running (exit status {status})"
         return pages.health(self.running, name)[0] == 200
 
     def _call(self, *command: str) -> Any:
