@@ -11,7 +11,7 @@ from ringleader.services.store.machine.store import Store
 def test_a_command_need_not_be_a_list():
     """The lock service queues structs, which only its own state machine understands."""
     dirty = []
-    driver = SimpleNamespace(core=None)
+    driver = SimpleNamespace(core=SimpleNamespace(id="a"), receive_all=None)
     replica = Replica(
         0, driver, Store(), None, on_dirty=dirty.append, on_refused=None, on_unknown=None
     )

@@ -19,9 +19,9 @@ from ringleader.services.store.machine.store import Store
 def transferee_of(progress: dict[str, Any], commit: int = 10, **peers: str) -> str | None:
     """The transferee of "a" among replicas a, b, c, d, by what their leader knows of them."""
     core = SimpleNamespace(
-        progress=progress, commit=commit, membership=Membership(["a", *progress])
+        id="a", progress=progress, commit=commit, membership=Membership(["a", *progress])
     )
-    driver: Any = SimpleNamespace(core=core)
+    driver: Any = SimpleNamespace(core=core, receive_all=None)
     clock: Any = None
     ignore: Any = None
     replica = Replica(

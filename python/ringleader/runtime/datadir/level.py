@@ -36,8 +36,6 @@ NEWEST: Final = 8
 MAPPED: Final = 4
 #: From this level on, the map may have databases, and places the lock service by datacenter.
 DATABASES: Final = 5
-#: From this level on, the leaders of the store link their batches (`groups.chain`).
-CHAINS: Final = 5
 #: From this level on, nodes send each other the messages of PUBLISH.
 PUBSUB: Final = 5
 #: From this level on, a transaction may have keys in several shards.

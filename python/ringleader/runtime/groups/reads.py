@@ -22,22 +22,21 @@ class ReadBudget:
         on_spent: is called when the budget runs out. It must lead to a call of `renew`.
 
     Attributes:
-        used_s: the time that reads have taken since `renew`.
         is_spent: whether further reads have to wait for `renew`.
     """
 
-    __slots__ = ("_has_time", "_on_spent", "is_spent", "used_s")
+    __slots__ = ("_has_time", "_on_spent", "_used_s", "is_spent")
 
     def __init__(self, has_time: Callable[[], bool], on_spent: Callable[[], None]) -> None:
         self._has_time = has_time
         self._on_spent = on_spent
-        self.used_s = 0.0
+        self._used_s = 0.0
         self.is_spent = False
 
     def charge(self, seconds: float) -> None:
         """Count a read's duration against the replica's read time in this event-loop iteration."""
-        self.used_s += seconds
-        if self.used_s >= SHARD_READS_TURN_S and not self.is_spent and not self._has_time():
+        self._used_s += seconds
+        if self._used_s >= SHARD_READS_TURN_S and not self.is_spent and not self._has_time():
             self.is_spent = True
             self._on_spent()
 
@@ -46,7 +45,7 @@ class ReadBudget:
 
         Return whether the time of the previous iteration was used up.
         """
-        was_spent, self.is_spent, self.used_s = self.is_spent, False, 0.0
+        was_spent, self.is_spent, self._used_s = self.is_spent, False, 0.0
         return was_spent
 
 

@@ -609,7 +609,7 @@ class Replica:
         Returns:
             Whether commands are left. If so, flush again after `SHARD_GATHER_S`.
         """
-        if (self._budget.used_s and self._budget.renew()) or self._has_unlocked:
+        if self._budget.renew() or self._has_unlocked:
             self._has_unlocked = False
             if not self.restoring and not self.driver.defers(self.stale.answer_fresh):
                 self.stale.answer_fresh()

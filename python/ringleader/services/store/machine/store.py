@@ -44,7 +44,6 @@ from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError, pack
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import ListingStream
-from ringleader.runtime.datadir.level import CHAINS
 from ringleader.runtime.groups.chain import ID_BYTES
 from ringleader.runtime.groups.machine import NO_BATCH, ReplicaMachine
 from ringleader.runtime.groups.request_ids import ONCE, OPEN
@@ -109,6 +108,8 @@ _MAY_BE_LONG: Final = {
 }
 #: The number of values that MGET copies between two checks of their size.
 _VALUES_TOGETHER: Final = 32
+#: The feature level from which leaders link their batches.
+_CHAIN_LEVEL: Final = 5
 #: The types of the replies that always fit into a record.
 _SHORT_TYPES: Final = frozenset((int, str, type(None)))
 #: The header of a linked batch for each generation, and the reader of a header with its link.
@@ -701,7 +702,7 @@ class Store(ReplicaMachine):
     @property
     def is_chained(self) -> bool:
         """Return whether batches are linked. Another node may have seen the level rise first."""
-        return self.last_batch != NO_BATCH or self.level() >= CHAINS
+        return self.last_batch != NO_BATCH or self.level() >= _CHAIN_LEVEL
 
     def encode_linked(self, link: bytes, now_ms: int, commands: list[list[bytes]]) -> bytes:
         """Encode a log entry like `encode`, which also has no effect outside its chain."""
