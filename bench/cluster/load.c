@@ -57,7 +57,7 @@
 
 enum { PROBE_MS = 5, PROBE_OPEN_MAX = 1000, DEPTH_MAX = 1024, ENDPOINTS_MAX = 16 };
 enum { IN_BYTES = 1 << 16, OUT_BYTES = 1 << 20, VALUE_BYTES_MAX = 4096 };
-enum { KEY_BYTES = 12, SILENCE_S = 30, HANDSHAKES_MAX = 32 };
+enum { KEY_BYTES = 12, SILENCE_S = 30, STALL_S = 5, HANDSHAKES_MAX = 32 };
 enum { SLOTS = 16384, LATE_S = 10, WAITING_MAX = 1 << 20, POOL_MAX = 1024 };
 
 typedef enum { GRPC, ZOOKEEPER, RESP, READONLY, WAIT, MULTI } protocol_t;
@@ -711,8 +711,10 @@ static void measure(connection_t *all, int connections, const char *amount) {
         refill(&all[i]);
         if (!flush(&all[i])) hang_up(&all[i]);
     }
+    /* ZooKeeper sometimes stalls under a load, whose turn is then taken again. */
+    int silence_s = protocol == ZOOKEEPER && stop_ns != UINT64_MAX ? STALL_S : SILENCE_S;
     while (in_flight)
-        if (!turn(SILENCE_S * 1000)) die("no answers");
+        if (!turn(silence_s * 1000)) die("no answers");
     double seconds = (double)(now_ns() - began) / 1e9, cpu = cpu_seconds() - cpu_before;
     uint64_t count = answered;
     /* Close the sessions, or they would expire during another store's turn. */

@@ -6,6 +6,7 @@ import socket
 import time
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 from cluster.processes import wait_until
@@ -13,7 +14,7 @@ from support.ports import free_ports
 
 from bench.cluster.generator import Sample, Work, fill, pause_after, run_load
 from bench.cluster.machine import wait_until_idle
-from bench.cluster.stores.service import Members
+from bench.cluster.stores.service import Members, retried
 from bench.support import servers
 from bench.support.cases import progress, scaled
 
@@ -117,7 +118,7 @@ class ZooKeeper(Members):
         while calm_laps < 2 and time.monotonic() < began_s + seconds_max:
             lap_s, before_s = time.monotonic(), self._compiler_seconds()
             for work in self._works:
-                self.load(work, WORK_SECONDS)
+                retried(self, partial(self.load, work, WORK_SECONDS))
                 wait_until_idle(self.pids())
             took_s = time.monotonic() - lap_s
             share = (self._compiler_seconds() - before_s) / took_s
