@@ -21,6 +21,7 @@ cdef class _Item:
 
 
 cdef class GroupLog:
+    cdef dict __dict__
     cdef object __weakref__
     cdef public object wal
     cdef public object number
