@@ -189,8 +189,13 @@ def _lookup(count: int) -> Load:
     keys = [f"user:{number}" for number in range(count)]
     owners = [ring.names[position] for position in ring.lookup(keys)]
 
+    def look_up() -> None:
+        for key in keys:  # a growing list would cost more or less with the layout of the memory
+            ring[key]
+
     def load() -> int:
-        assert meter.counted(lambda: [ring[key] for key in keys])() == owners
+        assert [ring[key] for key in keys] == owners
+        meter.counted(look_up)()
         return count
 
     return load
