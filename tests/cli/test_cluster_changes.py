@@ -9,6 +9,7 @@ import pytest
 from msgspec.msgpack import encode
 from runtime.membership.agents import AgentEnvironment, World
 
+from ringleader._internal import features
 from ringleader.cli.cluster import admin_client
 from ringleader.cli.cluster.screens import job_lines, plan_lines
 from ringleader.cli.cluster.settings import parse_database_request, parse_request
@@ -17,7 +18,6 @@ from ringleader.node import local
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import identity, level
 from ringleader.runtime.membership.agent import PERIOD_S
-from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
     AdminReply,
     ChangePlan,
@@ -196,7 +196,7 @@ def test_the_printed_join_has_the_tls_options(run, world, tmp_path, words):
 def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp_path):
     admin.write_key(tmp_path, b"former", [("127.0.0.1", 1)], Tls())
     assert "upgrade --finish" in cluster("rotate-key", 2)
-    world.level = admin_key.LEVEL
+    world.level = features.KEY_ROTATION
     world.run(1)
     assert "would replace the admin key" in cluster("rotate-key --dry-run")
     assert admin._read(tmp_path / admin.FILE_NAME).key == b"former"
@@ -206,7 +206,7 @@ def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp
 
 def test_a_database_is_created_and_changed(cluster, world):
     assert "upgrade --finish" in cluster("set --db 2 memory 1GB", 2)
-    world.level = level.DATABASES
+    world.level = features.DATABASES
     world.run(1)
     before = world.map
     assert "nothing was changed" in cluster("set --db 2 memory 1GB --dry-run")

@@ -15,8 +15,9 @@ from cluster.history import read_all
 from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
 
+from ringleader._internal import features
 from ringleader.cli.app import app
-from ringleader.runtime.datadir import identity, level
+from ringleader.runtime.datadir import identity
 
 KEYS = [f"k{number}" for number in range(50)]
 
@@ -136,7 +137,7 @@ def test_one_of_two_replicas(tmp_path: Path, consensus: str, has_map: bool, has_
         shutil.rmtree(cluster.nodes[a].directory)
         if not has_map:  # now the level has just risen, and the first map needs both
             cluster.kill(b)
-            identity.level(cluster.nodes[b].directory).raise_to(level.MAPPED)
+            identity.level(cluster.nodes[b].directory).raise_to(features.MAPPED)
             cluster.has_map = True
             cluster.launch(b)
         cluster.launch(a, options=["--refetch"] * has_flag)

@@ -22,8 +22,9 @@ from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
 from cluster.releases import FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, THIRD, release
 
+from ringleader._internal import features
 from ringleader.cli.app import app
-from ringleader.runtime.datadir.level import MAPPED, NEWEST
+from ringleader.runtime.datadir.level import NEWEST
 
 PUSH = "return redis.call('LPUSH', KEYS[1], ARGV[1])"
 REDELIVER = "set", "--db", "1", "redeliver", "on"
@@ -148,9 +149,9 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             run("eu-2", None)
             run("eu-3", None)
             assert levels(cluster) == {level}, "nobody has finished it"
-            assert any(cluster.directory.glob("*/map.json")) == (level >= MAPPED)
+            assert any(cluster.directory.glob("*/map.json")) == (level >= features.MAPPED)
             early = ["cluster", *REDELIVER, "--dir", str(cluster.nodes["eu-1"].directory)]
-            if level >= MAPPED:
+            if level >= features.MAPPED:
                 assert "upgrade --finish" in CliRunner().invoke(app, early).output
             code, said = upgrade(cluster, "--finish", "--dry-run", "--json")
             assert code == 1, said
@@ -186,7 +187,7 @@ def test_the_second_release_gets_databases_lists_and_scripts(
         for node in cluster.nodes.values():
             node.release = old
         cluster.start()
-        wait_until(lambda: levels(cluster) == {MAPPED}, "its level is in force")
+        wait_until(lambda: levels(cluster) == {features.MAPPED}, "its level is in force")
         with Load(cluster, 1, clients=3, think_seconds=0.02) as load:
             for name, node in cluster.nodes.items():
                 load.wait_for_progress()
@@ -203,7 +204,7 @@ def test_the_second_release_gets_databases_lists_and_scripts(
             assert refused.exit_code == 2, refused.output
             assert "upgrade --finish" in refused.output
 
-            wait_until(lambda: levels(cluster) == {MAPPED}, "all nodes serve")
+            wait_until(lambda: levels(cluster) == {features.MAPPED}, "all nodes serve")
             with counting(cluster):
                 wait_until(lambda: upgrade(cluster, "--finish")[0] == 0, "the upgrade is finished")
             assert cluster.call("eu-2", "SET", "first", "v", db=1, seconds=20) == b"OK"

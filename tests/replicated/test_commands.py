@@ -13,6 +13,7 @@ from click.testing import CliRunner, Result
 from replicated.counter_nodes import add, node_of, running
 from runtime.counter import CounterService, wait_for
 
+from ringleader._internal import features
 from ringleader.cli import main
 from ringleader.cli.app import app
 from ringleader.errors import IdentityError
@@ -49,7 +50,7 @@ def test_status_and_upgrade_need_only_the_peer_port(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     at = ("--dir", tmp_path / "a")
-    monkeypatch.setattr(level, "founding_level", lambda own, peers: level.MAPPED)
+    monkeypatch.setattr(level, "founding_level", lambda own, peers: features.MAPPED)
     with running(tmp_path, "ab") as cluster:
         cluster.wait_for_map()
         seen = json.loads(run("status", *at, "--check", "--wait", 30, "--json").stdout)

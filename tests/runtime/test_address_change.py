@@ -21,6 +21,7 @@ from cluster import directories
 from msgspec.structs import replace
 from support.ports import free_ports
 
+from ringleader._internal import features
 from ringleader.cli.app import app
 from ringleader.errors import IdentityError
 from ringleader.node import serve
@@ -29,7 +30,7 @@ from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig, Tls
 from ringleader.runtime.config.parse import load_config
-from ringleader.runtime.datadir import addresses, checksummed, identity, level
+from ringleader.runtime.datadir import addresses, checksummed, identity
 from ringleader.runtime.datadir.addresses import AddressRecord
 from ringleader.runtime.lifecycle import address_change
 from ringleader.runtime.lifecycle.spec import NodeSpec
@@ -76,7 +77,7 @@ class Grown:
         self.directory = directory = self.config.directory("n1")
         self.config.check_identity(directory, "n1")
         disk = bytes.fromhex(identity.update(directory, {identity.STATE: None})[identity.DISK])
-        identity.level(directory).raise_to(level.MAPPED)
+        identity.level(directory).raise_to(features.MAPPED)
         joined = cluster_map.NodeDescriptor(
             "n2", host="127.0.0.1", peer_port=n2.getsockname()[1], disk="ab" * 16
         )

@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.limits import CELL_GROUP
 from ringleader.node.node import Node
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -96,7 +97,7 @@ def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: 
     config = file(3)
     config.check_identity(tmp_path, "n1")
     identity.update(tmp_path, {identity.STATE: disks.LOST})
-    identity.level(tmp_path).raise_to(level.MAPPED)
+    identity.level(tmp_path).raise_to(features.MAPPED)
 
     async def test() -> None:
         async with life(config, tmp_path) as node:  # it ends before it has saved the map

@@ -23,9 +23,8 @@ CELL_PIECE_BYTES: Final = 2**17
 CELL_SEQUENCERS_MAX: Final = 8
 CELL_MULTI_ACL_BYTES_MAX: Final = 2**16
 #: Bytes of the names of one znode's children that a Java client reads in one reply. Below the
-#: level, that is also their limit.
+#: level of `features.LONG_LISTINGS`, that is also their limit.
 CELL_LISTING_BYTES_MAX: Final = 1_000_000
-CELL_LONG_LISTINGS_LEVEL: Final = 8
 #: Bytes of the reply to multiRead and getEphemerals.
 CELL_REPLY_BYTES_MAX: Final = 2**21
 #: Bytes of a setWatches request, and so of the watched paths of a connection.
@@ -77,11 +76,8 @@ CELL_REMOVALS_MAX: Final = 1_000
 CELL_SWEEP_WATCHES: Final = 4_000
 #: If a leader confirms no session heartbeats for longer, that time does not count against sessions.
 CELL_STALL_S: Final = 0.5
-#: The level from which a client can raise the sequence number of a znode.
-CELL_ADVANCE_LEVEL: Final = 7
-#: The level from which leaders record deadlines in the log; how often they do so while there are
-#: any; and how many deadlines one checkpoint adds or removes.
-CELL_CHECKPOINT_LEVEL: Final = 5
+#: How often leaders record deadlines in the log while there are any, and how many deadlines one
+#: checkpoint adds or removes.
 CELL_CHECKPOINT_S: Final = 0.2
 CELL_CHECKPOINT_ITEMS: Final = 4_000
 #: A stopping node waits for so many steps until a client pauses for a whole one, and for as many

@@ -17,6 +17,7 @@ import math
 from collections.abc import Callable
 from pathlib import Path
 
+from ringleader._internal import features
 from ringleader.errors import IdentityError, RingleaderError, SettingError, StorageError
 from ringleader.runtime import refetch_check
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -236,7 +237,7 @@ class Admission:
     def awaits_first_map(self) -> bool:
         """True if the node's replicas wait until it has saved the first map of a new cluster."""
         has_begun = self.saved_epoch or self.level.is_old or self.refetch.incarnation
-        return not has_begun and self.level.active >= level.MAPPED
+        return not has_begun and self.level.active >= features.MAPPED
 
     @property
     def waiting(self) -> str | None:
@@ -273,7 +274,7 @@ class Admission:
             is_due = self.disks.state == disks.LOST and self.can_refetch
             return f"{why}; {more}" if is_due and (more := self._refetch_obstacle()) else why
         why = f"{why}; {rejoin.describe(lacking, fetched)}"
-        if self.config.epoch and self.level.active >= level.RECOVERY:
+        if self.config.epoch and self.level.active >= features.RECOVERY:
             why += ". If their data is lost for good, use `ringleader cluster recover`"
         return why
 
@@ -402,7 +403,7 @@ class Admission:
         if is_new and (self._listens_for_prior_cluster or self._vote_blockers()):
             return False
         # No other replica counts on its votes, unless a map differs from the cluster file.
-        knows_groups = self.level.active < level.MAPPED or self.config.epoch > 0
+        knows_groups = self.level.active < features.MAPPED or self.config.epoch > 0
         return self.has_tried_all and (is_new or knows_groups)
 
     @property
@@ -429,7 +430,7 @@ class Admission:
         """
         if self.disks.state != disks.LOST or not self.can_refetch or self.restart.is_set():
             return
-        awaits_map = self.level.active >= level.MAPPED and not self.saved_epoch
+        awaits_map = self.level.active >= features.MAPPED and not self.saved_epoch
         if awaits_map and not self.blocks_first_map:
             return  # the cluster file may name other replicas
         has_data = self._peers.has_data
@@ -450,7 +451,7 @@ class Admission:
         voters = bootstrap.initial_members(self.config.identity())
         abouts = self._peers.abouts().values()
         # An older release may have a map without saying so.
-        has_none = all(it and it.knows >= level.RECOVERY and not it.map for it in abouts)
+        has_none = all(it and it.knows >= features.RECOVERY and not it.map for it in abouts)
         is_needed = len(voters) == 2 and self.name in voters
         return has_none and is_needed and self.disks.state == disks.LOST
 
@@ -474,7 +475,7 @@ class Admission:
                 f"began, {remedy} instead"
             )
         numbers = [group.number for group in self.config.groups_of(self.name)]
-        self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= level.MAPPED))
+        self.refetch.begin(numbers + [MAP_GROUP] * (self.level.active >= features.MAPPED))
         identity.update(self.directory, {identity.RETIRED: None})
         self.logger.warning("fetching all shards from the other replicas")
 

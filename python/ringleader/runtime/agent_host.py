@@ -15,6 +15,7 @@ from functools import partial
 from typing import Any, Final
 
 from ringleader import __version__
+from ringleader._internal import features
 from ringleader.errors import FormatError, RingleaderError
 from ringleader.runtime import founding
 from ringleader.runtime.admission import Admission
@@ -194,7 +195,7 @@ class AgentHost:
         Call this every `agent.PERIOD_S`. A node whose disk has failed sends its peers no more
         status reports.
         """
-        if self._peers.level.active < level.MAPPED or self._registry.wal.failed is not None:
+        if self._peers.level.active < features.MAPPED or self._registry.wal.failed is not None:
             return
         self.enter()
         self._begin_file()
@@ -290,7 +291,7 @@ class AgentHost:
     def _begin_file(self) -> None:
         """Begin to use `map.json`, and add this node's replica of the map group, if that is due."""
         admission, map, voters = self._admission, self.agent.map, self._initial_members
-        if self._has_file or admission.level.active < level.MAPPED or admission.fenced.is_set():
+        if self._has_file or admission.level.active < features.MAPPED or admission.fenced.is_set():
             return
         # Before this disk votes in the map group, contact the peers that could know an earlier one.
         reached = sum(name == self.name or self._peers.connected(name) for name in voters)

@@ -21,10 +21,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.datadir import disks, level
+from ringleader.runtime.datadir import disks
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.membership.map import bootstrap
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -52,7 +53,7 @@ def first_map(admission: Admission, abouts: Abouts, admin_key: bytes) -> Cluster
     if cell and not map.reserved_groups and not cell_delay(admission, met):
         map = bootstrap.with_cell(map, admission.written, cell.replicas)
     is_inside = all(map.allows(0, name) for it in map.reserved_groups for name in it.nodes)
-    if not is_inside and active >= level.DATABASES:
+    if not is_inside and active >= features.DATABASES:
         map = replace(map, policy=replace(map.policy, cell_follows=True))
     return map
 
@@ -65,7 +66,7 @@ def cell_delay(admission: Admission, abouts: Abouts) -> str:
     """
     if admission.config.cell or not admission.written.locks:
         return ""
-    if admission.level.lacks(level.MAPPED):
+    if admission.level.lacks(features.MAPPED):
         active = admission.level.active
         return f"the cluster is at level {active}: run `ringleader cluster upgrade --finish`"
     ready = {name for name, it in abouts.items() if it and it.state in (disks.NEW, disks.MEMBER)}

@@ -10,6 +10,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
+from ringleader._internal import features
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.consensus.pacing import Pacer
 from ringleader.errors import RingleaderError
@@ -19,7 +20,6 @@ from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
-from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member
 from ringleader.runtime.groups import takeover
 from ringleader.runtime.groups.election_grace import ElectionGrace
@@ -95,7 +95,7 @@ class ReplicaRegistry:
             config.heartbeat_ticks,
             peers.host.random_bits(62),
             peers.send_data,
-            lambda: peers.level.active >= MAPPED and wal.failed is None,
+            lambda: peers.level.active >= features.MAPPED and wal.failed is None,
             peers.barred,
         )
         clock.drivers += [ElectionGrace(self.running, wal, config.tick_ms), self.quiescence]

@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from ringleader import __version__
+from ringleader._internal import features
 from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
     CLAIM_PERIOD_S,
@@ -32,7 +33,6 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks, identity, level
-from ringleader.runtime.datadir.level import LONG_SCRIPTS
 from ringleader.runtime.groups import quiescence, rejoin
 from ringleader.runtime.groups.expiry import KeyExpiry
 from ringleader.runtime.groups.losses import LossMonitor
@@ -474,7 +474,7 @@ class Runtime:
                 continue
             replica.poll(expires=False)
             replica.time_out_commands(self.router.timeout_s)
-            if replica.is_busy and self.level.active >= LONG_SCRIPTS:
+            if replica.is_busy and self.level.active >= features.LONG_SCRIPTS:
                 self.router.busy_notices.send(replica.number)
             replica.report_reads()
             replica.bound_log(self.host.sizes)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from ringleader._internal import features
 from ringleader.limits import USER_CHANGE_S_MAX, USER_SPREAD_S_MAX
 from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.datadir import level
@@ -42,7 +43,7 @@ class UserEditor:
         until_s = self._loop.time() + USER_CHANGE_S_MAX
 
         def ask() -> None:
-            if self._level.lacks(level.USERS):
+            if self._level.lacks(features.USERS):
                 done(AdminReply("refused", NEEDS_LEVEL, code="needs_level"))
             else:
                 self._host.enter()

@@ -11,6 +11,7 @@ from msgspec.msgpack import decode, encode
 from msgspec.structs import replace
 from runtime.membership.agents import World
 
+from ringleader._internal import features
 from ringleader.errors import FormatError, RefusedError
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.parse import parse_config
@@ -34,7 +35,7 @@ CONFIG = parse_config(
     {"name": "c", "shards": 1, "replicas": 1, "nodes": [{"name": "n1", "host": "127.0.0.1"}]}
 )
 BEFORE = replace(
-    bootstrap.completed(bootstrap.initial_map(CONFIG), {}, FIRST, admin_key.LEVEL), epoch=1
+    bootstrap.completed(bootstrap.initial_map(CONFIG), {}, FIRST, features.KEY_ROTATION), epoch=1
 ).with_nodes(
     cluster_map.NodeDescriptor("n2", disk="02"), cluster_map.NodeDescriptor("gone", disk="03")
 )
@@ -65,7 +66,7 @@ def join_and_remove(world: World, name: str) -> None:
 
 
 def test_a_rotation_may_be_repeated_and_ends_open_invitations() -> None:
-    world = world_at(admin_key.LEVEL)
+    world = world_at(features.KEY_ROTATION)
     world.submit(Add("b", b"secret"))
     assert "invite b again" in world.submit(RotateKey(SECOND)).notes[0]
     assert not world.submit(RotateKey(SECOND)).changes
@@ -74,7 +75,7 @@ def test_a_rotation_may_be_repeated_and_ends_open_invitations() -> None:
 
 
 def test_each_removal_changes_the_key() -> None:
-    world, seen = world_at(admin_key.LEVEL), set()
+    world, seen = world_at(features.KEY_ROTATION), set()
     for name in "bc":
         seen.add(world.map.head.key)
         join_and_remove(world, name)
@@ -84,11 +85,11 @@ def test_each_removal_changes_the_key() -> None:
 
 
 def test_the_key_changes_only_after_the_upgrade_and_then_for_earlier_removals() -> None:
-    world = world_at(admin_key.LEVEL - 1)
+    world = world_at(features.KEY_ROTATION - 1)
     join_and_remove(world, "b")
     assert "upgrade --finish" in world.ask(RotateKey(SECOND)).reason
     assert world.map.head.rotations == 0
-    world.level = admin_key.LEVEL
+    world.level = features.KEY_ROTATION
     world.run(3)
     assert world.map.head.rotations == 1
 
@@ -104,7 +105,7 @@ def opened(map: cluster_map.ClusterMap, name: str = "n1", disk: str = "01") -> t
 
 
 def test_a_former_key_changes_nothing_through_a_node_whose_map_is_behind() -> None:
-    world, answers = world_at(admin_key.LEVEL), []
+    world, answers = world_at(features.KEY_ROTATION), []
     world.submit(RotateKey(SECOND))
     for map, key in ((BEFORE, FIRST), (AFTER, FIRST), (AFTER, SECOND)):
         peers, agent = opened(map)

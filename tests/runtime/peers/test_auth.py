@@ -25,6 +25,7 @@ from runtime.peers.test_peers import (  # noqa: F401
 )
 from support.ports import free_ports
 
+from ringleader._internal import features
 from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError, RefusedError
 from ringleader.node.node import Node
@@ -47,7 +48,9 @@ def secrets(
     return made
 
 
-def settings(*passwords: str, level: int = auth.LEVEL, **more: Any) -> dict[str, Any]:
+def settings(
+    *passwords: str, level: int = features.PEER_AUTHENTICATION, **more: Any
+) -> dict[str, Any]:
     made_at = NEWEST if more.get("is_new") else 4
     return {"credentials": secrets(*passwords, **more), "level": Level(level, made_at)}
 
@@ -247,7 +250,7 @@ def test_a_node_without_the_password_gets_no_hello(
                 assert "password_file" in status["trouble"]
                 assert status["incarnation"] is None
             assert node.refused["password"] > 0
-            assert node.level.active == own.get("level", auth.LEVEL)
+            assert node.level.active == own.get("level", features.PEER_AUTHENTICATION)
 
     run(test)
 
@@ -317,8 +320,8 @@ def test_no_connection_ends_when_the_level_rises(run: Any, level: int) -> None:
             await made.connected()
             links = [link for node in nodes for link in node.dialer.links]
             await until(lambda: all(link.is_authenticated for link in links))
-            assert nodes[0].auth.level_blockers(auth.LEVEL) == []
-            nodes[0].raise_level(auth.LEVEL)
+            assert nodes[0].auth.level_blockers(features.PEER_AUTHENTICATION) == []
+            nodes[0].raise_level(features.PEER_AUTHENTICATION)
             await until(lambda: nodes[1].auth.needs_proof)
             assert [link.ready for link in links] == [True] * 4
 
@@ -337,7 +340,7 @@ def test_a_node_that_missed_the_rise_of_the_level_can_call_its_peers_back(
             )
             await made.start("us-1", **settings("a", key=b"k"), dials_back=True)
             await made.connected()
-            assert late.level.active == auth.LEVEL
+            assert late.level.active == features.PEER_AUTHENTICATION
 
     run(test)
 
@@ -350,11 +353,14 @@ def test_a_peer_without_the_password_is_named_and_then_shut_out_by_the_level(run
             other = await made.start("us-1", **settings("wrong", level=4))
             await made.connected()
             assert node.auth.level_blockers(4) == []
-            assert "us-1 has not proved the password" in node.auth.level_blockers(auth.LEVEL)[0]
-            node.raise_level(auth.LEVEL)
+            assert (
+                "us-1 has not proved the password"
+                in node.auth.level_blockers(features.PEER_AUTHENTICATION)[0]
+            )
+            node.raise_level(features.PEER_AUTHENTICATION)
             assert not any(link.ready for link in node.dialer.links)
             other.auth.credentials.set_passwords("wrong", "right")
-            await until(lambda: other.level.active == auth.LEVEL)
+            await until(lambda: other.level.active == features.PEER_AUTHENTICATION)
             await made.connected()
 
     run(test)

@@ -10,7 +10,8 @@ import pytest
 from runtime.peers import test_peers
 from runtime.peers.test_peers import Test, cluster, echo, request, until
 
-from ringleader.runtime.datadir.level import LINKS, Level
+from ringleader._internal import features
+from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import tunnels
 
@@ -18,7 +19,7 @@ run, logged = test_peers.run, test_peers.logged
 NAMES = ("eu-1", "us-1", "ap-1")
 
 
-async def start(made: Any, level: int = LINKS) -> list[Any]:
+async def start(made: Any, level: int = features.LINKS) -> list[Any]:
     """Start three nodes, of which the first two do not reach each other."""
     nodes = [
         await made.start(
@@ -102,7 +103,7 @@ def test_a_detour_moves_to_another_relay(run: Callable[[Test], None], is_orderly
 def test_no_detour_is_asked_for_before_the_upgrade_is_finished(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster(*NAMES) as made:
-            eu, _, ap = nodes = await start(made, LINKS - 1)
+            eu, _, ap = nodes = await start(made, features.LINKS - 1)
             answers: list[c.PeerResponse] = []
             eu.call("us-1", request(b"GET", b"k"), answers.append)
             while not answers:

@@ -10,6 +10,7 @@ import msgspec
 import pytest
 from support.node_group import NAMES, Answer, Node, NodeGroup
 
+from ringleader._internal import features
 from ringleader.limits import PEER_PIPELINE_COMMANDS_MAX
 from ringleader.runtime.base.replies import ReplyError, pack
 from ringleader.runtime.datadir.level import Level
@@ -24,7 +25,7 @@ from ringleader.runtime.routing.router import FULL
 _encode = msgspec.msgpack.encode
 
 
-def started(level: int = pipelines.LEVEL, consensus: str = "raft") -> NodeGroup:
+def started(level: int = features.PIPELINES, consensus: str = "raft") -> NodeGroup:
     """Return three nodes at this feature level, of which "a" leads."""
     group = NodeGroup(consensus=consensus)
     for node in group.nodes.values():

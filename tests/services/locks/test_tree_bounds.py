@@ -9,6 +9,7 @@ from services.locks import frames as f
 from services.locks.lone import Client, Lone
 
 from ringleader import limits
+from ringleader._internal import features
 from ringleader.locks.jute import Code, Op
 from ringleader.services.locks import commands as c
 
@@ -188,7 +189,7 @@ def test_children_may_have_more_names_as_soon_as_the_level_allows_it() -> None:
     *first, more, last = (f.create(f"/q/{number:03996}") for number in range(fitting + 2))
     ann.do(*first)
     refused(ann, more)
-    level = limits.CELL_LONG_LISTINGS_LEVEL
+    level = features.LONG_LISTINGS
     lone.wait(1)
     ann.do(more)
     refused(ann, last)

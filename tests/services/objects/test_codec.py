@@ -168,7 +168,7 @@ def test_a_newer_value_survives(kind: Any, value: Any) -> None:
 
 def test_a_large_integer_is_not_stored_before_level_7() -> None:
     for kind, value in ((int, 2**64), (list[int], [2**64]), (tuple[int, ...], (2**64,))):
-        stored = Stored(Model(holding(kind, kind), ""), has_level_7=False)
+        stored = Stored(Model(holding(kind, kind), ""), level=6)
         with pytest.raises(StateError, match="more than 64 bits, which needs feature level 7"):
             stored.call("put", value)
 
@@ -433,7 +433,7 @@ def test_stored_values_outlast_new_defaults_removed_fields_and_wider_types() -> 
     wider = ("size", float | None, 0.0), ("id", int | str, 0), ("rank", int, 2)
     last: Any = items(*wider, __removed__=("note",))
     with pytest.raises(VersionError, match="needs feature level 7"):
-        restart(stored, last, outline, has_level_7=False)
+        restart(stored, last, outline, level=6)
     outline = restart(stored, last, outline)
     assert repr(stored.call("get")) == "{'a': Item(size=3.0, id=7, rank=1)}"
     assert restart(stored, items(*wider), outline) == outline  # the shard remembers the removal
@@ -448,7 +448,7 @@ def test_a_new_default_is_for_new_objects_only() -> None:
     stored.rows = dict(stored.model.default_rows)
     outline = restart(stored, thing(SIZE, ("rank", int, 1)), stored.model.stored)
     newest = thing(("size", int, 5), ("rank", int, 2))
-    assert restart(stored, newest, outline, has_level_7=False) == outline
+    assert restart(stored, newest, outline, level=6) == outline
     assert vars(stored.loaded()) == {"size": 0, "rank": 1}
     assert vars(Stored(stored.model).loaded()) == {"size": 5, "rank": 2}
     assert not stored.model.may_drop

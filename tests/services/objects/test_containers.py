@@ -105,7 +105,7 @@ CHANGES: list[Any] = [
 def test_a_stored_container_behaves_like_one_of_an_ordinary_instance(seed: int) -> None:
     random, plain, stored = Random(seed), Large(), Stored(MODEL)
     for turn in range(200):
-        stored.has_level_7 = turn >= 120 * (seed % 2)
+        stored.level = 7 if turn >= 120 * (seed % 2) else 6
         steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(7))]
         outcomes: list[str] = []
 
@@ -119,7 +119,7 @@ def test_a_stored_container_behaves_like_one_of_an_ordinary_instance(seed: int) 
             stored.do(change)
             assert outcomes[0] == outcomes[1]
         assert repr(stored.loaded()) == repr(plain)
-        assert stored.has_level_7 or min(id for _, id in stored.rows or [("", 0)]) >= -1
+        assert stored.level >= 7 or min(id for _, id in stored.rows or [("", 0)]) >= -1
     assert stored.call("everything") == (plain.jobs, {*plain.seen}, deque(plain.recent))
     assert stored.call("numbers") == [*plain.recent]
 
@@ -240,7 +240,7 @@ def large() -> Any:
 def test_one_item_reads_and_writes_little_also_on_a_new_leader(step: Any, large: Any) -> None:
     model, counted, STEPS[:] = Model(Large, ""), CountedRows(large), [step]
     method = model.methods["run"]
-    _, edits = LiveCopy(model, "", RowView(counted), True).call(method, method.pack((), {}))
+    _, edits = LiveCopy(model, "", RowView(counted), 7).call(method, method.pack((), {}))
     assert 0 < sum(len(data or b"") for data in (edits or {}).values()) < 2500
     assert counted.bytes_read < 12_000
 

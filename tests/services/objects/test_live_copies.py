@@ -109,21 +109,21 @@ MODEL = Model(State, "")
 class Stored:
     """One object's rows, on which calls run as they do on a leader."""
 
-    def __init__(self, model: Model = MODEL, *, has_level_7: bool = True) -> None:
-        self.model, self.has_level_7 = model, has_level_7
+    def __init__(self, model: Model = MODEL, *, level: int = 7) -> None:
+        self.model, self.level = model, level
         self.rows: ObjectRows | None = None
         self.edits: RowEdits | None = None
 
     def copy(self) -> LiveCopy:
         view = None if self.rows is None else RowView(self.rows)
-        return LiveCopy(self.model, "", view, self.has_level_7)
+        return LiveCopy(self.model, "", view, self.level)
 
     def call(self, name: str, *args: Any) -> Any:
         method = self.model.methods[name]
         result, self.edits = self.copy().call(method, method.pack(args, {}))
         if self.edits is not None:
             self.rows = changed(self.rows, ("", "", False, self.edits))
-            if self.has_level_7 and RowView(self.rows or {}).is_large:
+            if self.level >= 7 and RowView(self.rows or {}).is_large:
                 changed(self.rows, ("", "", False, self.copy().indexes()))
         return method.unpack(result)
 
@@ -306,10 +306,10 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("seed", seeds(range(2), soak=60))
 def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> None:
     """Both the rows and the kept values are right. The level rises on the way."""
-    random, plain, stored = Random(seed), State(), Stored(has_level_7=False)
+    random, plain, stored = Random(seed), State(), Stored(level=6)
     numbers = Counter[str]()
     for turn in range(200):
-        stored.has_level_7 = turn >= 120 * (seed % 2)
+        stored.level = 7 if turn >= 120 * (seed % 2) else 6
         steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(random.randrange(7))]
         outcomes: list[Any] = []
 
@@ -331,7 +331,7 @@ def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> Non
             assert outcomes[0] == outcomes[-1]
         assert text(stored.loaded()) == text(plain)
         assert turn % 3 or stored.do(text, "look") == str(text(plain))
-        if not stored.has_level_7:  # released replicas follow these rows
+        if stored.level < 7:  # released replicas follow these rows
             for name in ("counts", "seen", "line", "recent"):
                 head = pages.decode((stored.rows or {}).get((name, rows.HEAD), b"\0"))
                 number = head if type(head) is int else head[0]
@@ -518,7 +518,7 @@ def test_an_undone_call_leaves_no_shared_value_behind() -> None:
 
 def test_the_cost_of_a_switch_counts_the_mutable_values_of_dicts() -> None:
     def cost(step: Any) -> int:
-        stored = Stored(has_level_7=False)
+        stored = Stored(level=6)
         stored.do(step)
         return MODEL.compared_bytes(stored.rows or {})
 
@@ -575,8 +575,8 @@ def test_a_container_is_an_ordinary_one(use: Any) -> None:
     assert stored.call("all_counts") == plain.counts
 
 
-@pytest.mark.parametrize("has_level_7", [False, True])
-def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(has_level_7: bool) -> None:
+@pytest.mark.parametrize("level", [6, 7])
+def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(level: int) -> None:
     def scan(state: State) -> Any:
         counts, found = state.counts, []
         counts[len(counts) + 1000] = 7
@@ -588,7 +588,7 @@ def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(has_level_
             [counts.pop(key) for key in counts if key >= 150]
         return found, [*counts], [*counts.values()], sorted(state.seen)
 
-    stored, plain = Stored(has_level_7=has_level_7), State()
+    stored, plain = Stored(level=level), State()
     fill(plain, 200)
     stored.do(lambda it: fill(it, 200))
     for _ in range(3):
@@ -596,15 +596,15 @@ def test_a_long_scan_sees_the_changes_of_its_call_and_of_earlier_ones(has_level_
         stored.do(scan)
 
 
-@pytest.mark.parametrize("has_level_7", [False, True])
-def test_the_keys_of_a_scan_can_be_looked_up_and_changed(has_level_7: bool) -> None:
+@pytest.mark.parametrize("level", [6, 7])
+def test_the_keys_of_a_scan_can_be_looked_up_and_changed(level: int) -> None:
     def use(state: State) -> Any:
         counts, pairs = state.counts, iter(state.counts.items())
         found = [next(pairs) for _ in range(100)], dict(counts), counts.get(-5)
         counts[120], counts[7] = -1, -2
         return found, [*pairs], counts.pop(120), counts.get(120), counts[7], sum(counts.values())
 
-    stored, plain = Stored(has_level_7=has_level_7), State()
+    stored, plain = Stored(level=level), State()
     fill(plain, 300)
     stored.do(lambda it: fill(it, 300))
     assert stored.do(use, "look") == str(use(copy.deepcopy(plain)))
@@ -620,9 +620,9 @@ def test_a_leader_may_be_lost_between_the_batches_of_an_index(
 ) -> None:
     """The next leader finishes the index, unless its class cannot load the keys."""
     monkeypatch.setattr(jobs, "OBJECT_INDEX_BATCH_BYTES", 800)
-    old, counts = Stored(has_level_7=False), dict.fromkeys(range(300), 1)
+    old, counts = Stored(level=6), dict.fromkeys(range(300), 1)
     old.do(lambda it: it.counts.update(counts))
-    old.has_level_7 = True
+    old.level = 7
     steps = [*jobs._in_steps(("", ""), old.copy().indexes())]
     assert len(steps) > 3
     for step in steps[:-1]:
@@ -828,7 +828,7 @@ def test_a_small_change_of_a_large_object_writes_little(step: Any, large: Any) -
 def test_a_field_that_a_call_does_not_use_is_not_read(large: ObjectRows) -> None:
     method, counted = MODEL.methods["run"], CountedRows(large)
     STEPS[:] = [lambda it: setattr(it, "name", "other")]
-    assert LiveCopy(MODEL, "", RowView(counted), True).call(method, method.pack((), {}))[1]
+    assert LiveCopy(MODEL, "", RowView(counted), 7).call(method, method.pack((), {}))[1]
     assert counted.bytes_read < 10
 
 

@@ -225,12 +225,12 @@ def test_such_a_query_compares_nothing(count: int, monkeypatch: pytest.MonkeyPat
         stored.call("tries", -1)
 
 
-@pytest.mark.parametrize("has_level_7", [False, True])
+@pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("count", [10, 100])
-def test_it_sees_its_own_rows_whatever_other_calls_have_done(count: int, has_level_7: bool) -> None:
+def test_it_sees_its_own_rows_whatever_other_calls_have_done(count: int, level: int) -> None:
     """The objects share one cache, as the committed rows and those of a leader's batch do."""
     model, draw = Model(Office, ""), Random(count)
-    objects = [(Stored(model, has_level_7=has_level_7), Office()) for _ in range(2)]
+    objects = [(Stored(model, level=level), Office()) for _ in range(2)]
     for stored, plain in objects:
         stored.call("fill", count)
         Office.fill.function(plain, count)

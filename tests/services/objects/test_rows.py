@@ -70,8 +70,8 @@ def batch_of(shard: Shard, *calls: tuple[str, Any, tuple[Any, ...]]) -> entries.
 
 def switched() -> Shard:
     """Return a shard that has replayed some commands, has switched, and has made changes."""
-    level: list[int] = []
-    shard = Shard(Shop, may_switch=lambda: bool(level))
+    level = [5]
+    shard = Shard(Shop, level=lambda: level[-1])
     shard.call("offer", [Item("tea", 2.5)])
     shard.call("fill", 40, on="gone")
     level.append(6)
@@ -179,9 +179,9 @@ def test_a_replica_needs_no_class_to_follow_the_log() -> None:
 
 @pytest.mark.parametrize("has_level_6", [False, True])
 def test_the_first_entry_decides_how_each_replica_begins(has_level_6: bool) -> None:
-    shard = Shard(Shop, may_switch=lambda: has_level_6)
-    late = restored(ObjectMachine(Catalog(Shop), may_switch=lambda: not has_level_6))
-    shard.machines += [late, ObjectMachine(Catalog(Shop), may_switch=lambda: not has_level_6)]
+    shard = Shard(Shop, level=lambda: 5 + has_level_6)
+    late = restored(ObjectMachine(Catalog(Shop), level=lambda: 6 - has_level_6))
+    shard.machines += [late, ObjectMachine(Catalog(Shop), level=lambda: 6 - has_level_6)]
     shard.commit(entries.open_args(1))
     for machine in shard.machines:
         assert (machine.rows is not None, machine.replay is None) == (has_level_6, has_level_6)

@@ -5,14 +5,15 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from ringleader._internal import features
 from ringleader.limits import DATABASE_OPEN_SECONDS
-from ringleader.runtime.datadir.level import DATABASES, FIRST, MAPPED, Level
+from ringleader.runtime.datadir.level import FIRST, Level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
 from ringleader.services.store.catalog import DatabaseCatalog
 
 
 class Node:
-    def __init__(self, active=DATABASES, made_at=DATABASES):
+    def __init__(self, active=features.DATABASES, made_at=features.DATABASES):
         self.opened, self.asked, self.heard, self.now_s = set(), [], [], 0.0
         self.level = Level(active, made_at, is_known=active > FIRST or made_at == FIRST)
         runtime = Mock(level=self.level, ask_coordinator=self.ask)
@@ -82,7 +83,9 @@ def test_a_refused_request_is_repeated():
     assert "too few nodes" in node.heard[0][1]
 
 
-@pytest.mark.parametrize(("active", "made_at"), [(MAPPED, DATABASES), (FIRST, FIRST)])
+@pytest.mark.parametrize(
+    ("active", "made_at"), [(features.MAPPED, features.DATABASES), (FIRST, FIRST)]
+)
 def test_an_older_feature_level_fails_at_once(active, made_at):
     node = Node(active, made_at)
     node.use("a")
@@ -106,6 +109,6 @@ def test_a_new_cluster_waits_for_its_feature_level():
     node.use("a")
     node.wait()
     assert not node.asked + node.heard
-    node.level.raise_to(DATABASES)
+    node.level.raise_to(features.DATABASES)
     node.wait()
     assert node.asked

@@ -13,6 +13,7 @@ import click
 import msgspec
 from rich.text import Text
 
+from ringleader._internal import features
 from ringleader.cli.cluster import screens
 from ringleader.cli.cluster.finding import local_cluster, newest_key_directory
 from ringleader.cli.progress import Bar, working
@@ -20,7 +21,6 @@ from ringleader.cli.tables import console
 from ringleader.errors import RefusedError, SettingError, UnreachableError
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.datadir import addresses
-from ringleader.runtime.membership.planner import admin_key
 from ringleader.runtime.membership.planner.requests import (
     AdminEnvelope,
     AdminReply,
@@ -132,7 +132,7 @@ class AdminClient:
         """
         found, purposes = newest_key_directory(self.directory), [admin.PURPOSE]
         if is_watching:  # older releases do not know that purpose
-            purposes.insert(0 if self.seen.level >= admin_key.LEVEL else 1, admin.WATCH)
+            purposes.insert(0 if self.seen.level >= features.KEY_ROTATION else 1, admin.WATCH)
         try:
             return admin.ask(found, data, new_key=self.new_key, purposes=purposes)
         except RefusedError:

@@ -17,6 +17,7 @@ import click
 import msgspec
 from rich.text import Text
 
+from ringleader._internal import features
 from ringleader.cli.cluster import installed, screens, set_database, settings, user
 from ringleader.cli.cluster.admin_client import POLL_S, AdminClient, NotDoneError
 from ringleader.cli.cluster.finding import key_directory, local_cluster
@@ -247,7 +248,11 @@ def _has_copy_of_key(client: AdminClient) -> bool:
 def _removed(client: AdminClient, node: str, done: str) -> str:
     """Return the last line to print after a node's removal, which tells whether its machine is safe
     to stop."""
-    if _has_copy_of_key(client) and client.seen.level >= admin_key.LEVEL and not client.dry_run:
+    if (
+        _has_copy_of_key(client)
+        and client.seen.level >= features.KEY_ROTATION
+        and not client.dry_run
+    ):
         again = f"copy {admin.FILE_NAME} from a node to {client.directory} again"
         client.print_line(f"note: a removal changes the admin key: {again}", "yellow")
     return _check_safe_to_stop(

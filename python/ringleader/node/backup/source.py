@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.limits import BACKUP_PIECE_BYTES, CELL_GROUP, SHARDS_MAX
 from ringleader.node.backup.held import FREEZE, THAW, BackupFreezes, BackupPauses, HeldSnapshots
 from ringleader.runtime.backup.policies import Policies
@@ -32,7 +33,6 @@ from ringleader.runtime.base.replies import CommandError, Reply
 from ringleader.runtime.base.users import ADMIN, SUPER
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig
-from ringleader.runtime.datadir.level import FREEZES, TRANSACTIONS
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.runtime.membership.map.cluster_map import EMPTY, ClusterMap
@@ -77,12 +77,12 @@ class BackupService(Worker, ClusterListener):
     @property
     def _must_pause(self) -> bool:
         """Whether the cluster may have transactions across shards."""
-        return self.runtime.level.active >= TRANSACTIONS
+        return self.runtime.level.active >= features.TRANSACTIONS
 
     @property
     def _may_freeze(self) -> bool:
         """Whether all nodes can freeze the groups that they lead."""
-        return self.runtime.level.active >= FREEZES
+        return self.runtime.level.active >= features.FREEZES
 
     def _lapse_s(self) -> float:
         """Return the longest election timeout. No freeze lasts longer."""
@@ -105,9 +105,13 @@ class BackupService(Worker, ClusterListener):
     ) -> Reply:
         """Run one of the commands that `held.py` describes."""
         if not self._must_pause:
-            raise CommandError(f"TRYAGAIN this node has not reached feature level {TRANSACTIONS}")
+            raise CommandError(
+                f"TRYAGAIN this node has not reached feature level {features.TRANSACTIONS}"
+            )
         if step in _CALLS and not self._may_freeze:
-            raise CommandError(f"TRYAGAIN this node has not reached feature level {FREEZES}")
+            raise CommandError(
+                f"TRYAGAIN this node has not reached feature level {features.FREEZES}"
+            )
         match step, args:
             case b"READY", _:
                 return self._held.ready(origin, _groups_in(args), waiter)

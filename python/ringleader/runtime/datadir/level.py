@@ -4,9 +4,9 @@ A release knows all levels up to `NEWEST`. Everything that an older release cann
 (log records, snapshots, messages, replicated commands) belongs to a level. Nodes write and send it
 only if that level is active:
 
-    if level.active >= 3: ...
+    if level.active >= features.USERS: ...
 
-docs/formats/log.md, "Levels", lists the content of each level. The active level never falls. It can
+`_internal/features.py` names the features of each level. The active level never falls. It can
 rise only while all nodes of the cluster are connected and know the next level. Then it rises
 
   - when the operator runs `ringleader cluster upgrade --finish`, or
@@ -32,34 +32,6 @@ if TYPE_CHECKING:
 FIRST: Final = 1
 #: The highest level that this release knows.
 NEWEST: Final = 8
-#: From this level on, a cluster has a map (`runtime.membership`).
-MAPPED: Final = 4
-#: From this level on, the map may have databases, and places the lock service by datacenter.
-DATABASES: Final = 5
-#: From this level on, nodes send each other the messages of PUBLISH.
-PUBSUB: Final = 5
-#: From this level on, a transaction may have keys in several shards.
-TRANSACTIONS: Final = 5
-#: From this level on, a backup freezes all groups, and so is of one moment.
-FREEZES: Final = 6
-#: From this level on, all shards run a transaction or a script at the same time of their logs.
-ONE_TIME: Final = 6
-#: From this level on, the map may have users.
-USERS: Final = 6
-#: From this level on, a group that has lost its majority can go on from one survivor.
-RECOVERY: Final = 6
-#: From this level on, the map records the epoch of the last change of users.
-USERS_EPOCH: Final = 7
-#: From this level on, nodes take detours around broken links, and send long frames in fragments.
-LINKS: Final = 7
-#: From this level on, nodes tell each other of their Redis clients, and whether they are ready.
-PRESENCE: Final = 8
-#: From this level on, a database may return popped elements whose delivery is not confirmed.
-REDELIVERY: Final = 8
-#: From this level on, a script may write several log entries, outlast timeouts, and be killed.
-LONG_SCRIPTS: Final = 8
-#: From this level on, a transaction may have more than `RELEASED_COMMANDS_MAX` commands.
-LONG_TRANSACTIONS: Final = 8
 
 
 class Level:

@@ -17,8 +17,6 @@ from typing import Any, Final, NamedTuple
 from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import ReplyError
 
-#: The feature level from which all nodes know request ids.
-LEVEL: Final = 5
 OPEN, ONCE, ONCE_ALL = b"ONCE.OPEN", b"ONCE", b"ONCE.ALL"
 #: The random half of a session's id.
 NONCE: Final = struct.Struct("<Q")

@@ -13,8 +13,8 @@ import msgspec
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.runtime.base.scheduler import Steps, finish
-from ringleader.runtime.datadir import level
 from ringleader.runtime.membership import report
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.map.editor import SLICES_PER_TURN, map_of
@@ -218,7 +218,7 @@ class AdminRelay:
         if map.epoch and (down := self._liveness.down(map)):
             why += f" (down: {', '.join(sorted(down))})"
             observed = self._liveness.observed(map)
-            can_recover = map.head.level >= level.RECOVERY
+            can_recover = map.head.level >= features.RECOVERY
             if can_recover and recovery.lacks_majority(map.groups[MAP_GROUP], observed):
                 why += f". {validate.recovery_advice(down.keys() - observed.without_data)}"
         waiting.respond(encode(AdminReply("later", why)))

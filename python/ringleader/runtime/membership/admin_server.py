@@ -23,6 +23,7 @@ from msgspec import Struct, json
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.errors import FormatError, RefusedError, UnreachableError
 from ringleader.runtime.config import outline
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
@@ -420,7 +421,7 @@ class AdminServer:
         feature level requires names.
         """
         if not other.name:
-            return self._map.head.level >= admin_key.LEVEL
+            return self._map.head.level >= features.KEY_ROTATION
         return self._map.removed.get(other.name) in (other.disk, "")
 
     def _own_message(self, map: bytes = b"") -> _MapExchange:

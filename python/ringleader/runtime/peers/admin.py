@@ -16,10 +16,11 @@ from typing import Annotated, Final
 import msgspec
 from msgspec import Meta
 
+from ringleader._internal import features
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import CLUSTER_FILE_BYTES_MAX
 from ringleader.runtime.config.cluster import Tls
-from ringleader.runtime.datadir import identity, level
+from ringleader.runtime.datadir import identity
 from ringleader.runtime.net.tls import peer_dial
 from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
@@ -100,7 +101,7 @@ def is_coming(directory: Path) -> bool:
     """
     if is_copy(directory):
         return False
-    return not identity.level(directory).lacks(level.MAPPED)
+    return not identity.level(directory).lacks(features.MAPPED)
 
 
 def is_copy(directory: Path) -> bool:

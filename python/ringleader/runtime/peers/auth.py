@@ -25,14 +25,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.errors import FormatError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import cpace
-
-#: From this level on, a node that has a password refuses peers that do not authenticate.
-LEVEL: Final = 5
 
 #: The texts of refusals. Unauthenticated callers receive them, so they say nothing about the
 #: cluster.
@@ -86,7 +84,7 @@ class Credentials:
 
         Raises the same errors as `identity.read`.
         """
-        is_new = identity.level(directory).made_at >= LEVEL
+        is_new = identity.level(directory).made_at >= features.PEER_AUTHENTICATION
         made = cls(config.name, is_unused=config.tls.peers, is_new=is_new, refetches=refetches)
         made.set_passwords(config.password, config.second_password)
         return made

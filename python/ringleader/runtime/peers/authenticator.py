@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.errors import FormatError
 from ringleader.runtime.datadir.level import FIRST, Level
 from ringleader.runtime.peers import auth
@@ -55,7 +56,7 @@ class Authenticator:
     def needs_proof(self) -> bool:
         """True if this node refuses every connection that has not authenticated.
 
-        Below the feature level `auth.LEVEL`, peers may run an older release that cannot
+        Below the level of `features.PEER_AUTHENTICATION`, peers may run a release that cannot
         authenticate. But a node with a new data directory does not take an unauthenticated caller's
         word for that. It needs a peer that has authenticated to say so. With --refetch, it is also
         enough that older releases answer at the addresses of most of its peers.
@@ -63,14 +64,17 @@ class Authenticator:
         credentials, level = self.credentials, self._level
         if not credentials.is_required:
             return False
-        if level.active >= auth.LEVEL:
+        if level.active >= features.PEER_AUTHENTICATION:
             return True
         if not credentials.is_new or level.active > FIRST or level.is_old:
             return False
         if credentials.refetches and 2 * len(self._older) > len(self._dialer.peers):
             return False
         heard = [peer.about for peer in self._dialer.peers.values() if peer.incarnation >= 0]
-        return not any(it.old or (it.made_at < auth.LEVEL and not it.refetched) for it in heard)
+        return not any(
+            it.old or (it.made_at < features.PEER_AUTHENTICATION and not it.refetched)
+            for it in heard
+        )
 
     def _begins_with_challenge(self, name: str) -> bool:
         """Return whether a connection to the named peer must authenticate before its HELLO.
@@ -82,7 +86,7 @@ class Authenticator:
         missed the rise of the feature level that requires this. It can learn of that rise only on a
         connection that it has dialled, because it dials every caller back.
         """
-        is_expected = self._level.active >= auth.LEVEL or name in self._insisting
+        is_expected = self._level.active >= features.PEER_AUTHENTICATION or name in self._insisting
         return (is_expected and bool(self.credentials.generators)) or self.needs_proof
 
     def trusts(self, link: Link[Peer]) -> bool:
@@ -101,7 +105,7 @@ class Authenticator:
 
         These are the peers that have not authenticated. Each message names the remedy.
         """
-        if level < auth.LEVEL or not self.credentials.passwords_count:
+        if level < features.PEER_AUTHENTICATION or not self.credentials.passwords_count:
             return []
         return [
             f"{peer.name} has not proved the password of {self._name}: give both the same password"
@@ -125,7 +129,7 @@ class Authenticator:
 
         The connection then stays open when a higher feature level makes authentication mandatory.
         """
-        can_answer = peer.about.knows >= auth.LEVEL and not link.route
+        can_answer = peer.about.knows >= features.PEER_AUTHENTICATION and not link.route
         if link.handshake is None and can_answer and self.credentials.generators:
             self._challenge(peer, link)
 

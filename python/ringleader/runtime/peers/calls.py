@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterator
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.limits import (
     PEER_CALLS_MAX,
     PEER_LONG_REPLY_BYTES,
@@ -25,7 +26,6 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base import released, replies
 from ringleader.runtime.base.scheduler import Scheduler, SerialQueue
-from ringleader.runtime.datadir.level import LINKS
 from ringleader.runtime.peers import codec
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse, ResponseStatus
 from ringleader.runtime.peers.dial import Dialer
@@ -310,7 +310,7 @@ class Calls:
         """Pass a peer's requests to the handler, in steps if they are many."""
         peer.counters.requests_in += len(requests)
         assert isinstance(peer.respond, Responder)
-        if peer.about.knows >= LINKS:
+        if peer.about.knows >= features.LINKS:
             requests = peer.respond.unseen(requests)
         self._requests.add(self._serve(peer, peer.respond, requests, self._now_s()))
 

@@ -22,6 +22,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from ringleader._internal import features
 from ringleader.consensus.message import Message, SnapshotChunk
 from ringleader.errors import FormatError, NodeNotFound
 from ringleader.limits import (
@@ -42,7 +43,7 @@ from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import MEMBER, Disks
-from ringleader.runtime.datadir.level import LINKS, Level
+from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.peers import codec as c
@@ -732,7 +733,7 @@ class Peers:
     def check(self) -> None:
         """Look for broken links, and begin or end detours. This runs every `check_seconds`."""
         is_passive = self.dialer.is_stopping or self.dialer.only_dials_back
-        if self.level.active >= LINKS and not is_passive:
+        if self.level.active >= features.LINKS and not is_passive:
             self._detours.check()
 
     def tick(self) -> None:
@@ -758,7 +759,7 @@ class Peers:
             elif link in peer.spares:
                 self._ping(peer, link)
             elif peer.out is link:
-                if peer.outbox.window is None and self.level.active >= LINKS:
+                if peer.outbox.window is None and self.level.active >= features.LINKS:
                     self._switching.attach(peer, link)
                 self.hello.auth.on_tick(peer, link)
                 if (

@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import final
 
-from ringleader.runtime.datadir.level import LINKS
+from ringleader._internal import features
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.calls import Calls, Responder
 from ringleader.runtime.peers.dial import Dialer
@@ -65,7 +65,7 @@ class Switching:
     def attach(self, peer: Peer, link: Link[Peer]) -> None:
         """Let a peer's outbox send on its connection, with a window if the level allows one."""
         window, before = None, peer.outbox.window
-        if self._hello.level.active >= LINKS:
+        if self._hello.level.active >= features.LINKS:
             sizes = self._dialer.host.sizes
             is_near = peer.node.dc == self._dialer.own.dc and not link.route
             least = sizes.window_bytes_min if is_near else sizes.far_window_bytes_min

@@ -33,8 +33,6 @@ from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.serving import RemoteWaiter
 
 REQUEST: Final = b"READ.STALE"
-#: The feature level from which all nodes know this request, and that of `freshness`.
-LEVEL: Final = 5
 #: Stands for the epoch in `Origin.remote` while these reads are in flight. It matches no epoch.
 IN_FLIGHT: Final = -2
 #: `ReadPosition.index` after a linearizable read, whose reply names no index.

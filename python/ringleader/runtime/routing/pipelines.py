@@ -28,8 +28,6 @@ from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 
-#: The feature level from which all nodes know pipelines.
-LEVEL: Final = 5
 #: The first argument of the request. The second holds the commands.
 PIPELINE: Final = b"PIPELINE"
 

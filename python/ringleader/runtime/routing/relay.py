@@ -27,6 +27,7 @@ from functools import partial
 from typing import Final, final
 from weakref import WeakSet, WeakValueDictionary
 
+from ringleader._internal import features
 from ringleader.errors import FormatError
 from ringleader.limits import (
     SHARDS_MAX,
@@ -64,9 +65,6 @@ from ringleader.runtime.peers.peer import Done
 
 #: The shard number of these requests. No shard has it, so a refusal ends no shard's epoch.
 NO_SHARD: Final = SHARDS_MAX
-#: The feature levels from which all nodes know streams, and streams of arrays.
-_LEVEL: Final = 3
-_ARRAYS_LEVEL: Final = 5
 #: The `ReplyStream.kind` of an array of any replies.
 ARRAY: Final = b"a"
 _KINDS: Final = PACKED_KINDS | {b"*", b"%", b"$", ARRAY}
@@ -252,7 +250,7 @@ class StreamRelay:
         keeping it would take too much memory. If too many streams are open, an error reply is
         returned.
         """
-        if self.level.active < _LEVEL:
+        if self.level.active < features.STREAMS:
             return stream.whole()
         if _held_bytes(stream) and not self._has_room:
             return stream.whole()
@@ -284,7 +282,7 @@ class StreamRelay:
         """Encode a reply for a peer. Long parts stay here, for that peer to pull in pieces."""
         if (
             reply.__class__ is list
-            and self.level.active >= _ARRAYS_LEVEL
+            and self.level.active >= features.ARRAY_STREAMS
             and self._has_room
             and is_long(reply, STREAM_ARRAY_ITEMS)
         ):

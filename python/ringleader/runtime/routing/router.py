@@ -31,6 +31,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from ringleader._internal import features
 from ringleader.consensus.constants import LEADER
 from ringleader.limits import (
     PEER_CALLS_MAX,
@@ -41,7 +42,6 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import Scheduler
 from ringleader.runtime.datadir.level import Level
-from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.attachments import Attachments
 from ringleader.runtime.groups.interfaces import ReplicaClock
 from ringleader.runtime.groups.leased_reads import leased_reader
@@ -311,7 +311,7 @@ class Router:
         if origin.held is not None or (
             (number in self._once_shards or command in self._once)
             and command.is_write
-            and self.relay.level.active >= request_ids.LEVEL
+            and self.relay.level.active >= features.REQUEST_IDS
         ):
             if origin.readonly and not command.is_write:
                 origin.is_paused = (
@@ -390,7 +390,7 @@ class Router:
         After True, each write's reply goes to its entry in `waiters` later. After False, nothing
         was done, and the caller must call `execute` for each write.
         """
-        has_ids = number in self._once_shards and self.relay.level.active >= request_ids.LEVEL
+        has_ids = number in self._once_shards and self.relay.level.active >= features.REQUEST_IDS
         if origin.held is None and not has_ids:
             return self.submit_writes(origin, commands, number, waiters)
         self.requests.hold(origin, (None, commands, number, waiters, self.shard_count))
@@ -418,7 +418,7 @@ class Router:
         """Send several writes to their shard's leader in one request, if they can leave now."""
         count = len(commands)
         if (
-            self.relay.level.active < pipelines.LEVEL
+            self.relay.level.active < features.PIPELINES
             or count > PEER_PIPELINE_COMMANDS_MAX
             or self.pipelined_count + count > PEER_CALLS_MAX
             or self._parking.count >= PENDING_COMMANDS_MAX
@@ -490,7 +490,7 @@ class Router:
         origin, number = pending.origin, pending.number
         if (
             self.local_replicas[number] is not None
-            or self.relay.level.active < nearest.LEVEL
+            or self.relay.level.active < features.STALE_READS
             or number in self._splits.draining
             or not (route := self.nearest.route(origin, number, pending.args, self.clock.now_s()))
         ):
@@ -545,7 +545,7 @@ class Router:
         for watcher in tuple(self.follower_watchers):
             watcher()
         self.relay.tick(now_s)
-        if self.relay.level.active >= nearest.LEVEL:
+        if self.relay.level.active >= features.STALE_READS:
             self._refresher.tick(now_s)
 
     def _retry(self) -> None:

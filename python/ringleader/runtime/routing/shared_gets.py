@@ -19,6 +19,7 @@ from typing import Any, Final, final
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.limits import (
     SHARD_QUICK_READ_BYTES,
     SHARED_GETS_BYTES_MAX,
@@ -37,8 +38,6 @@ from ringleader.runtime.routing.requests import RequestRouter
 from ringleader.runtime.routing.serving import GENERATION_SHIFT
 
 REQUEST: Final = b"READ.KEYS"
-#: The feature level from which all nodes know this request.
-LEVEL: Final = 6
 
 _encode: Final = msgspec.msgpack.Encoder().encode
 #: A response has an item for each key: its value, None if it has none, or False if it is left out.
@@ -115,7 +114,7 @@ class SharedGets:
         router, peers = self._router, self._leaders.peers
         now_s = router.clock.now_s()
         if (
-            router.relay.level.active < LEVEL
+            router.relay.level.active < features.SHARED_GETS
             or number in self.blocks
             or now_s < self._fallback_until_s.get(number, now_s)
             or (leader := self._leaders.reachable_leader(number)) is None

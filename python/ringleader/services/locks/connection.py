@@ -23,6 +23,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ringleader import limits
+from ringleader._internal import features
 from ringleader.errors import FormatError
 from ringleader.locks import jute
 from ringleader.locks.jute import Code, Op, Reader, Xid
@@ -561,7 +562,7 @@ class ClientConnection:
         """Validate a write and forward it to the leader. Return OK, or the code that refuses it."""
         if self.state == READ_ONLY:
             return Code.NOT_READ_ONLY
-        if op == Op.ADVANCE and self.shared.settings.level() < limits.CELL_ADVANCE_LEVEL:
+        if op == Op.ADVANCE and self.shared.settings.level() < features.ADVANCE:
             return Code.UNIMPLEMENTED
         try:
             operation = requests.operation(op, Reader(frame, _HEAD_BYTES), self.identities)

@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence, Sized
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ringleader.limits import CELL_CHECKPOINT_LEVEL, CLIENTS_BYTES_MAX
+from ringleader._internal import features
+from ringleader.limits import CLIENTS_BYTES_MAX
 from ringleader.services.locks.commands import Bounds, Command, Message
 
 
@@ -70,7 +71,7 @@ class CellSettings:
     watches_max: int = 100_000
     clients_bytes_max: int = CLIENTS_BYTES_MAX
     all_words: bool = False
-    level: Callable[[], int] = lambda: CELL_CHECKPOINT_LEVEL
+    level: Callable[[], int] = lambda: features.CHECKPOINTS
     measure: Callable[[], dict[str, int]] = dict
     random: Callable[[int], bytes] = os.urandom
 

@@ -8,10 +8,9 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.limits import (
-    CELL_CHECKPOINT_LEVEL,
     CELL_LISTING_BYTES_MAX,
-    CELL_LONG_LISTINGS_LEVEL,
     CELL_PRUNE_DELAY_SHARE,
     CELL_PRUNE_MS,
     CELL_PRUNE_SHARE,
@@ -58,7 +57,7 @@ class SessionTracker:
 
     def _bounds(self) -> c.Bounds:
         """Return this node's limits, as far as the feature level allows them."""
-        if self.settings.level() >= CELL_LONG_LISTINGS_LEVEL:
+        if self.settings.level() >= features.LONG_LISTINGS:
             return self.settings.bounds
         return replace(self.settings.bounds, listing_bytes_max=CELL_LISTING_BYTES_MAX)
 
@@ -83,7 +82,7 @@ class SessionTracker:
     def _has_level(self) -> bool:
         """True if the cluster's feature level allows the commands `Checkpoint` and `Prune`, which
         older releases do not know."""
-        return self.machine.recorded.number > 0 or self.settings.level() >= CELL_CHECKPOINT_LEVEL
+        return self.machine.recorded.number > 0 or self.settings.level() >= features.CHECKPOINTS
 
     def left_s(self, attachment: int) -> float | None:
         """Return the seconds until a session expires without another heartbeat, or None if this

@@ -30,8 +30,9 @@ from zoneinfo import ZoneInfo
 import msgspec
 from msgspec.msgpack import Ext
 
+from ringleader._internal import features
 from ringleader.errors import SchemaError
-from ringleader.limits import OBJECT_NESTING_MAX
+from ringleader.limits import LEVEL_MAX, OBJECT_NESTING_MAX
 from ringleader.services.objects import records, shapes
 from ringleader.services.objects.containers import LAZY, kind_of, ordinary
 from ringleader.services.objects.values import encode
@@ -57,10 +58,14 @@ REFERENCE_START: Final = b"\xd7\x01"
 #: The MessagePack extension for the integers that MessagePack lacks.
 _LARGE_INT: Final = 2
 _INTS: Final = range(-(2**63), 2**64)
-LEVEL_7_ADVICE: Final = (
-    "needs feature level 7: start all members with this release, and run `ringleader cluster "
-    "upgrade --finish`"
-)
+
+
+def advice(level: int) -> str:
+    """Return the end of the message that refuses a feature of this level."""
+    return (
+        f"needs feature level {level}: start all members with this release, and run `ringleader "
+        "cluster upgrade --finish`"
+    )
 
 
 class Misfit(ValueError):
@@ -87,10 +92,11 @@ class Saving(dict[int, Any]):
     """A `Seen` that also says how the state may be stored.
 
     Attributes:
+        level: the active feature level.
         spill: may store a container in a table of its own, and then returns a reference to that.
     """
 
-    has_level_7 = True
+    level = LEVEL_MAX
     spill: Callable[[Codec, Any], Ext | None] | None = None
 
 
@@ -202,8 +208,8 @@ def _dump_int(value: Any, seen: Seen) -> Any:
         value = _SMALL_INT.dump(value, seen)
     if value.bit_length() < 64 or value in _INTS:
         return value
-    if not getattr(seen, "has_level_7", True):
-        raise Misfit(f"has more than 64 bits, which {LEVEL_7_ADVICE}")
+    if getattr(seen, "level", LEVEL_MAX) < features.LARGE_INTEGERS:
+        raise Misfit(f"has more than 64 bits, which {advice(features.LARGE_INTEGERS)}")
     return Ext(_LARGE_INT, value.to_bytes(value.bit_length() // 8 + 1, signed=True))
 
 

@@ -8,7 +8,7 @@ from ringleader.services.objects.signatures cimport Signature
 cdef class LiveCopy:
     cdef readonly object model
     cdef readonly object name
-    cdef readonly bint has_level_7
+    cdef readonly long level
     cdef public dict alarms
     cdef public object alarm_rows
     cdef object _base

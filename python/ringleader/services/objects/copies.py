@@ -11,10 +11,11 @@ import threading
 from types import MemberDescriptorType
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.errors import RemoteError, SnapshotRefused, StateError, VersionError
 from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_RESULT_BYTES_MAX
 from ringleader.services.objects import results
-from ringleader.services.objects.codec import LEVEL_7_ADVICE, Misfit
+from ringleader.services.objects.codec import Misfit, advice
 from ringleader.services.objects.context import current
 from ringleader.services.objects.fields import Fields, Interrupted, is_derived
 from ringleader.services.objects.kept import KeptItems, KeptValue
@@ -115,7 +116,7 @@ class LiveCopy:
     Args:
         rows: the object's rows, or None if it does not exist. The rows of a field that the model
             lacks are ignored, and so stay as they are.
-        has_level_7: whether the cluster has reached that feature level.
+        level: the active feature level, which limits what a command may store.
 
     Attributes:
         alarm_rows: set this to the rows of the object's alarms, if it has any.
@@ -126,10 +127,8 @@ class LiveCopy:
         saves_queries: set this to get the changes of a query too.
     """
 
-    def __init__(
-        self, model: Model, name: str, rows: RowView | None, has_level_7: bool = False
-    ) -> None:
-        self.model, self.name, self.has_level_7 = model, name, has_level_7
+    def __init__(self, model: Model, name: str, rows: RowView | None, level: int = 1) -> None:
+        self.model, self.name, self.level = model, name, level
         self._slots = model.heads
         self._rows: Any = rows
         #: The rows with which the object begins, if it does not exist.
@@ -176,7 +175,7 @@ class LiveCopy:
     def _stored(self) -> Fields:
         if self._fields is None:
             cache = self.model.cache if self._is_running else None
-            self._fields = Fields(self._rows, cache, self.name, self.has_level_7, self._guard)
+            self._fields = Fields(self._rows, cache, self.name, self.level, self._guard)
         return self._fields  # type: ignore[no-any-return]
 
     def _row(self, row: tuple[str, int]) -> Any:
@@ -307,8 +306,9 @@ class LiveCopy:
         if has_raised and method.is_atomic:
             edits: RowEdits = {}
             self.alarms = None
-        elif self.alarms and not self.has_level_7:
-            return results.refusal(VersionError, f"it uses an alarm, which {LEVEL_7_ADVICE}"), None
+        elif self.alarms and self.level < features.ALARMS:
+            problem = f"it uses an alarm, which {advice(features.ALARMS)}"
+            return results.refusal(VersionError, problem), None
         else:
             try:
                 edits = self._save(instance, attributes)

@@ -21,10 +21,6 @@ Args: TypeAlias = list[bytes]
 #: The first number of a log entry says whether replicas replay commands, or apply their changes.
 REPLAYED: Final = 1
 CHANGES: Final = 2
-#: The feature level from which entries may have the second format.
-CHANGES_LEVEL: Final = 6
-#: The feature level from which rows may hold indexes, nested tables, alarms and large integers.
-INDEXES_LEVEL: Final = 7
 
 
 class Verb(NamedTuple):

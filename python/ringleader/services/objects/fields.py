@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 from msgspec.msgpack import Decoder, Ext
 
+from ringleader._internal import features
 from ringleader.limits import (
     OBJECT_COSTLY_BYTES,
     OBJECT_DECODED_BYTES_PER_S,
@@ -112,11 +113,11 @@ class Fields(Saving):
         rows: RowView,
         cache: Cache | None = None,
         name: str = "",
-        has_level_7: bool = False,
+        level: int = 1,
         guard: Any = None,
     ) -> None:
-        self.rows, self.has_level_7 = rows, has_level_7
-        self.spill = self._spill if has_level_7 else None
+        self.rows, self.level = rows, level
+        self.spill = self._spill if level >= features.NESTED_TABLES else None
         self.decode: Callable[[bytes], Any] = partial(_decode, ext_hook=self._reference)
         self.edits: RowEdits = {}
         self._cache, self._name, self._guard = cache, name, guard

@@ -19,7 +19,7 @@ cdef class CommandJob:
     cdef readonly object alarms
     cdef readonly list failures
     cdef Py_ssize_t _alarms_done
-    cdef bint _has_level_7
+    cdef long _level
     cdef bint _may_have_alarms
     cdef dict _views
     cdef object _kept_up

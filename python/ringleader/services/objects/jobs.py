@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from ringleader._internal import features
 from ringleader.errors import ArgumentError, RemoteError
 from ringleader.kernels import hashing
 from ringleader.limits import (
@@ -131,7 +132,7 @@ class CommandJob:
         self.indexing: list[Change] = []
         self.claim: int | None = None
         self._machine, self._draft = machine, draft
-        self._forms, self._has_level_7 = draft.binding.forms, machine.has_level_7()
+        self._forms, self._level = draft.binding.forms, machine.level()
         #: The rows of the objects that the job has used, with its changes.
         self._views: dict[tuple[str, str], RowView | None] = {}
         #: The method of the last command, and its counters.
@@ -250,7 +251,8 @@ class CommandJob:
         result, has_effect = self._run_command(model, method, name, arguments, guard, None)
         if has_effect:
             row = [self._draft.now_ms, call, result]
-            row += [repeats.digest_of(method, arguments)] if self._has_level_7 else []
+            if self._level >= features.CALL_DIGESTS:
+                row.append(repeats.digest_of(method, arguments))
             self._record(id, True, {KEY_ROW: encode(row)})
         return result
 
@@ -303,9 +305,13 @@ class CommandJob:
             if self._view(alarms_key := (ALARMS, rows.owner_of(*key))) is not None:
                 self._record(alarms_key, True, None)
             return method.encode_result(view is not None), True
-        if view is not self._kept_up and view is not None and self._has_level_7:
+        if (
+            view is not self._kept_up
+            and view is not None
+            and self._level >= features.OBJECT_INDEXES
+        ):
             self._keep_up(model, key, view)
-        copy = LiveCopy(model, name, view, self._has_level_7)
+        copy = LiveCopy(model, name, view, self._level)
         if self._may_have_alarms:
             copy.alarm_rows = self._view((ALARMS, rows.owner_of(*key)))
         if alarm is not None:
@@ -330,7 +336,7 @@ class CommandJob:
         if self._drops and model.may_drop and model.has_defaults(self._view(key)):
             self._record(key, True, None)
             self._record((DROPPED, model.kind), True, {})
-        elif self._has_level_7 and len(edits) > 1:  # the object may have become large
+        elif len(edits) > 1 and self._level >= features.OBJECT_INDEXES:  # it may have become large
             self._keep_up(model, key, self._view(key))
         return result, True
 
@@ -339,13 +345,13 @@ class CommandJob:
         self._kept_up = view
         if view.is_large and key not in self._draft.indexed:
             self._draft.indexed.add(key)
-            edits = LiveCopy(model, key[1], view, True).indexes()
+            edits = LiveCopy(model, key[1], view, self._level).indexes()
             if key not in self.changes and rows.size_of(edits) > OBJECT_INDEX_BATCH_BYTES:
                 view.edits.update(edits)
                 self.indexing += _in_steps(key, edits)
             elif edits:
                 self._record(key, False, edits)
-        if model.removed and (edits := LiveCopy(model, key[1], view, True).erasures()):
+        if model.removed and (edits := LiveCopy(model, key[1], view, self._level).erasures()):
             self._record(key, False, edits)
 
     def _set_alarms(self, key: tuple[str, str], alarms: dict[str, bytes | None]) -> None:
@@ -511,7 +517,7 @@ class UpgradeJob:
             if type(instance) is not self.new.cls:
                 raise TypeError(f"{self.new.name}.upgrade must return a {self.new.name}")
             seen = Saving()
-            seen.has_level_7 = self._machine.has_level_7()
+            seen.level = self._machine.level()
             parts = self.new.rows_of(instance, seen)
             converted = {key: data for part in parts for key, data in part.items()}
             # No object may be stored that cannot be loaded.

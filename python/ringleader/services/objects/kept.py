@@ -26,6 +26,7 @@ from typing import Any, Final
 
 from msgspec import Raw
 
+from ringleader._internal import features
 from ringleader.kernels import shadows
 from ringleader.limits import (
     OBJECT_COPIED_ITEMS,
@@ -321,7 +322,8 @@ class KeptItems(Entry):
             added = [(member, None) for member in members]
         else:
             gone, replaced, added = shadows.dict_changes(container, keys, self._values, 0)
-            if gone and len(added) > 1 and owner.has_level_7 and not gone[0]:  # a move to the front
+            is_move_to_front = gone and len(added) > 1 and not gone[0]
+            if is_move_to_front and owner.level >= features.NEGATIVE_POSITIONS:
                 skip = next((at for at, key in enumerate(container) if key is keys[0]), 0)
                 other = shadows.dict_changes(container, keys, self._values, skip)
                 if len(other[2]) < len(added):
@@ -343,7 +345,8 @@ class KeptItems(Entry):
 
     def _save_sequence(self, owner: Owner, name: str, container: Any, suspects: list[int]) -> None:
         items = container if type(container) is list else [*container]
-        shift, positions = align(items, self._values, may_precede=owner.has_level_7)
+        may_precede = owner.level >= features.NEGATIVE_POSITIONS
+        shift, positions = align(items, self._values, may_precede=may_precede)
         if suspects:
             positions = sorted({*positions, *(at - shift for at in suspects)})
         used = {at: items[at] for at in positions if 0 <= at < len(items)}

@@ -14,6 +14,7 @@ import threading
 from collections.abc import Callable, Collection, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
+from ringleader._internal import features
 from ringleader.errors import ArgumentError, FormatError
 from ringleader.limits import OBJECT_QUICK_BYTES, OBJECT_QUICK_ROWS, OBJECT_RUN_CALLS_MAX
 from ringleader.runtime.base.callbacks import ignore
@@ -67,8 +68,7 @@ class ObjectMachine(ReplicaMachine):
 
     Args:
         catalog: the classes and their earlier versions.
-        may_switch: returns whether the feature level allows entries with changes.
-        has_level_7: returns whether the cluster has reached that feature level.
+        level: returns the active feature level.
         timer: returns seconds, with which methods are timed. It has no effect on the state.
         sessions: an empty table, if other limits than the defaults are wanted.
 
@@ -96,8 +96,7 @@ class ObjectMachine(ReplicaMachine):
         self,
         catalog: Catalog,
         *,
-        may_switch: Callable[[], bool] = bool,
-        has_level_7: Callable[[], bool] = bool,
+        level: Callable[[], int] = lambda: 1,
         timer: Callable[[], float] | None = None,
         sessions: SessionTable[bytes] | None = None,
         on_applied: Callable[[Collection[str] | None], None] | None = None,
@@ -106,7 +105,7 @@ class ObjectMachine(ReplicaMachine):
         self.rows: Rows | None = None
         self.replay: ReplayMachine | None = None
         self.is_admitted = False
-        self._may_switch, self.has_level_7 = may_switch, has_level_7
+        self.level = level
         self._readers: Readers | None = None
         self.lock = threading.RLock()
         self.sessions: SessionTable[bytes] = SessionTable() if sessions is None else sessions
@@ -147,12 +146,12 @@ class ObjectMachine(ReplicaMachine):
     def _wants_rows(self) -> bool:
         """Return whether this replica would ask for rows, as the leader of a shard without any."""
         is_kept = self.catalog.wants_replay or (self.replay is not None and self.replay.obstacle)
-        return not is_kept and self._may_switch()
+        return not is_kept and self.level() >= features.OBJECT_CHANGES
 
     @property
     def can_begin(self) -> bool:
         """Return False while the class allows no replay, and the feature level nothing else."""
-        return self.catalog.can_replay or self._may_switch()
+        return self.catalog.can_replay or self.level() >= features.OBJECT_CHANGES
 
     def counters_of(self, model: Model, method: Signature) -> MethodCounters:
         """Return the counters of a method of any class."""
@@ -210,7 +209,7 @@ class ObjectMachine(ReplicaMachine):
                 binding = self.catalog.bind(
                     self.rows.outlines,
                     may_lag=self.is_admitted,
-                    has_level_7=self.has_level_7(),
+                    level=self.level(),
                     dropped=self.rows.tables.get(DROPPED, ()),
                 )
                 self._readers = Readers(self.rows, self.lock, binding, self.counters_of)
@@ -486,7 +485,7 @@ class ObjectMachine(ReplicaMachine):
             changed = [""] if self._has_converted else []
             contents = snapshots.Contents(header, None, self.sessions.rows(), changed, {})
             if self.rows is not None:
-                return snapshots.RowsCut(contents, self.rows, self.lock, self.has_level_7())
+                return snapshots.RowsCut(contents, self.rows, self.lock, self.level())
             if self.replay is not None:
                 return self.replay.cut(contents, self.lock)
             return snapshots.ObjectCut(contents, self.lock, ignore)

@@ -19,16 +19,17 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.errors import ArgumentError, SchemaError, VersionError
-from ringleader.limits import OBJECT_DESCRIPTION_BYTES_MAX
+from ringleader.limits import LEVEL_MAX, OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
 from ringleader.services.objects.bounded import is_bounded, only_reads
 from ringleader.services.objects.cache import Cache
 from ringleader.services.objects.codec import (
     EMPTY_FACTORIES,
-    LEVEL_7_ADVICE,
     Met,
     Misfit,
+    advice,
     codec_of,
 )
 from ringleader.services.objects.constants import Constants
@@ -481,7 +482,7 @@ class Catalog:
         outlines: Mapping[str, bytes],
         *,
         may_lag: bool,
-        has_level_7: bool = True,
+        level: int = LEVEL_MAX,
         dropped: Collection[str] = (),
     ) -> Binding:
         """Choose the models for a shard that has stored these outlines.
@@ -501,9 +502,7 @@ class Catalog:
                 model, outline = models[-1], models[-1].stored
                 if kind in outlines:
                     has_dropped = kind in dropped and self.choice is not False
-                    model, outline = _fitting(
-                        models, outlines[kind], may_lag, has_level_7, has_dropped
-                    )
+                    model, outline = _fitting(models, outlines[kind], may_lag, level, has_dropped)
                 if outline != outlines.get(kind):
                     binding.news[kind] = outline
                 binding.models[kind] = model
@@ -545,7 +544,7 @@ def _models_of(cls: type, kind: str) -> tuple[Model, ...]:
 
 
 def _fitting(
-    models: Sequence[Model], outline: bytes, may_lag: bool, has_level_7: bool, has_dropped: bool
+    models: Sequence[Model], outline: bytes, may_lag: bool, level: int, has_dropped: bool
 ) -> tuple[Model, bytes]:
     """Return the version that the stored outline stands for, and the outline to store for it.
 
@@ -568,8 +567,9 @@ def _fitting(
             if may_lag and shapes.merged(own.shape, stored.shape, model.name):
                 return model.reading(stored.shape), outline
         raise VersionError(f"{misfit}: {obstacle}. {_REMEDY}") from None
-    if not has_level_7 and shapes.needs_level_7(stored.shape, shape):
-        raise VersionError(f"{misfit} yet: a removed field or a wider type {LEVEL_7_ADVICE}")
+    if level < features.REMOVED_FIELDS and shapes.removes_or_widens(stored.shape, shape):
+        needs = advice(features.REMOVED_FIELDS)
+        raise VersionError(f"{misfit} yet: a removed field or a wider type {needs}")
     for slot in model.new_defaults(shape) if has_dropped and not model.is_custom else ():
         # The result of a factory, such as `date.today`, may change without a change of the class.
         if model.cls.__dataclass_fields__[slot.name].default is not dataclasses.MISSING:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.errors import FormatError, SnapshotRefused, VersionError
 from ringleader.limits import OBJECT_PIECE_ITEMS, OBJECT_SLICE_BYTES
 from ringleader.runtime.groups.sessions import SessionRow
@@ -110,12 +111,13 @@ class RowsCut:
     """
 
     def __init__(
-        self, contents: Contents, rows: Rows, lock: AbstractContextManager[Any], has_level_7: bool
+        self, contents: Contents, rows: Rows, lock: AbstractContextManager[Any], level: int
     ) -> None:
         self._rows: Rows | None = rows
         self._lock = lock
+        magic = INDEXED_MAGIC if level >= features.OBJECT_INDEXES else ROWS_MAGIC
         self._frames: Iterator[bytes] = chain(
-            _first_frames(INDEXED_MAGIC if has_level_7 else ROWS_MAGIC, contents),
+            _first_frames(magic, contents),
             [_frame(_CLASSES, (rows.last, rows.outlines, rows.size))],
             map(partial(_frame, _ROWS), pieces(rows.share())),
             [_frame(_END, None)],

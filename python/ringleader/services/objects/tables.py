@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.kernels import shadows
 from ringleader.services.objects.cache import Entry
 from ringleader.services.objects.codec import Codec, Misfit, is_native, subscript
@@ -40,7 +41,7 @@ class Owner(Protocol):
 
     Attributes:
         edits: the rows that may have changed.
-        has_level_7: whether directories, indexes and negative numbers may be stored.
+        level: the active feature level.
         decode: decodes a row, in which references to other tables may occur.
         opened: how many of those references have been followed.
         field: the name of the field whose values are being loaded.
@@ -48,7 +49,7 @@ class Owner(Protocol):
 
     rows: RowView
     edits: RowEdits
-    has_level_7: bool
+    level: int
     decode: Callable[[Any], Any]
     opened: int
     field: str
@@ -154,7 +155,8 @@ class StoredTable:
             return True
         owner, is_listed = self._owner, self._pages.has_directory
         if self._rewrite is None or not self._rewrite(edits, head):
-            is_listed = self._pages.write(edits, owner.edits, may_list=owner.has_level_7)
+            may_list = owner.level >= features.OBJECT_INDEXES
+            is_listed = self._pages.write(edits, owner.edits, may_list=may_list)
         owner.edits[self.name, HEAD] = encode(head)
         return is_listed
 
@@ -348,7 +350,7 @@ class KeyedTable(StoredTable):
 
     def save(self) -> None:
         """Add the rows that the use of a lazy container may have changed, or raise `Misfit`."""
-        if self._front and not self._owner.has_level_7:  # see docs/formats/objects.md
+        if self._front and self._owner.level < features.NEGATIVE_POSITIONS:
             KeyedTable(self._owner, self.name, self.codec).assign({key: self[key] for key in self})
             return
         used, added = {}, {}
@@ -533,7 +535,7 @@ class SequenceTable(StoredTable):
     def save(self) -> None:
         """Add the rows that the use of a lazy queue may have changed, or raise `Misfit`."""
         first = self._first
-        if first < self._head[0] and not self._owner.has_level_7:  # see docs/formats/objects.md
+        if first < self._head[0] and self._owner.level < features.NEGATIVE_POSITIONS:
             self.assign(deque(self, self.maxlen))
             return
         items = {number - first: it for number, it in sorted(self._values.items())}
@@ -550,7 +552,8 @@ class SequenceTable(StoredTable):
         old = [same.setdefault(data := bytes(raw), data) for _, raw in self._pages.all_items()]
         encoded = dumped_items(self._owner, self.codec.parts[0], dict(enumerate(value)), None)
         now = [same.get(data, data) for data in encoded.values()]
-        shift, positions = align(now, old, may_precede=self._owner.has_level_7)
+        may_precede = self._owner.level >= features.NEGATIVE_POSITIONS
+        shift, positions = align(now, old, may_precede=may_precede)
         changed = {at: now[at] for at in positions}
         self.write(shift, changed, len(now), getattr(value, "maxlen", None))
 

@@ -10,8 +10,8 @@ from typing import Final
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.limits import DATABASE_OPEN_SECONDS
-from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.planner.requests import AdminEnvelope, AdminReply, OpenDatabase
 from ringleader.runtime.service import ServiceContext
 
@@ -64,7 +64,7 @@ class DatabaseCatalog:
 
         That holds even while this node has no map, as after a restore or with --refetch.
         """
-        return self._runtime.level.active >= level.DATABASES
+        return self._runtime.level.active >= features.DATABASES
 
     def refresh(self, done: Done) -> None:
         """See `Databases.refresh`."""
@@ -136,11 +136,11 @@ class DatabaseCatalog:
             self._runtime.wake()
             if number in self._runtime.router.shard_of_database:
                 self._end(number, "")
-            elif self._runtime.level.lacks(level.DATABASES):
+            elif self._runtime.level.lacks(features.DATABASES):
                 self._end(
                     number,
-                    f"database {number} needs feature level {level.DATABASES}: upgrade all nodes, "
-                    "and run `ringleader cluster upgrade --finish`",
+                    f"database {number} needs feature level {features.DATABASES}: upgrade all "
+                    "nodes, and run `ringleader cluster upgrade --finish`",
                 )
             else:
                 self._wait(number, use, now_s)

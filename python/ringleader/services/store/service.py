@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
 
+from ringleader._internal import features
 from ringleader.consensus.driver import Recovered
 from ringleader.limits import (
     COORDINATOR_BACKOFF_S_MIN,
@@ -193,7 +194,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
                     limits.script_ms_max / 1000,
                     runtime.host.cpu_s,
                     runtime.logger.warning,
-                    lambda: runtime.level.active >= level.LONG_SCRIPTS,
+                    lambda: runtime.level.active >= features.LONG_SCRIPTS,
                 ),
             ),
         )

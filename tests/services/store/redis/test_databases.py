@@ -12,6 +12,7 @@ from services.store.redis.conversation import Error, Talk
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
+from ringleader._internal import features
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir import level
 from ringleader.services.store.catalog import DatabaseCatalog
@@ -147,7 +148,7 @@ def test_select_is_shown_and_checked(talk: Talk) -> None:
     assert b" db=15 " in talk.line("CLIENT INFO")
     assert talk.line("CONFIG GET databases") == [b"databases", b"16"]
     old = Talk()
-    old.router.level = level.Level(level.DATABASES - 1)
+    old.router.level = level.Level(features.DATABASES - 1)
     assert "ringleader cluster upgrade --finish" in old.line("SELECT 1")
     assert old.line("SELECT 0") == OK
     assert old.line("CONFIG GET databases") == [b"databases", b"1"]

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity as identity_file
 from ringleader.runtime.datadir.identity import Identity
-from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.membership.map import restored
 from ringleader.runtime.membership.map.cluster_map import (
     ADDRESS,
@@ -84,7 +84,7 @@ def draft(config: ClusterConfig, directory: Path) -> ClusterMap:
 
 
 def completed(
-    map: ClusterMap, disks: Mapping[str, bytes], admin_key: bytes, level: int = MAPPED
+    map: ClusterMap, disks: Mapping[str, bytes], admin_key: bytes, level: int = features.MAPPED
 ) -> ClusterMap:
     """Return a draft with the disk ids that are known, the admin key and the feature level."""
     nodes = [replace(it, disk=disks.get(n, b"").hex(), knows=level) for n, it in map.nodes.items()]

@@ -13,10 +13,11 @@ node up to date.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import TypeVar
 
 from msgspec import Struct
 
+from ringleader._internal import features
 from ringleader.errors import FormatError
 from ringleader.runtime.base.users import User
 from ringleader.runtime.membership.map.cluster_map import (
@@ -35,9 +36,6 @@ from ringleader.runtime.membership.map.cluster_map import (
 
 _K = TypeVar("_K")
 _V = TypeVar("_V")
-#: Disk ids are validated from this feature level on. Older releases accept any disk id, and all
-#: replicas must accept the same changes.
-_DISKS_CHECKED_LEVEL: Final = 5
 
 
 class MapChange(Struct, frozen=True, omit_defaults=True):
@@ -95,7 +93,7 @@ def changed(old: ClusterMap, change: MapChange) -> ClusterMap | None:
         users=_patched(old.users, change.users),
     )
     check(new, old)
-    if old.head.level >= _DISKS_CHECKED_LEVEL:
+    if old.head.level >= features.CHECKED_DISK_IDS:
         _check_disks(old, change)
     for number in change.groups:
         _check_succession(old.groups.get(number), new.groups.get(number), new)

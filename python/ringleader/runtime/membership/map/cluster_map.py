@@ -23,12 +23,12 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from ringleader import limits
+from ringleader._internal import features
 from ringleader.errors import FormatError
 from ringleader.runtime.base.reserved import RESERVED_GROUPS, TITLES
 from ringleader.runtime.base.users import User
 from ringleader.runtime.config.names import machine_of
 from ringleader.runtime.config.slots import SLOTS
-from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.replica_ids import REPLICA_ID_MAX
 
 #: The number of the consensus group that replicates the map. Shards have the numbers below it.
@@ -702,7 +702,7 @@ def check(new: ClusterMap, valid: ClusterMap = EMPTY) -> None:
 
 def _check_database(map: ClusterMap, group: GroupDescriptor, database: Database) -> None:
     """Raise FormatError if the record of a database's group is inconsistent."""
-    if not 0 < database.number < limits.DATABASES or map.head.level < level.DATABASES:
+    if not 0 < database.number < limits.DATABASES or map.head.level < features.DATABASES:
         raise FormatError(f"cluster map: there can be no database {database.number}")
     is_split = group.is_next or group.parent is not None
     if group.number >= MAP_GROUP or group.start or group.stop or is_split:

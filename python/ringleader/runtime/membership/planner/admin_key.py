@@ -16,14 +16,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.runtime.base.users import DEFAULT
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.goal import Observations
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
-#: The lowest feature level at which the admin key can change.
-LEVEL: Final = 5
 KEY_BYTES: Final = 32
 
 
@@ -40,10 +39,10 @@ def rotated(map: ClusterMap, key: bytes, observed: Observations) -> tuple[Cluste
     Raises:
         AdminRequestRefused: the active feature level is too low, or the key is not usable.
     """
-    if map.head.level < LEVEL:
+    if map.head.level < features.KEY_ROTATION:
         raise AdminRequestRefused(
             "first run `ringleader cluster upgrade --finish`: the admin key cannot change below "
-            f"feature level {LEVEL}"
+            f"feature level {features.KEY_ROTATION}"
         )
     if key == map.head.key:
         return map, []
@@ -76,10 +75,14 @@ def after_removals(
     """Return the map `new`, with a fresh admin key if a removed node knows the current key.
 
     That is the case if a node of `old` is missing in `new`, and if nodes were removed before the
-    key could change. Below feature level `LEVEL`, the key always stays.
+    key could change. Below feature level `features.KEY_ROTATION`, the key always stays.
     """
     is_known = old.nodes.keys() - new.nodes.keys() or (new.removed and not new.head.rotations)
-    return _with_key(new, make_admin_key()) if is_known and new.head.level >= LEVEL else new
+    return (
+        _with_key(new, make_admin_key())
+        if is_known and new.head.level >= features.KEY_ROTATION
+        else new
+    )
 
 
 def without_secrets(map: ClusterMap) -> ClusterMap:

@@ -18,10 +18,10 @@ from typing import Any, Final, assert_never
 from msgspec.structs import asdict, replace
 
 from ringleader import limits
+from ringleader._internal import features
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
@@ -615,7 +615,7 @@ class _Draft:
 
     def _let_reserved_group_follow(self) -> None:
         """Keep a reserved group without replicas of its own in the cluster's datacenters."""
-        if self.map.head.level >= level.DATABASES and isinstance(self.map.policy.replicas, dict):
+        if self.map.head.level >= features.DATABASES and isinstance(self.map.policy.replicas, dict):
             self._set(cell_follows=True)
 
     def _note_even(self, replicas: int | dict[str, int]) -> None:
@@ -691,7 +691,7 @@ class _Draft:
                     f"commands that wait over {self.observed.patience_ms} ms get -CLUSTERDOWN: to "
                     f"prevent that, first raise limits.patience_ms to {advised_ms} on all nodes"
                 )
-            is_new = self.map.head.level >= level.TRANSACTIONS
+            is_new = self.map.head.level >= features.TRANSACTIONS
             fails = "a command such as RENAME" if is_new else "a MULTI or MSETNX"
             self.notes.append(
                 f"after the split, {fails} may fail if its keys have no common {{tag}}"

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from ringleader._internal import features
 from ringleader.errors import SettingError
 from ringleader.limits import USERS_MAX
 from ringleader.runtime.base import users
-from ringleader.runtime.datadir import level
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.requests import DeleteUsers, SetUser
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
 NEEDS_LEVEL = (
-    f"users need feature level {level.USERS}: upgrade all nodes, and then run "
+    f"users need feature level {features.USERS}: upgrade all nodes, and then run "
     "`ringleader cluster upgrade --finish`"
 )
 
@@ -24,7 +24,7 @@ def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap
     Raises:
         AdminRequestRefused: the feature level is too low, or the request is invalid.
     """
-    if map.head.level < level.USERS:
+    if map.head.level < features.USERS:
         raise AdminRequestRefused(NEEDS_LEVEL, "needs_level")
     if isinstance(request, DeleteUsers):
         for name in users.FROM_FILES:  # the passwords in the files would work again
@@ -42,7 +42,7 @@ def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap
 
 def _with_users(map: ClusterMap, new: dict[str, users.User]) -> ClusterMap:
     """Return the map with these users, and with the epoch that their change will have."""
-    if new != map.users and map.head.level >= level.USERS_EPOCH:
+    if new != map.users and map.head.level >= features.USERS_EPOCH:
         map = replace(map, head=replace(map.head, users_epoch=map.epoch + 1))
     return replace(map, users=new)
 

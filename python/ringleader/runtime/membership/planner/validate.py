@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from ringleader import limits
+from ringleader._internal import features
 from ringleader.errors import RingleaderError, nearest
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config import names
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.datadir import level
 from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.map.cluster_map import (
     MAP_GROUP,
@@ -193,7 +193,7 @@ def check_restarted(observed: Observations) -> None:
         )
 
 
-def check_level(map: ClusterMap, what: str, needed: int = level.DATABASES) -> None:
+def check_level(map: ClusterMap, what: str, needed: int = features.DATABASES) -> None:
     """Refuse a request for `what` if the cluster may have nodes that do not know it."""
     if map.head.level < needed:
         raise AdminRequestRefused(
@@ -232,7 +232,7 @@ def check_database_policy(map: ClusterMap, request: SetDatabase) -> None:
     _check_placement(map, "", request.replicas, request.leaders)
     check_range("memory", request.memory_bytes, 0, limits.DATABASE_MEMORY_BYTES_MAX)
     if request.redeliver:
-        check_level(map, "redeliver", level.REDELIVERY)
+        check_level(map, "redeliver", features.REDELIVERY)
     _check_reset(request, DatabasePolicy.__struct_fields__)
 
 
@@ -395,7 +395,7 @@ def check_lost_disk(map: ClusterMap, name: str, observed: Observations) -> NodeD
     Its old directory becomes invalid, so each of its groups must be able to do without it.
     """
     node = existing_node(map, name)
-    if map.head.level < level.TRANSACTIONS:
+    if map.head.level < features.TRANSACTIONS:
         raise AdminRequestRefused("first run `ringleader cluster upgrade --finish`")
     if node.leaving:
         raise AdminRequestRefused(f"{name} is being removed")

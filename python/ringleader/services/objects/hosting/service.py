@@ -109,8 +109,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         level = self.runtime.level
         return ObjectMachine(
             self.catalog,
-            may_switch=lambda: level.active >= entries.CHANGES_LEVEL,
-            has_level_7=lambda: level.active >= entries.INDEXES_LEVEL,
+            level=lambda: level.active,
             timer=self.runtime.host.budget_s,
             on_applied=self.calls.notify,
         )

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, Self, final
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.errors import FormatError, VersionError
 from ringleader.kernels import hashing, keyspace
 from ringleader.limits import CLOCK_MS_MAX, STORE_PIECE_BYTES
@@ -42,9 +43,6 @@ SNAPSHOT_MAGIC: Final = b"RLSTORE"
 SNAPSHOT_VERSION: Final = 3
 _HALF: Final = 0x80
 GENERATION_MAX: Final = 255
-#: The feature levels from which versions 2 and 3 are written.
-_VERSION_2_LEVEL: Final = 3
-_VERSION_3_LEVEL: Final = 5
 
 _encode = msgspec.msgpack.Encoder().encode
 _ARRAY_OF_7: Final = 0x97
@@ -162,9 +160,9 @@ def writing(state: StoreState, level: int) -> Iterator[bytes]:
 
     A state that this version cannot hold gets the oldest one that can.
     """
-    if level >= _VERSION_3_LEVEL or _needs_version_3(state):
+    if level >= features.STORE_SNAPSHOT_3 or _needs_version_3(state):
         return _in_one_pass(state, 3)
-    if level >= _VERSION_2_LEVEL or state.generation:
+    if level >= features.STORE_SNAPSHOT_2 or state.generation:
         return _in_one_pass(state, 2)
     return _version_1(state)
 
@@ -243,7 +241,7 @@ class LayeredSnapshot:
     """
 
     def __init__(self, level: int = 1) -> None:
-        self._version = 3 if level >= _VERSION_3_LEVEL else 2
+        self._version = 3 if level >= features.STORE_SNAPSHOT_3 else 2
         self.sizes: list[int] = []
         self._written = keyspace.Keyspace()
         self._checksum = 0

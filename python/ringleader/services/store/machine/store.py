@@ -29,6 +29,7 @@ from operator import attrgetter
 from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
+from ringleader._internal import features
 from ringleader.kernels import keyspace
 from ringleader.limits import (
     BATCH_COMMANDS_MAX,
@@ -108,8 +109,6 @@ _MAY_BE_LONG: Final = {
 }
 #: The number of values that MGET copies between two checks of their size.
 _VALUES_TOGETHER: Final = 32
-#: The feature level from which leaders link their batches.
-_CHAIN_LEVEL: Final = 5
 #: The types of the replies that always fit into a record.
 _SHORT_TYPES: Final = frozenset((int, str, type(None)))
 #: The header of a linked batch for each generation, and the reader of a header with its link.
@@ -702,7 +701,7 @@ class Store(ReplicaMachine):
     @property
     def is_chained(self) -> bool:
         """Return whether batches are linked. Another node may have seen the level rise first."""
-        return self.last_batch != NO_BATCH or self.level() >= _CHAIN_LEVEL
+        return self.last_batch != NO_BATCH or self.level() >= features.LINKED_BATCHES
 
     def encode_linked(self, link: bytes, now_ms: int, commands: list[list[bytes]]) -> bytes:
         """Encode a log entry like `encode`, which also has no effect outside its chain."""

@@ -18,12 +18,10 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Final
 
+from ringleader._internal import features
 from ringleader.runtime.config.slots import SLOTS
 from ringleader.services.store.machine.scan import CURSOR_GRAIN
 
-_LEVEL: Final = 3
-#: From this feature level on, shards can be split.
-_SPLIT_LEVEL: Final = 4
 _BASE: Final = 2**53 - 2**48 + CURSOR_GRAIN // 2
 
 
@@ -33,7 +31,9 @@ def _first_slot(shard: int, shard_of_slot: Sequence[int]) -> int:
     return slot if shard_of_slot[slot] == shard else shard_of_slot.index(shard)
 
 
-def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tuple[int, int]:
+def decode(
+    cursor: int, shard_of_slot: Sequence[int], level: int = features.SLOT_CURSORS
+) -> tuple[int, int]:
     """Return the shard that a client's SCAN cursor names, and the position in that shard.
 
     A made-up cursor never names the shard of another database.
@@ -43,7 +43,7 @@ def decode(cursor: int, shard_of_slot: Sequence[int], level: int = _LEVEL) -> tu
         shard = shard_of_slot[slot]
         if slot == 0 or shard_of_slot[slot - 1] != shard:
             return shard, grains * CURSOR_GRAIN
-        if level >= _SPLIT_LEVEL:
+        if level >= features.SPLITS:
             return shard, 0  # from a node that knows of a later split
     position, shard = divmod(cursor, shard_of_slot[-1] + 1)
     return (shard, position) if shard in shard_of_slot else (shard_of_slot[0], 0)
@@ -59,6 +59,6 @@ def following(shard: int, position: int, shard_of_slot: Sequence[int], level: in
         slot = bisect_left(shard_of_slot, True, slot, key=shard.__ne__)
     if slot == SLOTS:
         return 0
-    if level < _LEVEL:
+    if level < features.SLOT_CURSORS:
         return position * (shard_of_slot[-1] + 1) + shard_of_slot[slot]
     return _BASE + position - position % CURSOR_GRAIN + slot

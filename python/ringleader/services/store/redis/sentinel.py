@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple, TypeVar, final
 
+from ringleader._internal import features
 from ringleader.limits import (
     FAILBACK_DELAY_S,
     FAILBACK_REFERRAL_S,
@@ -34,7 +35,6 @@ from ringleader.limits import (
     SENTINEL_DOWN_S_MIN,
     SENTINEL_HOSTS_MAX,
 )
-from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.services.store.redis.cluster_info import ClusterInfo, NodeView, has_majority
 from ringleader.services.store.redis.links import Links
@@ -116,7 +116,7 @@ class Sentinel:
         """Return all services by their names."""
         name = self._cluster.cluster_name
         found = {name: Service()}
-        if self._cluster.level.active >= level.PRESENCE:
+        if self._cluster.level.active >= features.PRESENCE:
             found |= {f"{name}-{node.dc}": Service(0, node.dc) for node in self._cluster.nodes()}
         found |= {f"{name}-db{it}": Service(it) for it in sorted(self._router.shard_of_database)}
         return {key.encode(): service for key, service in found.items()}
@@ -256,7 +256,7 @@ class Sentinel:
         """Return how many other nodes this one hears, and all nodes that serve. Tell the others
         of which it knows that at first hand."""
         presence, own, names = self._presence, self._cluster.name, links.names
-        has_tables = self._cluster.level.active >= level.PRESENCE
+        has_tables = self._cluster.level.active >= features.PRESENCE
         is_ready = {own: not self._cluster.why_unready(0)}
         reported: set[bytes] = set()
         for name in filter(links.answers, names):

@@ -7,6 +7,7 @@ import zlib
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
+from ringleader._internal import features
 from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
     CLIENT_UNANSWERED_MAX,
@@ -16,7 +17,6 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply
-from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.users import Users
@@ -170,7 +170,7 @@ class ServerState(Generic[S]):
             log,
             self.presence,
             router.clock.now_s,
-            lambda: cluster.level.active >= level.PRESENCE,
+            lambda: cluster.level.active >= features.PRESENCE,
         )
         self.sentinel = Sentinel(cluster, router, self.pubsub, self.presence, clock_s)
         self.blocking = BlockedCommands(

@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.consensus.driver import Done, Driver
 from ringleader.consensus.membership import ConfChange, NodeId
 from ringleader.consensus.message import SnapshotChunk
@@ -18,7 +19,6 @@ from ringleader.errors import RingleaderError
 from ringleader.node.node import Node, replicated_services
 from ringleader.runtime.agent_host import PREFIX
 from ringleader.runtime.datadir import disks
-from ringleader.runtime.datadir.level import MAPPED
 from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.lifecycle.runner import Runner
@@ -91,7 +91,7 @@ class _Host(SimHost):
         process.checker.started(group, core, process.computer.disk_id)
         if group == MAP_GROUP:
             machine.execute = partial(process.execute_in_map, machine, machine.execute)
-        elif process.site.made_at >= MAPPED and not process.computer.saved_state.map:
+        elif process.site.made_at >= features.MAPPED and not process.computer.saved_state.map:
             process.checker.violate(20, f"{process.name} starts group {group} without a map")
         driver = process.drivers[group] = _Driver(*parts, **settings)
         driver.process, driver.number = process, group

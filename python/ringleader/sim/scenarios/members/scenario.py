@@ -9,10 +9,10 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.replicated.settings import SERVICE
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.datadir.level import NEWEST
-from ringleader.services.objects.entries import CHANGES_LEVEL
 from ringleader.sim.nemesis import Decision
 from ringleader.sim.runner import Settings
 from ringleader.sim.scenarios.cluster import ending
@@ -58,7 +58,7 @@ class MemberScenario(OperatedCluster):
         super().__init__(settings)
         self.level = level or LEVELS[settings.seed % len(LEVELS)]
         self.history = History(self.checker, has_old_level=self.level < NEWEST)
-        cls = Bell if self.level < CHANGES_LEVEL else WaveringBell
+        cls = Bell if self.level < features.OBJECT_CHANGES else WaveringBell
         self.site.make_process = partial(MemberProcess, cls, self.history)
         self.site.is_calm = False
         self.operator.fewest = min(self.count, 3)

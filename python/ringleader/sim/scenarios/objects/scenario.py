@@ -20,6 +20,7 @@ from functools import lru_cache
 from random import Random
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.consensus.membership import NodeId
 from ringleader.consensus.pacing import Cut
 from ringleader.consensus.ready import BytesSource
@@ -98,9 +99,7 @@ class JournalMachine(NodeMachine):
     def __init__(self, cluster: World, node: NodeId, switches: bool) -> None:
         # The first nodes start before the workload exists, which then gives them its table.
         workload: JournalWorkload | None = getattr(cluster, "workload", None)
-        first = ObjectMachine(
-            _catalog(cluster, 1, switches), may_switch=lambda: self._workload.may_switch()
-        )
+        first = ObjectMachine(_catalog(cluster, 1, switches), level=lambda: self._workload.level())
         machine = first if workload is None else workload.new_machine()
         super().__init__(cluster, node, machine)
         self._cut: Cut | None = None
@@ -284,9 +283,10 @@ class JournalWorkload(ObjectWorkload):
         """Return a version of this run's class."""
         return _catalog(self.cluster, version, self._switches)
 
-    def may_switch(self) -> bool:
-        """Return whether the cluster has reached the feature level that ends replay."""
-        return self._switches and self.cluster.clock.now_us >= self._switches_us
+    def level(self) -> int:
+        """Return the cluster's feature level, which may rise to the one that ends replay."""
+        has_risen = self._switches and self.cluster.clock.now_us >= self._switches_us
+        return features.OBJECT_CHANGES if has_risen else 1
 
     def send(self, attempt: Attempt) -> None:
         """Show the oracle which command has which number, and send the attempt."""
@@ -298,9 +298,7 @@ class JournalWorkload(ObjectWorkload):
         """Return an empty machine with the deployed class and this run's limits on sessions."""
         oracle = self.oracle
         table = SessionTable[bytes](idle_ms=oracle.idle_ms, sessions_max=oracle.sessions_max)
-        return ObjectMachine(
-            self.catalog(self.deployed), may_switch=self.may_switch, sessions=table
-        )
+        return ObjectMachine(self.catalog(self.deployed), level=self.level, sessions=table)
 
     def _operate(self, _: None) -> None:
         """Take the next step of the checkpoints and of the upgrade."""

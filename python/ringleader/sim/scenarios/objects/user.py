@@ -21,6 +21,7 @@ from ringleader.errors import (
     SnapshotRefused,
     StateError,
 )
+from ringleader.limits import LEVEL_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.caller import Call
 from ringleader.services.objects.copies import LiveCopy
@@ -253,7 +254,7 @@ class ChangesRun(ClassRun):
 
     def _check_query(self, method: Signature, arguments: bytes, text: str) -> None:
         model, view = self.catalog.versions[""][-1], self._view() or RowView({})
-        copy = LiveCopy(model, "", view, True)
+        copy = LiveCopy(model, "", view, LEVEL_MAX)
         copy.saves_queries = True
         result, edits = copy.call(method, arguments)
         if edits is None:
@@ -351,7 +352,7 @@ class _ComparedMachine(NodeMachine):
         super().__init__(
             cluster,
             node,
-            ObjectMachine(run.catalog, may_switch=lambda: True, has_level_7=lambda: True),
+            ObjectMachine(run.catalog, level=lambda: LEVEL_MAX),
         )
         self.run = run
 

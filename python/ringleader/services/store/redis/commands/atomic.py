@@ -17,11 +17,11 @@ from functools import partial, wraps
 from itertools import chain, count, pairwise, starmap
 from typing import Final, TypeAlias, final
 
+from ringleader._internal import features
 from ringleader.limits import SCHEDULER_STEP_ITEMS, STORE_COMMAND_ITEMS
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, unpack
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Steps
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import (
@@ -58,12 +58,12 @@ _Source: TypeAlias = "int | tuple[list[_Source], Merge]"
 def may_span_shards(session: RedisSession) -> bool:
     """Return whether the connection's database and the feature level allow transactions across
     shards."""
-    return not session.database and session.state.cluster.level.active >= level.TRANSACTIONS
+    return not session.database and session.state.cluster.level.active >= features.TRANSACTIONS
 
 
 def has_one_time(session: RedisSession) -> bool:
     """Return whether the feature level lets all shards run a transaction at the same time."""
-    return session.state.cluster.level.active >= level.ONE_TIME
+    return session.state.cluster.level.active >= features.ONE_TIME
 
 
 def awaited(start: Callable[[ReplyWaiter], Reply]) -> Steps[Reply]:

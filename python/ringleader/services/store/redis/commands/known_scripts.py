@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ringleader._internal import features
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.lua.sandbox import script_sha
@@ -46,8 +47,6 @@ UNSUPPORTED: Final = (
 #: not get this code: after it redis-py repeats a whole pipeline, even what took effect.
 _NO_COUNTER: Final = "NOAUTH not a matter of passwords: this script for a counter "
 _COUNTER: Final = b"'INCRBY', KEYS[1], ARGV[1]"
-#: The feature level of INCRBY.EXISTING, LOCK.SHORTEN and LOCK.OWNED.
-_LEVEL: Final = 3
 NOSCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 
 
@@ -102,17 +101,17 @@ def translate(args: list[bytes], level: int) -> tuple[DataCommand, list[bytes]]:
     command, count = known
     if len(keys) != 1 or len(args) - 4 < count:
         raise CommandError(f"ERR this script takes 1 key and {count} arguments")
-    if command.name == b"INCRBY.EXISTING" and level < _LEVEL:
+    if command.name == b"INCRBY.EXISTING" and level < features.KNOWN_SCRIPTS:
         raise CommandError(
-            f"{_NO_COUNTER}needs level {_LEVEL}: try again if this node has just started, or see "
-            "`ringleader cluster upgrade`"
+            f"{_NO_COUNTER}needs level {features.KNOWN_SCRIPTS}: try again if this node has just "
+            "started, or see `ringleader cluster upgrade`"
         )
     if sha1 in _KEEP_LOCK and (span_ms := integer(args[5])) <= 0:
         if span_ms < 0 and args[6 : 4 + count] == [b"0"]:  # LOCK.EXTEND could delete the lock
-            if level < _LEVEL:
+            if level < features.KNOWN_SCRIPTS:
                 raise CommandError("ERR cannot extend a lock by a negative time; use replace_ttl")
             return INTERNAL[b"LOCK.SHORTEN"], [b"LOCK.SHORTEN", *args[3:6]]
-        if command.name == b"LOCK.REACQUIRE" and level >= _LEVEL:
+        if command.name == b"LOCK.REACQUIRE" and level >= features.KNOWN_SCRIPTS:
             return INTERNAL[b"LOCK.OWNED"], [b"LOCK.OWNED", *args[3:5]]
         command = INTERNAL[b"LOCK.EXTEND"]  # by 0 ms
         return command, [command.name, *args[3:5], b"0", b"0"]

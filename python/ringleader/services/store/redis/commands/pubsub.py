@@ -9,6 +9,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from ringleader._internal import features
 from ringleader.limits import (
     PUBSUB_PATTERN_BYTES_MAX,
     PUBSUB_PATTERNS_MAX,
@@ -18,7 +19,6 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import CommandError, Push, Reply, encoded
 from ringleader.runtime.base.scheduler import Job, Steps, yield_point
-from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
 from ringleader.services.store.machine.arguments import check_channel, shown
 from ringleader.services.store.machine.commands import LevelError
@@ -32,9 +32,11 @@ from ringleader.services.store.redis.waiters import NO_REPLY
 
 
 def _check_level(args: list[bytes], active: int) -> None:
-    if active < level.PUBSUB:
+    if active < features.PUBSUB:
         name = args[0].decode().upper()
-        raise LevelError(f"ERR {name} needs level {level.PUBSUB}: see `ringleader cluster upgrade`")
+        raise LevelError(
+            f"ERR {name} needs level {features.PUBSUB}: see `ringleader cluster upgrade`"
+        )
 
 
 def check_publish(args: list[bytes], active_level: int) -> None:

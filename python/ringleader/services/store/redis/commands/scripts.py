@@ -11,10 +11,10 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
+from ringleader._internal import features
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.datadir.level import LONG_SCRIPTS
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import scripts
@@ -170,7 +170,7 @@ def _killing(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
     """Run SCRIPT KILL: stop the long scripts on this node, and on the leaders of all shards."""
     state, router = session.state, session.state.router
     count, answers = state.supervisor.kill(), []
-    if state.cluster.level.active >= LONG_SCRIPTS:
+    if state.cluster.level.active >= features.LONG_SCRIPTS:
         for shard in (*router.slot_shards, *router.shard_of_database.values()):
             answers.append(DeferredReply())
             router.leader_calls.call(KILL, shard, [], router.timeout_s, answers[-1].resolve)

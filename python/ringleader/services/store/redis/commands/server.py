@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Any, Final
 
+from ringleader._internal import features
 from ringleader.limits import DATABASES, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
-from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.categories import CATEGORIES, NAMES
 from ringleader.services.store.machine.commands import (
@@ -269,7 +269,7 @@ def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
         "appendonly": "yes",
         "bind": "",
         "cluster-enabled": "yes",
-        "databases": DATABASES if state.cluster.level.active >= level.DATABASES else 1,
+        "databases": DATABASES if state.cluster.level.active >= features.DATABASES else 1,
         "maxclients": state.clients_max,
         "maxmemory": state.cluster.info().get("Memory", {}).get("maxmemory", 0),
         "maxmemory-clients": state.clients_bytes_max,

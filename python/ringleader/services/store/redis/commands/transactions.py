@@ -20,6 +20,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
+from ringleader._internal import features
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
     RELEASED_COMMANDS_MAX,
@@ -32,7 +33,6 @@ from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply,
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.base.streams import held_bytes, too_large
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.datadir.level import LONG_TRANSACTIONS
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import (
     INTERNAL,
@@ -149,7 +149,7 @@ class Transaction:
         """
         self._bytes += sum(map(len, args)) + _ARGUMENT_BYTES * len(args)
         level, most = self._session.state.cluster.level.active, TRANSACTION_COMMANDS_MAX
-        if level < LONG_TRANSACTIONS:
+        if level < features.LONG_TRANSACTIONS:
             most = min(most, RELEASED_COMMANDS_MAX)
         if self._bytes > TRANSACTION_BYTES_MAX or len(self._order) >= most:
             raise CommandError(
