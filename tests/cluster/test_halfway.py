@@ -24,16 +24,19 @@ STAGES = {
 SETTINGS = {"shards": 2, "locks": {}, "timing": {"election_ms": 600}}
 
 
+def insert(path: Path, method: str, line: str) -> None:
+    """Make a line the first of a release's method."""
+    head = rf"(    def {method}\(self.*:\n)"
+    text, count = re.subn(head, rf"\1        {line}\n", path.read_text("utf-8"))
+    assert count == 1
+    path.write_text(text, "utf-8")
+
+
 def stopping_at(stage: str, commit: str, folder: Path) -> Path:
     """The code of a release whose founding never gets past a stage."""
     code = release(commit, folder)
-    path = (
-        code / "ringleader" / ("node/steward.py" if commit == FOURTH else "runtime/agent_host.py")
-    )
-    head = rf"(    def {STAGES[stage][commit]}\(self.*:\n)"
-    text, count = re.subn(head, r"\1        return False\n", path.read_text("utf-8"))
-    assert count == 1
-    path.write_text(text, "utf-8")
+    file = "node/steward.py" if commit == FOURTH else "runtime/agent_host.py"
+    insert(code / "ringleader" / file, STAGES[stage][commit], "return False")
     return code
 
 
@@ -67,6 +70,26 @@ def test_a_founding_ends_with_what_was_written(tmp_path: Path, commit: str, stag
         upgrade(cluster)
         assert cluster.call("eu-2", "GET", "key") == b"kept"
         assert bool(cluster.client("eu-2").exists("/kept")) == (stage == "no-map-file")
+
+
+@pytest.mark.parametrize("commit", [FOURTH, FIFTH, SIXTH])
+def test_a_lock_service_that_began_after_the_map_file_starts(tmp_path: Path, commit: str) -> None:
+    """Such a node has recorded the lock service, but has left its replica to the first map."""
+    code = stopping_at("no-map", commit, tmp_path / "old")
+    file, method, flag = (
+        ("node/part.py", "_found_cell", "is_enrolled")
+        if commit == FOURTH
+        else ("runtime/admission.py", "_bootstrap_reserved_group", "has_adopted_map")
+    )
+    insert(code / "ringleader" / file, method, f"if not self.{flag}: return")
+    with CellCluster(tmp_path / "c", settings=SETTINGS) as cluster:
+        use(cluster, code)
+        cluster.launch(*cluster.nodes)
+        files = [node.directory / "identity.json" for node in cluster.nodes.values()]
+        wait_until(lambda: all('"cell"' in it.read_text("utf-8") for it in files), "it has begun")
+        cluster.kill()
+        upgrade(cluster)
+        assert cluster.client("eu-2").create("/new") == "/new"
 
 
 def test_nodes_that_had_met_form_a_cluster_although_one_is_replaced(tmp_path: Path) -> None:

@@ -255,7 +255,8 @@ class AgentHost:
     def begin(self) -> None:
         """Hold the replicas with which this node begins, if it may vote and has no list of them.
 
-        A release up to 0.4.0 may have written that list without the groups of a restore.
+        A release up to 0.4.0 may have written that list without the groups of a restore. It may
+        also have begun the lock service after that, and left its replica to the first map.
         """
         admission, logged = self._admission, set(self._registry.wal.groups)
         first = founding.first_replicas(admission.draft, self.name)
@@ -263,8 +264,11 @@ class AgentHost:
             return
         self.enter()
         if self._has_file:
-            numbers = {group.number for group in restored.read(admission.directory).groups}
-            missing = (numbers & logged & first.keys()) - self.agent.replicas.held.keys()
+            numbers = {it.number for it in restored.read(admission.directory).groups} & logged
+            may_have_voted = admission.has_lost_disk or admission.refetch.incarnation
+            if not (self.agent.map.epoch or may_have_voted):
+                numbers |= {it.number for it in admission.draft.reserved_groups}
+            missing = (numbers & first.keys()) - self.agent.replicas.held.keys()
             self.agent.replicas.hold_first({number: first[number] for number in missing})
             return
         lost = sorted(admission.refetch.shards & first.keys())
