@@ -66,7 +66,9 @@ def test_a_leader_that_was_stopped_asleep_has_no_lease(tmp_path: Path, clients: 
 def test_a_long_pipeline_through_an_idle_follower_keeps_its_order(tmp_path: Path) -> None:
     """Its arguments are as long as those of a forwarded pipeline can be."""
     size, count = STORE_KEY_BYTES_MAX, 100
-    with Cluster(tmp_path, settings={"shards": 1, "timing": {"election_ms": 1000}}) as cluster:
+    # Each command copies a string of up to 6 MiB, which takes a busy machine seconds in all.
+    settings = {"shards": 1, "timing": {"election_ms": 1000}, "limits": {"patience_ms": 20_000}}
+    with Cluster(tmp_path, settings=settings) as cluster:
         cluster.start()
         wait_until(lambda: all(it["rests"] for it in replicas(cluster)), "all rest")
         follower = next(name for name in cluster.nodes if name != cluster.leader("k"))

@@ -77,11 +77,12 @@ def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Pat
         with client_of(cluster, "eu-1", db=3, socket_timeout=30) as client:
             client.set("a", 1)
             cluster.kill("eu-2", "eu-3")
-            # This takes longer than the coordinator's lease.
+            log = cluster.nodes["eu-1"].log
+            wait_until(lambda: "closing clients" in log.read_text("utf-8"), "it is cut off")
+            # A later client waits for a leader, which takes longer than the coordinator's lease.
             with pytest.raises(ConnectionError):
                 cluster.call("eu-1", "SET", "a", 2, db=3, seconds=30)
-            log = cluster.nodes["eu-1"].log.read_text("utf-8")
-            assert "client closed: its command got no answer" in log
+            assert "client closed: its command got no answer" in log.read_text("utf-8")
             with cluster.connect("eu-1") as reader, cluster.connect("eu-1") as writer:
                 reader.send(("SELECT", 1), ("GET", "a"))
                 writer.send(("SELECT", 2), ("SET", "a", 1))
