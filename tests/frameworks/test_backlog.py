@@ -39,7 +39,9 @@ def ports_of(store: str, directory: Path, patience_ms: int = 60_000) -> Iterator
     """Yield the ports of the leader of database 1 and of a follower. No leader may change."""
     if store == "redis":
         needs("redis-server")
-        with run.redis(directory) as (port,):
+        with run.redis(directory) as (port,), redis.Redis("127.0.0.1", port) as client:
+            # On a busy machine a script takes over five seconds, and then others would get -BUSY.
+            client.config_set("lua-time-limit", 1_200_000)
             yield port, port
         return
     settings = {**SETTINGS, "limits": {"patience_ms": patience_ms}}
