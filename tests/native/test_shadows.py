@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
-import pydantic
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -49,8 +48,9 @@ class Struct(msgspec.Struct, gc=False):
     x: int = 1
 
 
-class Model(pydantic.BaseModel):
-    x: int = 1
+def model() -> Any:
+    """The wheels and the other platforms run this folder without pydantic."""
+    return pytest.importorskip("pydantic").create_model("Model", x=(int, 1))()
 
 
 class Pair(NamedTuple):
@@ -72,7 +72,7 @@ CHANGES = [
     (Point, lambda it: object.__setattr__(it, "x", True)),
     (Point, lambda it: object.__delattr__(it, "x")),
     (Struct, lambda it: msgspec.structs.force_setattr(it, "x", 2)),
-    (Model, lambda it: setattr(it, "x", 1)),  # it counts as set from now on
+    (model, lambda it: setattr(it, "x", 1)),  # it counts as set from now on
     (lambda: Pair("a", Job()), lambda it: it.job.notes.append("a")),
     (lambda: frozenset([Point()]), lambda it: object.__setattr__(*it, "x", 2)),
     (lambda: {1: 2, 3: 4}, lambda it: it.update({1: it.pop(1)})),
