@@ -230,6 +230,9 @@ def test_the_table_of_key_types(row: dict[str, str], tmp_path: Path) -> None:
             df = dd.read_parquet(path)
             return with_owner(df, "id", RING, **options).compute()["owner"].tolist()
 
+    is_plain_uuid = (row["column of the file"], row["option"]) == ("UUIDs", "")
+    if is_plain_uuid and type(cases.COLUMNS["UUIDs"][0][0].to_pandas()[0]) is bytes:
+        row = row | {"Dask": "id.bytes"}  # an older pyarrow, as the manual says
     cases.check_key_type(row, "Dask", tmp_path, run, "keys are integers|but a key is")
 
 
