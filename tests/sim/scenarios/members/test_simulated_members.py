@@ -57,7 +57,7 @@ def test_the_promises_hold_and_everything_happens() -> None:
 @pytest.mark.parametrize("seed", seeds([1], soak=24))
 def test_the_promises_hold_across_datacenters(seed: int) -> None:
     chosen = settings(seed, "all,pieces,rollback")
-    chosen = replace(chosen, profile="wan-3dc", nodes=0, duration_us=12_000_000)
+    chosen = replace(chosen, profile="wan-3dc", nodes=None, duration_us=12_000_000)
     assert sound(chosen).coverage["a command answered"]
 
 
