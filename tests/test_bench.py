@@ -22,7 +22,14 @@ pytest.importorskip("pytest_benchmark")
 pytest.importorskip("pyarrow")
 
 ROOT = Path(__file__).resolve().parent.parent
-SUITES = sorted(path.stem.removeprefix("bench_") for path in (ROOT / "bench").glob("*/bench_*.py"))
+FOLDERS = {
+    path.stem.removeprefix("bench_"): path.parent.name
+    for path in sorted((ROOT / "bench").glob("*/bench_*.py"))
+}
+#: The suites of each test. One run of them all would exceed a test's time limit on a busy machine.
+PARTS: dict[str, list[str]] = {}
+for suite, folder in FOLDERS.items():
+    PARTS.setdefault(folder if folder in ("lookups", "consensus") else suite, []).append(suite)
 
 
 def no_load() -> str | None:
@@ -72,35 +79,56 @@ def run_module(*arguments: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.fixture(scope="module")
-def results(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The raw results of all suites, run small."""
-    folder = tmp_path_factory.mktemp("results")
-    done = run_module("bench", "--small", "--output", str(folder))
+def measure(folder: Path, *suites: str) -> str:
+    """Return the raw results of these suites, run small."""
+    done = run_module("bench", "--small", "--only", *suites, "--output", str(folder))
     assert done.returncode == 0, done.stdout + done.stderr
     (path,) = folder.glob("raw-*.json")
-    return path
+    return path.read_text("utf-8")
 
 
-@pytest.mark.parametrize("suite", SUITES)
-def test_each_suite_runs(results: Path, suite: str) -> None:
-    if suite in LACKING and (reason := LACKING[suite]()):
-        pytest.skip(reason)
-    measured = [
-        benchmark
-        for benchmark in json.loads(results.read_text("utf-8"))["benchmarks"]
-        if benchmark["suite"] == suite
-    ]
-    assert measured, f"{suite} is missing from SUITES of bench/support/report.py"
-    for benchmark in measured:
+def page_of(run: dict, folder: Path) -> str:
+    for name in ("README.md", "docs/performance.md", "bench/RESULTS.md"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, folder / name)
+    clean = folder / "raw.json"  # The tree of a developer has changes.
+    clean.write_text(json.dumps(run | {"commit": "0123456789ab"}), encoding="utf-8")
+    done = run_module("bench.page", str(clean), "--root", str(folder), "--partial")
+    assert done.returncode == 0, done.stderr
+    return (folder / "bench" / "RESULTS.md").read_text("utf-8")
+
+
+@pytest.mark.parametrize("part", PARTS)
+def test_each_suite_runs_and_fills_its_part_of_the_page(tmp_path: Path, part: str) -> None:
+    suites = PARTS[part]
+    for suite in LACKING.keys() & suites:
+        if reason := LACKING[suite]():
+            pytest.skip(reason)
+    text = measure(tmp_path, *suites)
+    for private in (str(ROOT), f"{Path.home()}/", platform.node()):
+        assert private not in text
+    run = json.loads(text)
+    assert {benchmark["suite"] for benchmark in run["benchmarks"]} == {*suites}
+    for benchmark in run["benchmarks"]:
         if "paired" in benchmark["extra_info"]:
             scores = benchmark["extra_info"]["paired"]["scores"]
             assert scores[0]["kind"] == "ours"
             assert all(score["ns"]["median"] > 0 for score in scores)
 
+    # Every case that the page names exists, and every peer on the page has a version.
+    page = page_of(run, tmp_path / "page")
+    left_out = re.findall(r"`(\w+)\S*`", "".join(re.findall("This run did not measure .*", page)))
+    # Two cases of `compiled` need numba and a free-threaded Python, which `make build` lacks.
+    assert {*left_out} <= {"compiled", *FOLDERS.keys() - suites}
+    tables = [each.splitlines() for each in page.split("\n\n") if "| Best peer |" in each]
+    peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
+    peers -= {"none", "a loop over `ring[key]`"}  # That loop is ringleader's own code.
+    assert peers or part != "lookups"
+    assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
 
-def test_peers_are_measured_or_named_with_a_reason(results: Path) -> None:
-    run = json.loads(results.read_text("utf-8"))
+
+def test_peers_are_measured_or_named_with_a_reason(tmp_path: Path) -> None:
+    run = json.loads(measure(tmp_path, "replicas"))
     cases = [benchmark["extra_info"].get("paired") for benchmark in run["benchmarks"]]
     (case,) = [
         case for case in cases if case and case["title"].startswith("Find 3 replicas of one")
@@ -112,34 +140,6 @@ def test_peers_are_measured_or_named_with_a_reason(results: Path) -> None:
         *("uhashring", "uhashring with xxhash", "uhashring in Ketama mode"),
     }
     assert all(absent.values())
-
-
-def test_results_name_no_host_and_no_folder(results: Path) -> None:
-    text = results.read_text("utf-8")
-    assert str(ROOT) not in text
-    assert str(Path.home()) + "/" not in text
-    assert platform.node() not in text
-
-
-def test_results_become_a_page(results: Path, tmp_path: Path) -> None:
-    """Every case that the page names exists, and every peer on the page has a version."""
-    for name in ("README.md", "docs/performance.md", "bench/RESULTS.md"):
-        (tmp_path / name).parent.mkdir(exist_ok=True)
-        shutil.copy(ROOT / name, tmp_path / name)
-    clean = tmp_path / "raw.json"  # The tree of a developer has changes.
-    run = json.loads(results.read_text("utf-8")) | {"commit": "0123456789ab"}
-    clean.write_text(json.dumps(run), encoding="utf-8")
-    done = run_module("bench.page", str(clean), "--root", str(tmp_path), "--partial")
-    assert done.returncode == 0, done.stderr
-    page = (tmp_path / "bench" / "RESULTS.md").read_text("utf-8")
-    left_out = re.findall(r"`(\w+)\S*`", "".join(re.findall("This run did not measure .*", page)))
-    # Two cases of `compiled` need numba and a free-threaded Python, which `make build` lacks.
-    assert {*left_out} <= {"compiled", *(suite for suite, reason in LACKING.items() if reason())}
-    tables = [part.splitlines() for part in page.split("\n\n") if "| Best peer |" in part]
-    peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
-    peers -= {"none", "a loop over `ring[key]`"}  # That loop is ringleader's own code.
-    assert peers
-    assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
 
 
 @pytest.mark.skipif(no_load() is not None, reason="the suites of whole clusters cannot run")
