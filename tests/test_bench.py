@@ -100,10 +100,9 @@ def page_of(run: dict, folder: Path) -> str:
 
 @pytest.mark.parametrize("part", PARTS)
 def test_each_suite_runs_and_fills_its_part_of_the_page(tmp_path: Path, part: str) -> None:
-    suites = PARTS[part]
-    for suite in LACKING.keys() & suites:
-        if reason := LACKING[suite]():
-            pytest.skip(reason)
+    reasons = {suite: LACKING[suite]() for suite in LACKING.keys() & PARTS[part]}
+    if not (suites := [suite for suite in PARTS[part] if not reasons.get(suite)]):
+        pytest.skip(reasons[part])
     text = measure(tmp_path, *suites)
     for private in (str(ROOT), f"{Path.home()}/", platform.node()):
         assert private not in text

@@ -5,6 +5,7 @@ Each `assert` is a relation that the code relies on. It runs at import.
 
 # ruff: noqa: F403, F405
 
+from ringleader._internal import features
 from ringleader.limits.consensus import *
 from ringleader.limits.locks import *
 from ringleader.limits.objects import *
@@ -61,6 +62,8 @@ assert 6 * PARTITION_CELLS_MAX < SAVED_RING_BYTES_MAX < 2**32
 assert PARTITION_NODES_MAX < PARTITION_CELLS_MAX < NODES_MAX
 
 # Programs may import these names of earlier releases. ringleader itself does not use them.
+CELL_ADVANCE_LEVEL = features.ADVANCE
+CELL_CHECKPOINT_LEVEL = features.CHECKPOINTS
 ATTEND_PERIOD_S = POLL_PERIOD_S
 CELL_FLIGHT_OPERATIONS = CELL_INFLIGHT_OPERATIONS
 CELL_GREETING_BYTES_MAX = CELL_HANDSHAKE_BYTES_MAX

@@ -265,7 +265,8 @@ class AgentHost:
         self.enter()
         if self._has_file:
             numbers = {it.number for it in restored.read(admission.directory).groups} & logged
-            may_have_voted = admission.has_lost_disk or admission.refetch.incarnation
+            refetch = admission.refetch
+            may_have_voted = admission.has_lost_disk or refetch.incarnation or refetch.shards
             if not (self.agent.map.epoch or may_have_voted):
                 numbers |= {it.number for it in admission.draft.reserved_groups}
             missing = (numbers & first.keys()) - self.agent.replicas.held.keys()
