@@ -144,7 +144,7 @@ def test_peers_are_measured_or_named_with_a_reason(tmp_path: Path) -> None:
 @pytest.mark.skipif(no_load() is not None, reason="the suites of whole clusters cannot run")
 def test_a_run_that_is_cut_off_keeps_what_it_has_measured(tmp_path: Path) -> None:
     """The loads of the clusters alone take more than a minute."""
-    cases = ["--case", "scalar/subscript[arriving]", "cluster", "transfer", "--peer", "none"]
+    cases = ["--case", "scalar/subscript[arriving]", "cluster", "locks", "--peer", "none"]
     done = run_module("bench", "--page", *cases, "--minutes", "0.5", "--output", str(tmp_path))
     assert done.returncode == 1, done.stdout + done.stderr
     assert "It was cut off after" in done.stdout
@@ -152,7 +152,7 @@ def test_a_run_that_is_cut_off_keeps_what_it_has_measured(tmp_path: Path) -> Non
     run = json.loads(path.read_text("utf-8"))
     assert run["benchmarks"][0]["suite"] == "scalar"
     assert len(run["failed"]) == 1
-    assert {case.partition("/")[0] for case in run["pending"]} == {"cluster", "transfer"}
+    assert {case.partition("/")[0] for case in run["pending"]} == {"cluster", "locks"}
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
