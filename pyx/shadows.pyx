@@ -41,6 +41,9 @@ cdef extern from *:
     """
     uint64_t rl_dict_version(PyObject *dict) noexcept
     bint rl_has_dict(PyObject *value, PyObject *dict) noexcept
+    bint PyObject_IS_GC(PyObject *value) noexcept
+    bint PyObject_GC_IsTracked(PyObject *value) noexcept
+    void PyObject_GC_Track(void *value) noexcept
     void PyObject_GC_UnTrack(void *value) noexcept
     bint rl_has_weak_references(PyObject *value) noexcept
     bint rl_is_scalar(PyObject *value) noexcept
@@ -88,6 +91,22 @@ cdef void _release(char *data, size_t size) noexcept:
         node = _next(node)
 
 
+cdef inline void _set_tracked(PyObject *value, bint is_tracked) noexcept:
+    with cython.critical_section(<object>value):
+        if PyObject_IS_GC(value) and PyObject_GC_IsTracked(value) != is_tracked:
+            if is_tracked:
+                PyObject_GC_Track(value)
+            else:
+                PyObject_GC_UnTrack(value)
+
+
+cdef void _set_all_tracked(char *data, size_t size, bint is_tracked) noexcept:
+    cdef Node *node = <Node *>data
+    while <char *>node < data + size:
+        _set_tracked(node.value, is_tracked)
+        node = _next(node)
+
+
 @cython.final
 @cython.no_gc
 cdef class Shadow:
@@ -99,6 +118,7 @@ cdef class Shadow:
     cdef object layouts  # keeps the types of the nodes alive
 
     def __dealloc__(self):
+        _set_all_tracked(self.data, self.size, True)
         _release(self.data, self.size)
         PyMem_Free(self.data)
 
@@ -109,6 +129,9 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
         return 0
     layout = layouts[type(value)]
     if layout is None:
+        return 0
+    if layout is False:
+        _set_tracked(<PyObject *>value, False)
         return 0
     cdef Kind kind = _CALLED
     cdef list parts
@@ -154,14 +177,16 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
     if kind == _IMMUTABLE and buffer.size == end and not layout:
         _release(buffer.data + start, end - start)
         buffer.size = start
+        _set_tracked(<PyObject *>value, False)
     return 0
 
 
-def column():
-    """Return an empty list that the garbage collector need not visit."""
-    found = []
-    PyObject_GC_UnTrack(<PyObject *>found)
-    return found
+def set_tracked(container, bint is_tracked, /):
+    """Say whether the garbage collector visits a list, set or dict, and return that."""
+    if type(container) not in (list, set, dict):
+        raise TypeError(f"expected a list, set or dict, not {type(container).__name__}")
+    _set_tracked(<PyObject *>container, is_tracked)
+    return container
 
 
 def take(list values not None, layouts, /):
@@ -188,6 +213,7 @@ def take(list values not None, layouts, /):
             memcpy(shadow.data, buffer.data, buffer.size)
             shadow.size, buffer.size = buffer.size, 0
             shadow.root, shadow.layouts = value, layouts
+            _set_all_tracked(shadow.data, shadow.size, False)
             found.append(shadow)
     finally:
         _release(buffer.data, buffer.size)

@@ -7,8 +7,12 @@ import sys
 import weakref
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field
+from http import HTTPStatus
+from ipaddress import ip_address
+from pathlib import PurePath
 from types import ModuleType
 from typing import Any, NamedTuple
+from uuid import uuid4
 
 import msgspec
 import numpy as np
@@ -133,13 +137,33 @@ def test_a_shadow_leaves_no_reference_behind(shadows: ModuleType) -> None:
     assert sys.getrefcount(text) == before
 
 
-def test_a_column_keeps_its_values_through_a_collection(shadows: ModuleType) -> None:
-    (column := shadows.column()).append(Job(1, ["a"]))
+def test_an_untracked_list_keeps_its_values_through_a_collection(shadows: ModuleType) -> None:
+    (column := shadows.set_tracked([], False)).append(Job(1, ["a"]))
     job = weakref.ref(column[0])
     gc.collect()
     assert (column, gc.is_tracked(column)) == ([Job(1, ["a"])], shadows is reference)
     del column
     assert job() is None
+    with pytest.raises(TypeError, match="not function"):
+        shadows.set_tracked(rename, False)
+
+
+@pytest.mark.parametrize(("make", "change"), CHANGES)
+def test_the_collector_visits_no_value_while_it_has_a_shadow(make: Any, change: Any) -> None:
+    value = make()
+    was_tracked, taken = gc.is_tracked(value), native.take([value, [value]], LAYOUTS)
+    assert not gc.is_tracked(value)
+    change(value)
+    gc.collect()
+    del taken
+    assert gc.is_tracked(value) >= was_tracked
+
+
+def test_only_what_can_be_in_no_cycle_stays_untracked() -> None:
+    atoms = [uuid4(), ip_address("::1"), PurePath("a"), Pair("a", None), frozenset([uuid4()])]
+    others = [rename, Job, HTTPStatus.OK]
+    native.take([[*atoms, *others]], LAYOUTS)
+    assert [*map(gc.is_tracked, atoms + others)] == [False] * len(atoms) + [True] * len(others)
 
 
 #: Equal objects that are not the same.

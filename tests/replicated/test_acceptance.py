@@ -101,11 +101,6 @@ def test_saving_and_restoring_a_million_items_causes_no_election(
         assert_no_call_failed(cluster)
 
 
-@pytest.mark.xfail(
-    reason="A full garbage collection of the records can outlast the leader's election timeout.",
-    raises=AssertionError,
-    strict=False,
-)
 def test_a_million_plain_records_miss_no_deadline_and_cause_no_election(tmp_path: Path) -> None:
     """The first command of a new leader decodes them all."""
     with Processes(tmp_path, "raft", Jobs) as cluster:

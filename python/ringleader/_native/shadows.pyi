@@ -1,10 +1,12 @@
 from collections.abc import Iterable, Mapping
-from typing import Any, Literal, final
+from typing import Any, Literal, TypeVar, final
+
+_Container = TypeVar("_Container", bound=list[Any] | set[Any] | dict[Any, Any])
 
 @final
 class Shadow: ...
 
-def column() -> list[Any]: ...
+def set_tracked(container: _Container, is_tracked: bool, /) -> _Container: ...
 def take(
     values: list[Any], layouts: Mapping[type, Any], /
 ) -> list[Shadow | Literal[False] | None]: ...

@@ -3,13 +3,17 @@
 The *shadow* of a value holds the *parts* of each mutable value within it. The *layout* of a class
 says what those are:
 
-- None says that its values never change.
+- None says that its values never change. False says that they are also no part of any cycle.
 - A tuple has the descriptors of its attributes, where None stands for `__dict__`. The items of a
   dict, list, tuple, set, frozenset or deque are further parts.
 - A function returns all parts.
 
 A part is unchanged if it is the same object, or an equal `int`, `str` or `bytes`. Each value within
 another must have only that one owner. With any further reference, even a weak one, it is *shared*.
+
+No thread runs during a garbage collection, which could thus keep a leader from its heartbeats. The
+collector cannot free what a shadow holds, so the native module hides that from it until the shadow
+is freed. Values that can be in no cycle stay hidden. Plain Python has no means to do the same.
 """
 
 from __future__ import annotations
@@ -19,7 +23,9 @@ import weakref
 from collections import deque
 from collections.abc import Iterable, Mapping
 from itertools import chain
-from typing import Any, Literal, final
+from typing import Any, Literal, TypeVar, final
+
+_Container = TypeVar("_Container", bound=list[Any] | set[Any] | dict[Any, Any])
 
 
 def _parts(value: Any, layout: Any) -> list[Any]:
@@ -55,7 +61,9 @@ class Shadow:
 
     def _add(self, holder: list[Any], at: int, layouts: Mapping[type, Any]) -> None:
         cls = type(value := holder[at])
-        if value is None or cls in (int, str, bytes, float) or (layout := layouts[cls]) is None:
+        if value is None or cls in (int, str, bytes, float):
+            return
+        if (layout := layouts[cls]) is None or layout is False:
             return
         self._nodes.append((holder, at, cls, layout, parts := _parts(value, layout)))
         count = len(self._nodes)
@@ -84,13 +92,15 @@ def _has_parts(value: Any, layout: Any, held: list[Any]) -> bool:
     return len(parts) == len(held) and all(map(_is_part, parts, held))
 
 
-def column() -> list[Any]:
-    """Return an empty list that the garbage collector need not visit.
+def set_tracked(container: _Container, is_tracked: bool, /) -> _Container:
+    """Say whether the garbage collector visits a list, set or dict, and return that.
 
-    No thread runs during a collection, and long lists would double its time. Nothing in the list
-    may refer back to it.
+    A cycle through an untracked container is never freed. Up to Python 3.13, the copy of an
+    untracked dict is untracked too, and a dict is tracked again once it gets an object with parts.
     """
-    return []
+    if type(container) not in (list, set, dict):
+        raise TypeError(f"expected a list, set or dict, not {type(container).__name__}")
+    return container
 
 
 def take(values: list[Any], layouts: Mapping[type, Any], /) -> list[Shadow | Literal[False] | None]:

@@ -6,8 +6,10 @@ The reference is a plain instance, which knows nothing of rows, pages or trackin
 from __future__ import annotations
 
 import bisect
+import contextlib
 import copy
 import dataclasses
+import gc
 import heapq
 import json
 import pickle
@@ -26,6 +28,7 @@ import pydantic_core
 import pytest
 from support.scale import seeds
 
+from ringleader import kernels
 from ringleader.errors import StateError
 from ringleader.services.objects import cache, copies, fields, jobs, kept, keys, pages, rows
 from ringleader.services.objects.copies import LiveCopy
@@ -731,6 +734,43 @@ def test_a_call_decodes_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -
     stored.do(lambda it: (it.jobs[6].notes.append("y"), len(it.line), len(it.places)), "look")
     stored.do(lambda it: len(it.jobs), "look")
     assert built == [repr([Job(5, ["x"])]), repr([Job(6)])]
+
+
+@pytest.mark.skipif(kernels.PURE, reason="plain Python cannot untrack a value")
+def test_a_garbage_collection_visits_none_of_the_kept_values() -> None:
+    """No thread runs during a collection, so a leader with many values would lose its place."""
+
+    def visits(count: int) -> int:
+        stored = Stored(Model(State, ""))
+        stored.do(lambda it: fill(it, count))
+        stored.do(lambda it: it.jobs.update({-1: Job(1)}) or vars(it))
+        stored.do(lambda it: it.used[1].notes.append("a"))
+        stored.do(vars, "look")
+        gc.collect()
+        found, total = gc.get_referents(*stored.model.cache.entries.values()), 0
+        while found := [it for it in found if gc.is_tracked(it) and not callable(it)]:
+            found = gc.get_referents(*found)
+            total += sum(type(it) in (Job, Point, Inner) for it in found)
+        return total
+
+    assert visits(10) == visits(1000) == 0
+
+
+@pytest.mark.parametrize("name", ["run", "look"])
+@pytest.mark.parametrize("holder", ["jobs", "line", "used"])
+def test_a_cycle_through_kept_values_is_freed(holder: str, name: str) -> None:
+    stored, watched = Stored(), []
+
+    def step(state: State) -> None:
+        items = getattr(state, holder)
+        items[1].notes.append(items)
+        watched.extend(weakref.ref(items[at]) for at in (1, 2))
+
+    stored.do(lambda it: fill(it, 100))
+    with contextlib.suppress(StateError):
+        stored.do(step, name)
+    gc.collect()
+    assert [it() for it in watched] == [None, None]
 
 
 @pytest.mark.usefixtures("tiny")

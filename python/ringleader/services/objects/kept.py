@@ -10,6 +10,8 @@ else refers to it. These rules make a kept value as good as a newly decoded one:
    an undone command leaves no trace, and a reference that outlives its call reaches no later one.
 4. A value with a table inside is never kept, because it depends on other rows than its own.
 5. A call that cannot change or keep a value gets `current`, which is neither copied nor compared.
+
+By rule 3, no cycle runs through what is kept. So the garbage collector does not visit it.
 """
 
 from __future__ import annotations
@@ -17,12 +19,16 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping
+from decimal import Decimal
 from enum import Enum
 from functools import partial
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 from itertools import chain, compress, islice
 from operator import length_hint
+from pathlib import PurePath
 from types import MemberDescriptorType
 from typing import Any, Final
+from uuid import UUID
 
 from msgspec import Raw
 
@@ -52,6 +58,8 @@ from ringleader.services.objects.values import encode
 
 #: Up to this many items are moved or loaded one by one.
 _FEW: Final = 8
+#: The immutable classes whose values the garbage collector would visit, although it need not.
+_ATOMS: Final = (UUID, Decimal, PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
 
 
 class _Layouts(dict[type, Any]):
@@ -69,6 +77,8 @@ class _Layouts(dict[type, Any]):
             found = [it for base in cls.__mro__ for it in vars(base).values()]
             layout = tuple(it for it in found if type(it) is MemberDescriptorType)
             layout += (None,) * bool(cls.__dictoffset__)
+        elif issubclass(cls, _ATOMS):
+            layout = False
         return self.setdefault(cls, layout)
 
 
@@ -80,9 +90,8 @@ LAYOUTS[OrderedDict] = lambda it: (vars(it), *chain.from_iterable(OrderedDict.it
 LAYOUTS[bytearray] = lambda it: (bytes(it),)
 
 
-def _shadows(codec: Codec | None, values: list[Any]) -> list[Any]:
-    is_sealed = codec is None or codec.is_sealed
-    return [None] * len(values) if is_sealed else shadows.take(values, LAYOUTS)
+def _shadows(values: list[Any]) -> list[Any]:
+    return shadows.take(values, LAYOUTS)
 
 
 class KeptValue(Entry):
@@ -100,7 +109,7 @@ class KeptValue(Entry):
         if data != self._data:
             self.is_whole, opened = False, owner.opened
             self.value = codec.load(owner.decode(data))
-            self._shadows = _shadows(codec, [self.value]) if owner.opened == opened else [False]
+            self._shadows = _shadows([self.value]) if owner.opened == opened else [False]
             self.size, self._is_immutable = len(data), codec.is_immutable
             self.item_count = 0 if codec.is_sealed else length_hint(self.value, 1)
             self.is_whole = True
@@ -129,7 +138,7 @@ class KeptItems(Entry):
         self._ids: list[int] = []
         self._data: dict[int, bytes] = {}
         #: The columns with an element for each item, in order. A missing key or value is None.
-        self._columns = [shadows.column() for _ in range(5)]
+        self._columns: list[list[Any]] = [shadows.set_tracked([], False) for _ in range(5)]
         self._numbers, self._keys, self._values, self._key_shadows, self._shadows = self._columns
         #: The numbers of the items that must be decoded again.
         self._stale: list[int] = []
@@ -164,6 +173,7 @@ class KeptItems(Entry):
             self._key = None if kind in (list, deque) else codec.parts[0]
             self._has_key_shadows = self._key is not None and not self._key.is_sealed
             self._item = None if kind is set else codec.parts[-1]
+            self._is_sealed = all(part.is_sealed for part in codec.parts)
             self._follow(owner, pages)
             self._data, self._head = pages.all_data(), decode(rows.get((name, HEAD)) or b"")
             if [*self._data] != self._ids or pages.has_directory != bool(self._rows):
@@ -177,11 +187,12 @@ class KeptItems(Entry):
         if kind is deque:
             return deque(self._values, self._head[2])
         if (original := self._original) is None or len(original) != len(self._keys):
-            original = self._filled(set() if kind is set else {})
+            original = shadows.set_tracked(self._filled(set() if kind is set else {}), False)
             # Two stored keys are equal if a change of their class has removed their difference.
             self._original = original if len(original) == len(self._keys) else None
         if kind is dict or kind is set:
-            return original.copy()
+            copy = original.copy()
+            return copy if self._is_sealed else shadows.set_tracked(copy, True)
         if kind is OrderedDict:
             return self._filled(kind())
         return kind(codec.factory, original) if kind is defaultdict else kind(original)
@@ -265,20 +276,21 @@ class KeptItems(Entry):
             keys = load_all(key, plains if item is None else [pair[0] for pair in plains])
         if item is not None:
             values = load_all(item, plains if key is None else [pair[1] for pair in plains])
-        seen = _shadows(item, values) if owner.opened == opened else [False] * len(values)
+        seen = _shadows(values) if owner.opened == opened else [False] * len(values)
         at = bisect_left(own, numbers[0])
         if at == len(own) or own[at] > numbers[-1]:
-            self._insert(at, numbers, keys, values, _shadows(key, keys), seen)
+            self._insert(at, numbers, keys, values, _shadows(keys), seen)
             return
         for number, own_key, value, shadow in zip(numbers, keys, values, seen, strict=True):
             if (at := bisect_left(own, number)) == len(own) or own[at] != number:
-                self._insert(at, [number], [own_key], [value], _shadows(key, [own_key]), [shadow])
+                self._insert(at, [number], [own_key], [value], _shadows([own_key]), [shadow])
                 continue
             self._values[at], self._shadows[at] = value, shadow
             if self._original is None:
-                self._keys[at], [self._key_shadows[at]] = own_key, _shadows(key, [own_key])
+                self._keys[at], [self._key_shadows[at]] = own_key, _shadows([own_key])
             elif item is not None:
                 self._original[self._keys[at]] = value
+                shadows.set_tracked(self._original, False)
 
     def _insert(self, at: int, *columns: list[Any]) -> None:
         if self._item is not None and at < len(self._numbers):
@@ -286,6 +298,7 @@ class KeptItems(Entry):
         elif self._original is not None:
             _, keys, values, _, _ = columns
             self._original.update(keys if self._item is None else zip(keys, values, strict=True))
+            shadows.set_tracked(self._original, False)
         for own, column in zip(self._columns, columns, strict=True):
             own[at:at] = column
 
