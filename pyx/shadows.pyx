@@ -22,6 +22,13 @@ cdef extern from *:
     #define rl_has_dict(value, dict) 0
     #endif
 
+    /* That collector visits untracked objects too, and runs more often if few are tracked. */
+    #if defined(Py_GIL_DISABLED) && PY_VERSION_HEX < 0x030E0000
+    #define rl_may_untrack 0
+    #else
+    #define rl_may_untrack 1
+    #endif
+
     static inline int rl_has_weak_references(PyObject *value) {
         Py_ssize_t offset = Py_TYPE(value)->tp_weaklistoffset;
         return offset != 0 && *(PyObject **)((char *)value + offset) != NULL;
@@ -41,6 +48,7 @@ cdef extern from *:
     """
     uint64_t rl_dict_version(PyObject *dict) noexcept
     bint rl_has_dict(PyObject *value, PyObject *dict) noexcept
+    bint rl_may_untrack
     bint PyObject_IS_GC(PyObject *value) noexcept
     bint PyObject_GC_IsTracked(PyObject *value) noexcept
     void PyObject_GC_Track(void *value) noexcept
@@ -92,11 +100,12 @@ cdef void _release(char *data, size_t size) noexcept:
 
 
 cdef inline void _set_tracked(PyObject *value, bint is_tracked) noexcept:
+    """Track or untrack a value. CPython aborts if one is tracked twice."""
     with cython.critical_section(<object>value):
         if PyObject_IS_GC(value) and PyObject_GC_IsTracked(value) != is_tracked:
             if is_tracked:
                 PyObject_GC_Track(value)
-            else:
+            elif rl_may_untrack:
                 PyObject_GC_UnTrack(value)
 
 
@@ -293,6 +302,8 @@ cdef inline int _is_intact(char *data, size_t size, Py_ssize_t owners) except -1
             or _is_readable_and_unchanged(node)
         ):
             return False
+        if node.kind != _ONLY_DICT and PyObject_GC_IsTracked(node.value):
+            _set_tracked(node.value, False)  # the assignment of the same part has tracked it
         node, expected = _next(node), 2
     return True
 

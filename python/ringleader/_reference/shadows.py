@@ -14,6 +14,9 @@ another must have only that one owner. With any further reference, even a weak o
 No thread runs during a garbage collection, which could thus keep a leader from its heartbeats. The
 collector cannot free what a shadow holds, so the native module hides that from it until the shadow
 is freed. Values that can be in no cycle stay hidden. Plain Python has no means to do the same.
+
+That has a price. A shallow copy of a hidden dict or struct may be hidden too, and so may a new dict
+that holds a hidden tuple. A cycle through such a new value is never freed.
 """
 
 from __future__ import annotations
@@ -96,7 +99,8 @@ def set_tracked(container: _Container, is_tracked: bool, /) -> _Container:
     """Say whether the garbage collector visits a list, set or dict, and return that.
 
     A cycle through an untracked container is never freed. Up to Python 3.13, the copy of an
-    untracked dict is untracked too, and a dict is tracked again once it gets an object with parts.
+    untracked dict is untracked too, and a dict is tracked again once it gets a key or a value of a
+    type that the collector supports.
     """
     if type(container) not in (list, set, dict):
         raise TypeError(f"expected a list, set or dict, not {type(container).__name__}")

@@ -12,6 +12,7 @@ import dataclasses
 import gc
 import heapq
 import json
+import operator
 import pickle
 import threading
 import weakref
@@ -740,20 +741,43 @@ def test_a_call_decodes_only_what_has_changed(monkeypatch: pytest.MonkeyPatch) -
 def test_a_garbage_collection_visits_none_of_the_kept_values() -> None:
     """No thread runs during a collection, so a leader with many values would lose its place."""
 
-    def visits(count: int) -> int:
-        stored = Stored(Model(State, ""))
-        stored.do(lambda it: fill(it, count))
-        stored.do(lambda it: it.jobs.update({-1: Job(1)}) or vars(it))
-        stored.do(lambda it: it.used[1].notes.append("a"))
-        stored.do(vars, "look")
-        gc.collect()
-        found, total = gc.get_referents(*stored.model.cache.entries.values()), 0
-        while found := [it for it in found if gc.is_tracked(it) and not callable(it)]:
-            found = gc.get_referents(*found)
-            total += sum(type(it) in (Job, Point, Inner) for it in found)
-        return total
+    def visits(count: int) -> list[int]:
+        """Count the records and lists that a collection meets, after each call."""
+        stored, found = Stored(Model(State, "")), []
 
-    assert visits(10) == visits(1000) == 0
+        def look() -> None:
+            gc.collect()
+            own = [it for it in gc.get_objects() if id(it) not in earlier]
+            found.append(sum(type(it) in (Job, Point, list) for it in own + gc.get_referents(*own)))
+
+        stored.do(lambda it: fill(it, count))
+        gc.collect()
+        earlier = {id(it): it for it in gc.get_objects()}
+        for step in (
+            vars,
+            lambda it: it.jobs.update({-1: Job(1)}),
+            lambda it: [forced(point) for point in [*it.places.values()][:9]],
+            lambda it: [setattr(job, "notes", job.notes) for job in it.jobs.values()],
+        ):
+            stored.do(step)
+            look()
+        return found
+
+    assert max(map(operator.sub, visits(1000), visits(10))) < 100
+
+
+@pytest.mark.skipif(kernels.PURE, reason="plain Python cannot untrack a value")
+def test_a_garbage_collection_during_a_call_visits_only_the_copy_of_a_dict() -> None:
+    stored = Stored(Model(State, ""))
+
+    def holders(state: State) -> int:
+        return sum(type(it) is dict for it in gc.get_referrers(state.jobs[0]))
+
+    for count in (100, 200):
+        stored.do(lambda it, count=count: it.jobs.update({n: Job(n) for n in range(count)}))
+        assert stored.do(holders, "number") == 1
+    stored.model.cache.entries.clear()
+    assert stored.do(holders, "number") == 1
 
 
 @pytest.mark.parametrize("name", ["run", "look"])

@@ -11,7 +11,7 @@ else refers to it. These rules make a kept value as good as a newly decoded one:
 4. A value with a table inside is never kept, because it depends on other rows than its own.
 5. A call that cannot change or keep a value gets `current`, which is neither copied nor compared.
 
-By rule 3, no cycle runs through what is kept. So the garbage collector does not visit it.
+By rule 3, no cycle runs through what is kept. So it is hidden from the garbage collector.
 """
 
 from __future__ import annotations
@@ -187,15 +187,21 @@ class KeptItems(Entry):
         if kind is deque:
             return deque(self._values, self._head[2])
         if (original := self._original) is None or len(original) != len(self._keys):
-            original = shadows.set_tracked(self._filled(set() if kind is set else {}), False)
+            original = self._filled(set() if kind is set else {})
             # Two stored keys are equal if a change of their class has removed their difference.
             self._original = original if len(original) == len(self._keys) else None
+            self._untrack()
         if kind is dict or kind is set:
-            copy = original.copy()
+            copy = original.copy()  # this may be untracked too, but a method can put it in a cycle
             return copy if self._is_sealed else shadows.set_tracked(copy, True)
         if kind is OrderedDict:
             return self._filled(kind())
         return kind(codec.factory, original) if kind is defaultdict else kind(original)
+
+    def _untrack(self) -> None:
+        """Hide the kept dict or set from the garbage collector. An insertion may undo that."""
+        if self._original is not None:
+            shadows.set_tracked(self._original, False)
 
     def _filled(self, container: Any) -> Any:
         """Add all items to a set or a mapping, in steps between which other threads can run."""
@@ -247,6 +253,7 @@ class KeptItems(Entry):
         step = 1 if REFERENCE_START in page else len(numbers)  # each item may have a table inside
         for at in range(0, len(numbers), step):
             self._put(owner, numbers[at : at + step], plains[at : at + step])
+        self._untrack()
 
     def _has_same_key(self, one: Raw, other: Raw) -> bool:
         if self._key is None or self._item is None:
@@ -290,7 +297,6 @@ class KeptItems(Entry):
                 self._keys[at], [self._key_shadows[at]] = own_key, _shadows([own_key])
             elif item is not None:
                 self._original[self._keys[at]] = value
-                shadows.set_tracked(self._original, False)
 
     def _insert(self, at: int, *columns: list[Any]) -> None:
         if self._item is not None and at < len(self._numbers):
@@ -298,7 +304,6 @@ class KeptItems(Entry):
         elif self._original is not None:
             _, keys, values, _, _ = columns
             self._original.update(keys if self._item is None else zip(keys, values, strict=True))
-            shadows.set_tracked(self._original, False)
         for own, column in zip(self._columns, columns, strict=True):
             own[at:at] = column
 
@@ -313,6 +318,7 @@ class KeptItems(Entry):
             self._values[at] = self._shadows[at] = None
             if self._original is not None:
                 self._original[self._keys[at]] = None
+        self._untrack()
 
     # --- saving --------------------------------------------------------------------------------
 
