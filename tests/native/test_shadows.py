@@ -8,7 +8,7 @@ import weakref
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 from pathlib import PurePath
 from types import ModuleType
 from typing import Any, NamedTuple
@@ -164,6 +164,16 @@ def test_only_what_can_be_in_no_cycle_stays_untracked() -> None:
     others = [rename, Job, HTTPStatus.OK]
     native.take([[*atoms, *others]], LAYOUTS)
     assert [*map(gc.is_tracked, atoms + others)] == [False] * len(atoms) + [True] * len(others)
+
+
+@pytest.mark.parametrize("text", ["10.0.0.0/31", "2001:db8::/127"])
+def test_a_network_that_refers_to_itself_is_freed(text: str) -> None:
+    values = [ip_network(text)]
+    network = weakref.ref(values[0])
+    native.take(values, LAYOUTS)
+    del values
+    gc.collect()
+    assert network() is None
 
 
 #: Equal objects that are not the same.

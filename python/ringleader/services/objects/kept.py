@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
+from ipaddress import IPv4Address, IPv6Address
 from itertools import chain, compress, islice
 from operator import length_hint
 from pathlib import PurePath
@@ -59,7 +59,8 @@ from ringleader.services.objects.values import encode
 #: Up to this many items are moved or loaded one by one.
 _FEW: Final = 8
 #: The immutable classes whose values the garbage collector would visit, although it need not.
-_ATOMS: Final = (UUID, Decimal, PurePath, IPv4Address, IPv6Address, IPv4Network, IPv6Network)
+#: An IP network is none of them, because one with two addresses refers to itself.
+_ATOMS: Final = (UUID, Decimal, PurePath, IPv4Address, IPv6Address)
 
 
 class _Layouts(dict[type, Any]):
