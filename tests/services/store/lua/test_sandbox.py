@@ -55,6 +55,19 @@ def evaluate(sandbox: Sandbox, text: str, *argv: bytes, pauses_max: int = -1) ->
         return end.value
 
 
+def simulate_clocks(patch: pytest.MonkeyPatch, step_s: float) -> None:
+    """Let `step_s` pass whenever a new sandbox reads the wall clock, and only then."""
+    now_s = 0.0
+
+    def monotonic() -> float:
+        nonlocal now_s
+        now_s += step_s
+        return now_s
+
+    patch.setattr(module, "monotonic", monotonic)
+    patch.setattr(module, "thread_time", lambda: now_s)
+
+
 @pytest.fixture(scope="module")
 def sandbox() -> Sandbox:
     return Sandbox()
@@ -462,7 +475,9 @@ def test_a_script_that_only_tries_to_pause_is_stopped(monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("call", ["deep(90)", "pcall(deep, 90)"])
 def test_a_script_goes_on_after_failed_pauses(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
+    """The time suffices only if most loops do not repeat the walk of the deep stack."""
+    simulate_clocks(monkeypatch, 1e-4)
+    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1)
     text = f"local function work() for _ = 1, 1000 do {'for _ = 1, 5 do end ' * 31} end end {DEEP}"
     assert evaluate(Sandbox(), f"{text} string.gsub('x', '.', function() {call} end)") is None
 
@@ -516,14 +531,33 @@ def test_an_endless_script_with_calls_pauses(sandbox: Sandbox) -> None:
         "table.insert({}, -2^31 + 1, 1)",
         "return unpack({}, 0, 2^31 - 1)",
         "return unpack({}, -2^31, 2^31 - 1)",
-        "local function f() return 1 + f() end f()",
-        "local function f() assert(pcall(f)) end f()",
         f"error(setmetatable({{}}, {{__tostring = {LOOP}, __index = {LOOP}}}))",
         "table.sort({1, 2}, function() redis.call('ping') end)",
     ],
 )
 def test_oversized_arguments_are_ordinary_errors(sandbox: Sandbox, text: str) -> None:
     assert isinstance(evaluate(sandbox, text), ReplyError)
+
+
+RECURSION = "local function f() return 1 + f() end f()"
+
+
+@pytest.mark.parametrize("text", [RECURSION, "local function f() assert(pcall(f)) end f()"])
+def test_a_stack_overflow_is_an_ordinary_error(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The clock stands still, because a slow machine reaches the limit of time first."""
+    simulate_clocks(monkeypatch, 0)
+    own = Sandbox()
+    assert "stack overflow" in evaluate(own, text).text
+    assert evaluate(own, "return redis.call('hlen', 'h')") == 1
+
+
+def test_a_slow_recursion_is_stopped_before_it_overflows(monkeypatch: pytest.MonkeyPatch) -> None:
+    simulate_clocks(monkeypatch, 0.002)
+    own = Sandbox()
+    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
+        evaluate(own, RECURSION)
+    assert module.thread_time() < 3 * limits.LUA_STRETCH_SECONDS_MAX
+    assert evaluate(own, "return redis.call('hlen', 'h')") == 1
 
 
 def test_no_metamethod_runs_after_the_script(sandbox: Sandbox) -> None:
