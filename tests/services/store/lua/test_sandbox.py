@@ -7,6 +7,7 @@ import random
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -585,6 +586,24 @@ def test_scripts_leave_no_memory_behind(monkeypatch: pytest.MonkeyPatch) -> None
         while not own._lua.collect():
             pass
     assert own._lua.used() < 2**18
+
+
+@pytest.mark.parametrize("ending", ["return 1", "error('no')", "return {map = {[{}] = 1}}"])
+def test_a_stop_does_not_interrupt_the_freeing_of_memory(
+    ending: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """No time passes, so all pauses lie between the collector's steps after the script's end."""
+    simulate_clocks(monkeypatch, 0)
+    text, pauses = f"local t = {{}} for i = 1, 1e5 do t[i] = {{}} end {ending}", 0
+    with suppress(ScriptLimitError):
+        for _ in Sandbox().run(b"", text.encode(), [b"h"], []):
+            pauses += 1
+    assert pauses >= 2
+    for at in range(1, pauses + 1):
+        own = Sandbox()
+        with pytest.raises(ScriptLimitError, match="its time is over"):
+            evaluate(own, text, pauses_max=at)
+        assert own._lua.used() < 2**18
 
 
 def test_the_log_gets_a_few_lines() -> None:

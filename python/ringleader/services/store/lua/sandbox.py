@@ -103,7 +103,8 @@ class Sandbox:
 
         The caller executes each command that is yielded, and sends its reply. After a None, it may
         let other work run first. Closing the generator abandons the script. Throwing a
-        `CommandError` into it also frees the script's memory, in further steps.
+        `CommandError` into it also frees the script's memory, in further steps. That error is then
+        raised in place of any other outcome.
 
         Raises:
             ScriptLimitError: a limit has stopped the script.
@@ -162,10 +163,13 @@ class Sandbox:
                 lua.close(number)
         if usage.peak > LUA_STRETCH_BYTES_MAX // 4:
             # Lua collects only while it allocates, so an idle node would keep this memory.
-            for _ in range(2):
-                yield None
-                while not lua.collect():
+            cycles = 0
+            while cycles < 2:
+                try:
                     yield None
+                except CommandError as error:  # the caller cannot know that the script has ended
+                    reply = error
+                cycles += lua.collect()
         if isinstance(reply, CommandError):
             raise reply
         return reply
