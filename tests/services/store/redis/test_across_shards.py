@@ -19,6 +19,7 @@ from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import BUSY
 from ringleader.runtime.groups.routing import PENDING
 from ringleader.runtime.groups.stale_reads import StaleReads
+from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine import scripts, two_phase
 from ringleader.services.store.machine.commands import COMMANDS, divided
 from ringleader.services.store.machine.cross_shard import CROSSSLOT, SPLIT_MEANWHILE
@@ -365,6 +366,19 @@ def test_a_refused_script_across_shards_changes_nothing(call: str, error: str) -
         talk.state.supervisor = Supervisor(0.05, thread_time)
     talk.ask("RPUSH", "b", *range(30_000))
     assert error in talk.ask("EVAL", f"redis.call('set', KEYS[1], 1) {call}", 2, "a", "b")
+    assert talk.line("EXISTS a") == 0
+
+
+def test_a_refused_script_across_shards_frees_its_memory() -> None:
+    talk = Talk()
+    sandbox = talk.state.scripts.sandbox = Sandbox()
+    script = """
+        local strings = {}
+        for i = 1, 100 do strings[i] = ('x'):rep(2^16 + i) end
+        redis.call('set', KEYS[1], 1)
+        redis.call('rename', KEYS[1], KEYS[2])"""
+    assert "call RENAME with keys in several shards" in talk.ask("EVAL", script, 2, "a", "b")
+    assert sandbox._lua.used() < 2**20
     assert talk.line("EXISTS a") == 0
 
 

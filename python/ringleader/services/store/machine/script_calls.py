@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator
+from contextlib import suppress
 from types import GeneratorType
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
@@ -188,10 +189,12 @@ class ScriptCalls:
             raise self.stop_error
         except StopIteration as end:
             return scripts.with_messages(end.value, self._messages)
-        except CommandError as error:
-            script.throw(error)  # it frees its memory in steps, and raises the error again
-            for _ in script:
+        except Exception:  # a call across shards has errors of its own
+            with suppress(CommandError):  # it frees its memory in steps, and raises the error again
+                script.throw(stopped("its caller has failed"))
                 yield
+                for _ in script:
+                    yield
             raise
         finally:
             script.close()
