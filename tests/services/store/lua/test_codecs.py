@@ -10,13 +10,12 @@ from typing import Any
 
 import msgspec
 import pytest
-from services.store.lua.test_sandbox import evaluate
+from services.store.lua.test_sandbox import SimulatedClocks, evaluate
 from support.scale import scaled
 from support.store_parts import Redis, redis_server
 
 from ringleader import kernels, limits
 from ringleader.runtime.base.replies import encoded
-from ringleader.services.store.lua import sandbox as sandbox_module
 from ringleader.services.store.lua.sandbox import Sandbox, ScriptLimitError
 
 compiled = pytest.mark.skipif(kernels.PURE, reason="the reference is too slow for the limit")
@@ -178,21 +177,12 @@ def test_the_longest_text_is_handled_with_pauses(redis: Redis) -> None:
 @compiled
 def test_a_codec_pauses_however_slow_the_collector_is(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each look at the clock finds the time of a state used up, as after a slow collection."""
-    now_s = step_s = 0.0
-
-    def monotonic() -> float:
-        nonlocal now_s
-        now_s += step_s
-        return now_s
-
-    monkeypatch.setattr(sandbox_module, "monotonic", monotonic)
-    monkeypatch.setattr(sandbox_module, "thread_time", lambda: now_s)
-    step_s = limits.LUA_STRETCH_SECONDS / 1.9
+    clocks = SimulatedClocks(monkeypatch, limits.LUA_STRETCH_SECONDS / 1.9)
     text = b"while true do cjson.decode(ARGV[1]) end"
     run = Sandbox().run(b"", text, [], [records(limits.LUA_CODEC_BYTES_MAX - 2)])
     for _ in range(3):
         assert next(run) is None
-    step_s = limits.LUA_STRETCH_SECONDS_MAX
+    clocks.step_s = limits.LUA_STRETCH_SECONDS_MAX
     for _ in range(20):
         assert next(run) is None
     run.close()

@@ -56,17 +56,17 @@ def evaluate(sandbox: Sandbox, text: str, *argv: bytes, pauses_max: int = -1) ->
         return end.value
 
 
-def simulate_clocks(patch: pytest.MonkeyPatch, step_s: float) -> None:
-    """Let `step_s` pass whenever a new sandbox reads the wall clock, and only then."""
-    now_s = 0.0
+class SimulatedClocks:
+    """Lets `step_s` pass whenever a new sandbox reads the wall clock, and only then."""
 
-    def monotonic() -> float:
-        nonlocal now_s
-        now_s += step_s
-        return now_s
+    def __init__(self, patch: pytest.MonkeyPatch, step_s: float) -> None:
+        self.step_s, self._now_s = step_s, 0.0
+        patch.setattr(module, "monotonic", self._monotonic)
+        patch.setattr(module, "thread_time", lambda: self._now_s)
 
-    patch.setattr(module, "monotonic", monotonic)
-    patch.setattr(module, "thread_time", lambda: now_s)
+    def _monotonic(self) -> float:
+        self._now_s += self.step_s
+        return self._now_s
 
 
 @pytest.fixture(scope="module")
@@ -477,7 +477,7 @@ def test_a_script_that_only_tries_to_pause_is_stopped(monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("call", ["deep(90)", "pcall(deep, 90)"])
 def test_a_script_goes_on_after_failed_pauses(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The time suffices only if most loops do not repeat the walk of the deep stack."""
-    simulate_clocks(monkeypatch, 1e-4)
+    SimulatedClocks(monkeypatch, 1e-4)
     monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1)
     text = f"local function work() for _ = 1, 1000 do {'for _ = 1, 5 do end ' * 31} end end {DEEP}"
     assert evaluate(Sandbox(), f"{text} string.gsub('x', '.', function() {call} end)") is None
@@ -546,14 +546,14 @@ RECURSION = "local function f() return 1 + f() end f()"
 @pytest.mark.parametrize("text", [RECURSION, "local function f() assert(pcall(f)) end f()"])
 def test_a_stack_overflow_is_an_ordinary_error(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The clock stands still, because a slow machine reaches the limit of time first."""
-    simulate_clocks(monkeypatch, 0)
+    SimulatedClocks(monkeypatch, 0)
     own = Sandbox()
     assert "stack overflow" in evaluate(own, text).text
     assert evaluate(own, "return redis.call('hlen', 'h')") == 1
 
 
 def test_a_slow_recursion_is_stopped_before_it_overflows(monkeypatch: pytest.MonkeyPatch) -> None:
-    simulate_clocks(monkeypatch, 0.002)
+    SimulatedClocks(monkeypatch, 0.002)
     own = Sandbox()
     with pytest.raises(ScriptLimitError, match="where it cannot pause"):
         evaluate(own, RECURSION)
@@ -593,7 +593,7 @@ def test_a_stop_does_not_interrupt_the_freeing_of_memory(
     ending: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No time passes, so all pauses lie between the collector's steps after the script's end."""
-    simulate_clocks(monkeypatch, 0)
+    SimulatedClocks(monkeypatch, 0)
     text, pauses = f"local t = {{}} for i = 1, 1e5 do t[i] = {{}} end {ending}", 0
     with suppress(ScriptLimitError):
         for _ in Sandbox().run(b"", text.encode(), [b"h"], []):
