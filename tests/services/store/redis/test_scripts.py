@@ -14,7 +14,7 @@ from services.store.redis.test_session_vs_redis import of_redis, of_session
 from support.resp import encoded
 from support.store_parts import redis_server
 
-from ringleader.runtime.base.replies import ReplyError
+from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.runtime.groups import attachments
 from ringleader.services.store.lua.sandbox import script_sha
 from ringleader.services.store.machine import script_calls, scripts
@@ -246,6 +246,24 @@ def test_only_the_steps_of_a_script_count_against_its_time() -> None:
     assert (calls.stop_error, supervisor.kill()) == (None, 0)
     list(supervisor.watching(calls, working(25)))
     assert "it ran for more than 2 s" in calls.stop_error.reply.text
+
+
+def test_a_stopped_script_gets_each_pause_and_keeps_its_error() -> None:
+    def runner(*_: Any) -> Any:
+        try:
+            yield
+        except CommandError:
+            yield from (None, None, None)
+            raise
+
+    calls = script_calls.ScriptCalls(Store(), lambda *_: None)
+    steps = calls.running(runner, scripts.run_args(SHA, b"", [], []), b"")
+    next(steps)
+    calls.stop_error = CommandError("ERR the first reason")
+    assert [next(steps) for _ in range(3)] == [None] * 3
+    with pytest.raises(CommandError) as raised:
+        next(steps)
+    assert raised.value is calls.stop_error
 
 
 def test_a_script_is_told_which_command_is_missing(talk: Talk) -> None:

@@ -189,8 +189,9 @@ class ScriptCalls:
             raise self.stop_error
         except StopIteration as end:
             return scripts.with_messages(end.value, self._messages)
-        except Exception:  # a call across shards has errors of its own
-            with suppress(CommandError):  # it frees its memory in steps, and raises the error again
+        except Exception:  # the errors of `begin` pass through too
+            # The script frees its memory in steps, and then raises this stop, which no client sees.
+            with suppress(CommandError):
                 script.throw(stopped("its caller has failed"))
                 yield
                 for _ in script:
