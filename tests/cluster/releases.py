@@ -22,6 +22,8 @@ FIFTH = "0535a34e"
 SIXTH = "fc3adc7d"
 #: The fifth release.  It knows level 7.
 SEVENTH = "172f0573"
+#: The sixth release.  It knows level 8.
+EIGHTH = "8da516cc"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -20,7 +20,7 @@ from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.releases import FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, THIRD, release
+from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, THIRD, release
 
 from ringleader._internal import features
 from ringleader.cli.app import app
@@ -121,6 +121,8 @@ def grow(cluster: Cluster) -> None:
         ("paxos", SIXTH, 6),
         ("raft", SEVENTH, 7),
         ("paxos", SEVENTH, 7),
+        ("raft", EIGHTH, 8),
+        ("paxos", EIGHTH, 8),
     ],
 )
 def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:
