@@ -11,10 +11,12 @@ typedef int (*lua_CFunction)(lua_State *);
 
 /* The types of values, and the pseudo-indices of the upvalues that all functions have. */
 enum { LUA_TNIL = 0, LUA_TBOOLEAN = 1, LUA_TNUMBER = 3, LUA_TSTRING = 4, LUA_TTABLE = 5 };
-enum { RL_LUA_NULL = -10003, RL_LUA_SHARED = -10004 };
+enum { RL_LUA_NULL = -10003, RL_LUA_STOP = -10004, RL_LUA_SHARED = -10005 };
 
 /* The part of Lua 5.1's API that is used here, as in section 3.7 of its manual. */
 #define RL_LUA_API(X)                                                   \
+    X(void, lua_call, (lua_State *, int, int))                          \
+    X(const char *, lua_pushfstring, (lua_State *, const char *, ...))  \
     X(int, lua_checkstack, (lua_State *, int))                          \
     X(void, lua_createtable, (lua_State *, int, int))                   \
     X(int, lua_gettop, (lua_State *))                                   \
@@ -52,6 +54,9 @@ extern rl_lua_api rl_lua;
 #define LUA(name, ...) rl_lua.lua_##name(L, __VA_ARGS__)
 #define LUA_POP(count) LUA(settop, -1 - (count))
 #define LUA_FAIL(...) rl_lua.luaL_error(L, __VA_ARGS__)
+/* Stops the script at a limit that Redis does not have. It does not return. */
+#define LUA_STOP(...) \
+    (LUA(settop, 0), LUA(pushvalue, RL_LUA_STOP), LUA(pushfstring, __VA_ARGS__), LUA(call, 1, 0))
 
 /* What all jobs of one Lua runtime share. Many short jobs are interrupted like one long job. */
 typedef struct {
@@ -105,6 +110,11 @@ RL_INLINE void rl_lua_put(lua_State *L, rl_lua_job *job, const void *data, size_
 
 RL_INLINE void rl_lua_put_byte(lua_State *L, rl_lua_job *job, int byte) {
     rl_lua_put(L, job, &(uint8_t){(uint8_t)byte}, 1);
+}
+
+/* Make room on the stack for one more table within the others. */
+RL_INLINE void rl_lua_nest(lua_State *L, rl_lua_job *job) {
+    if (!LUA(checkstack, 12)) LUA_STOP("its tables are nested too deeply for %s", job->name);
 }
 
 /* Begin to walk through the table on top. It is followed by two slots for the position in the

@@ -70,8 +70,9 @@ static int put_value(lua_State *L, rl_lua_job *job) {
     if (type == LUA_TSTRING) put_string(L, job, -1);
     else if (type == LUA_TNUMBER) put_number(L, job, LUA(tonumber, -1));
     else if (type == LUA_TTABLE) {
-        if (job->depth >= job->options[ENCODE_DEPTH] || !LUA(checkstack, 12))
+        if (job->depth >= job->options[ENCODE_DEPTH])
             LUA_FAIL("Cannot serialise, excessive nesting (%d)", job->depth + 1);
+        rl_lua_nest(L, job);
         rl_lua_enter(L, job);
         return COUNT_KEYS;
     } else if (type == LUA_TBOOLEAN) {
@@ -315,8 +316,9 @@ static int get_next(lua_State *L, rl_lua_job *job) {
     }
     if (found.kind >= T_STRING && found.kind <= T_NULL) return STORE;
     if (found.kind != T_OBJ_BEGIN && found.kind != T_ARR_BEGIN) expected(L, "value", found);
-    if (++job->depth > job->options[DECODE_DEPTH] || !LUA(checkstack, 12))
+    if (++job->depth > job->options[DECODE_DEPTH])
         LUA_FAIL("Found too many nested data structures (%d) at character %d", job->depth, (int)job->at);
+    rl_lua_nest(L, job);
     LUA(pushnumber, (double)job->index);
     LUA(createtable, 0, 0);
     job->index = found.kind == T_OBJ_BEGIN ? -1 : 0;

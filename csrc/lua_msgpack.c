@@ -53,7 +53,7 @@ static int put_value(lua_State *L, rl_lua_job *job) {
     else if (type == LUA_TBOOLEAN) rl_lua_put_byte(L, job, 0xC2 + LUA(toboolean, -1));
     else if (type != LUA_TTABLE || job->depth == PACK_DEPTH) rl_lua_put_byte(L, job, 0xC0);
     else {
-        if (!LUA(checkstack, 12)) LUA_FAIL("stack overflow");
+        rl_lua_nest(L, job);
         rl_lua_enter(L, job);
         return COUNT_KEYS;
     }
@@ -146,7 +146,7 @@ static void need_slots(lua_State *L) {
 
 static int open_table(lua_State *L, rl_lua_job *job, uint64_t count, int is_map) {
     if (count) {
-        need_slots(L);
+        rl_lua_nest(L, job);
         LUA(pushnumber, (double)job->index);
         LUA(pushnumber, (double)job->length);
         job->index = 0;

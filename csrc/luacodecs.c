@@ -49,7 +49,7 @@ int rl_lua_is_late(rl_lua_shared *shared) {
 
 void rl_lua_grow(lua_State *L, rl_lua_job *job, size_t more) {
     size_t most = job->shared->bytes_max;
-    if (more > most - job->size) LUA_FAIL("%s handles at most %d bytes", job->name, (int)most);
+    if (more > most - job->size) LUA_STOP("%s handles at most %d bytes", job->name, (int)most);
     size_t room = 2 * job->room + more;
     job->room = room < most ? room : most;
     job->out = memcpy(LUA(newuserdata, job->room), job->out, job->size);
@@ -120,12 +120,13 @@ int rl_luacodecs_open(lua_State *L) {
                                        rl_lua_msgpack_unpack, proceed};
     const int count = sizeof functions / sizeof *functions;
     rl_lua_shared shared = {(size_t)LUA(tonumber, 2), STEPS_PER_LOOK, 0};
-    LUA(settop, 1);
+    LUA(remove, 2);
     memcpy(LUA(newuserdata, sizeof shared), &shared, sizeof shared);
     for (int at = 0; at < count; at++) {
         LUA(pushvalue, 1);
         LUA(pushvalue, 2);
-        LUA(pushcclosure, functions[at], 2);
+        LUA(pushvalue, 3);
+        LUA(pushcclosure, functions[at], 3);
     }
     return count;
 }

@@ -85,8 +85,8 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
     ),
     "### Scripts": (
         "A script that exceeds a limit is stopped, and has changed nothing. `pcall` cannot catch "
-        "that. Only the last three rows are ordinary errors: longer values can still be passed to "
-        "Redis and returned. Its CPU time is the setting `limits.script_ms_max`.",
+        "that. A string that is too long for a function can still be passed to Redis, and "
+        "returned. A script's CPU time is the setting `limits.script_ms_max`.",
         {
             "its text": "{LUA_TEXT_BYTES_MAX}",
             "its memory": "{LUA_MEMORY_BYTES_MAX}",

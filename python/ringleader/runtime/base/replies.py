@@ -41,12 +41,16 @@ def _one_line(text: str) -> str:
 
 @final
 class ReplyError:
-    """Holds an error reply. `text` is one line that begins with a code, such as ERR."""
+    """Holds an error reply. `text` is one line that begins with a code, such as ERR.
 
-    __slots__ = ("text",)
+    `cause` is the type of the exception that it stands for, if any. That is never stored or sent.
+    """
 
-    def __init__(self, text: str) -> None:
+    __slots__ = ("cause", "text")
+
+    def __init__(self, text: str, cause: type[CommandError] | None = None) -> None:
         self.text = _one_line(text)
+        self.cause = cause
 
     def __repr__(self) -> str:
         return f"ReplyError({self.text!r})"
@@ -67,7 +71,15 @@ class CommandError(RingleaderError, ValueError):
     @property
     def reply(self) -> ReplyError:
         """Return the error reply to send to the client."""
-        return ReplyError(self.args[0])
+        return ReplyError(self.args[0], type(self))
+
+
+class OwnLimitError(CommandError):
+    """Refuses a command at a limit that one Redis does not have. It stops and undoes a script."""
+
+
+class UnsupportedError(CommandError):
+    """Refuses a command that only Redis has. A script may catch it, and is undone if it fails."""
 
 
 @final

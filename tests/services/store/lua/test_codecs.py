@@ -212,14 +212,25 @@ def test_deep_and_many_values_survive_interruptions(redis: Redis, text: str) -> 
         ("cjson.encode({s, s, s, s})", "cjson.encode handles at most 4194304 bytes"),
         ("cmsgpack.pack(s, s, s, s)", "cmsgpack.pack handles at most 4194304 bytes"),
         ("cjson.decode(ARGV[2])", "decode handles at most 4194304 bytes"),
-        ("cmsgpack.unpack(('\\145'):rep(30000))", "stack overflow"),
+        ("cmsgpack.unpack(('\\145'):rep(30000))", "nested too deeply"),
+    ],
+)
+def test_what_is_too_large_stops_the_script(text: str, error: str) -> None:
+    argv = b"x" * 2**20, b"x" * (2**22 + 1)
+    with pytest.raises(ScriptLimitError, match=error):
+        evaluate(Sandbox(), f"local s = ARGV[1] pcall(function() {text} end)", *argv)
+
+
+@compiled
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
         ("cmsgpack.unpack(('\\1'):rep(9000))", "too many"),
         ("cmsgpack.unpack('\\221\\255\\255\\255\\255\\1')", "Missing bytes"),
     ],
 )
-def test_what_is_too_large_is_an_error(text: str, error: str) -> None:
-    argv = b"x" * 2**20, b"x" * (2**22 + 1)
-    assert error in evaluate(Sandbox(), f"local s = ARGV[1] {text}", *argv).text
+def test_what_is_too_large_for_redis_too_is_an_error(text: str, error: str) -> None:
+    assert error in evaluate(Sandbox(), text).text
 
 
 def test_a_codec_that_cannot_pause_is_stopped(sandbox: Sandbox) -> None:

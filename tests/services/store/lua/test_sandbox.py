@@ -50,7 +50,7 @@ def evaluate(sandbox: Sandbox, text: str, *argv: bytes, pauses_max: int = -1) ->
                 reply, pauses_max = None, pauses_max - 1
                 if pauses_max == 0:
                     run.throw(ScriptLimitError("ERR its time is over"))
-            else:
+            elif isinstance(args, list):
                 reply = args[1] if args[0] == b"echo" else REPLIES.get(args[0], UNKNOWN_COMMAND)
     except StopIteration as end:
         return end.value
@@ -255,6 +255,9 @@ def test_texts_that_are_refused(sandbox: Sandbox, text: bytes) -> None:
 
 LOOP = "function() while true do end end"
 GREEDY = [
+    "return ('x'):rep(2^31 - 1)",
+    "return ('x'):find(('x?'):rep(200))",
+    "table.insert({}, -2^31 + 1, 1)",
     "while true do end",
     f"while true do pcall({LOOP}) end",
     "while true do pcall(type, 1) end",
@@ -527,9 +530,6 @@ def test_an_endless_script_with_calls_pauses(sandbox: Sandbox) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "return ('x'):rep(2^31 - 1)",
-        "return ('x'):find(('x?'):rep(200))",
-        "table.insert({}, -2^31 + 1, 1)",
         "return unpack({}, 0, 2^31 - 1)",
         "return unpack({}, -2^31, 2^31 - 1)",
         f"error(setmetatable({{}}, {{__tostring = {LOOP}, __index = {LOOP}}}))",

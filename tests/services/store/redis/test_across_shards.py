@@ -384,8 +384,8 @@ def test_a_refused_script_across_shards_frees_its_memory() -> None:
 
 def test_a_script_across_shards_keeps_its_writes_after_an_ordinary_error() -> None:
     talk = Talk()
-    script = "redis.call('set', KEYS[1], 1) redis.call('get', 'undeclared')"
-    assert "outside the slots" in talk.ask("EVAL", script, 2, "a", "b")
+    script = "redis.call('set', KEYS[1], 1) redis.call('lpop', KEYS[1])"
+    assert "WRONGTYPE" in talk.ask("EVAL", script, 2, "a", "b")
     assert talk.line("GET a") == b"1"
     assert "read-only" in talk.ask("EVAL_RO", script, 2, "a", "b")
 

@@ -226,7 +226,7 @@ def test_a_script_cannot_publish_to_a_channel_that_other_nodes_would_refuse(talk
     listener = Talk(talk.router, state=talk.state)
     listener.line("PSUBSCRIBE *")
     refused = talk.ask(*calling("PUBLISH", "c" * 1025, "m"))
-    assert refused == talk.ask("PUBLISH", "c" * 1025, "m")
+    assert refused == talk.ask("PUBLISH", "c" * 1025, "m") + ". The script has changed nothing."
     assert listener.read() + listener.commit() == []
 
 

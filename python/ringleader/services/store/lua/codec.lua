@@ -23,7 +23,7 @@ function codec.string(value, position, name)
   if type(value) ~= "string" then
     codec.refuse(position, name, "string expected, got " .. type(value))
   end
-  if #value > BYTES then error(("%s handles at most %d bytes"):format(name, BYTES)) end
+  if #value > BYTES then guard.too_long(name, BYTES) end
   return value
 end
 
@@ -33,7 +33,7 @@ function codec.output(name)
   local function put(piece)
     count, bytes = count + 1, bytes + #piece
     pieces[count] = piece
-    if bytes > BYTES then error(("%s handles at most %d bytes"):format(name, BYTES)) end
+    if bytes > BYTES then guard.too_long(name, BYTES) end
     if count == 256 then
       joined[#joined + 1], count = concat(pieces), 0
       guard.charge(#joined[#joined])

@@ -86,6 +86,11 @@ function guard.stop(reason)
   error(reason, 0)
 end
 
+-- Stops the script because a function was given more bytes than it handles.
+function guard.too_long(name, bytes_max)
+  guard.stop(("%s handles at most %d bytes"):format(name, bytes_max))
+end
+
 local function advance(used)
   if used - began >= TRANSITIONS[state].after then state, began = TRANSITIONS[state].to, used end
   if state == "stopped" then guard.stop("busy") end

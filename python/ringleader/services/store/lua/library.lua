@@ -22,6 +22,22 @@ local function read_only(library)
   return proxy
 end
 
+-- What only Redis or Valkey has. A script finds none of it, and is undone if it then fails.
+local UNSUPPORTED = {}
+for name in ([[
+  collectgarbage coroutine gcinfo getfenv load loadstring os server setfenv
+  cjson.decode_array_with_array_mt cjson.new cmsgpack._COPYRIGHT cmsgpack._DESCRIPTION
+  redis.REDIS_VERSION redis.REDIS_VERSION_NUM redis.REPL_ALL redis.REPL_AOF redis.REPL_NONE
+  redis.REPL_REPLICA redis.REPL_SLAVE redis.acl_check_cmd redis.breakpoint redis.debug
+  redis.set_repl redis.setresp string.dump string.gfind table.foreach table.foreachi table.setn
+]]):gmatch("%S+") do
+  UNSUPPORTED[name] = true
+end
+
+local function note_absence(prefix, name)
+  if type(name) == "string" and UNSUPPORTED[prefix .. name] then host.lacks(prefix .. name) end
+end
+
 -- pcall and xpcall ---------------------------------------------------------------------------
 
 -- Lua 5.1 cannot yield across its own pcall, so the function runs in a coroutine of its own.
@@ -74,9 +90,7 @@ end
 local strings = pick(string, "byte char len sub", pick(patterns, "find gmatch gsub match", {}))
 
 local function bounded(name, bytes)
-  if bytes > STRING_BYTES then
-    error(("string.%s handles at most %d bytes"):format(name, STRING_BYTES))
-  end
+  if bytes > STRING_BYTES then guard.too_long("string." .. name, STRING_BYTES) end
   charge(bytes)
 end
 
@@ -121,7 +135,7 @@ local function shift(list, position)
   if not position then return end
   local moved = length(list) - position
   if not (moved <= STRING_BYTES / 4 and position < 2 ^ 31) then
-    error("the position is too far from the end of the table")
+    guard.stop(("table.insert and table.remove move at most %d elements"):format(STRING_BYTES / 4))
   end
   if moved > 0 then charge(16 * moved) end
 end
@@ -148,9 +162,7 @@ function tables.concat(list, separator, first, last)
       bytes = bytes + size(value) + (separator and size(separator) or 0)
     end
   end
-  if bytes > 4 * STRING_BYTES then
-    error(("table.concat handles at most %d bytes"):format(4 * STRING_BYTES))
-  end
+  if bytes > 4 * STRING_BYTES then guard.too_long("table.concat", 4 * STRING_BYTES) end
   charge(bytes)
   return concat(list, separator, first, last)
 end
@@ -223,7 +235,7 @@ end
 function redis.sha1hex(...)
   if select("#", ...) ~= 1 then error({ err = "ERR wrong number of arguments" }) end
   local text = type((...)) == "string" and ... or type((...)) == "number" and tostring(...) or ""
-  if #text > 4 * STRING_BYTES then error("the string is too long for redis.sha1hex") end
+  if #text > 4 * STRING_BYTES then guard.too_long("redis.sha1hex", 4 * STRING_BYTES) end
   charge(#text)
   if guard.due then guard.pause() end
   return format("%08x%08x%08x%08x%08x", host.sha1(text))
@@ -248,10 +260,18 @@ end
 
 -- the base functions -------------------------------------------------------------------------
 
-local globals = pick(_G, "_VERSION assert error getmetatable ipairs rawequal select setmetatable tostring type", guard.globals)
+local globals = pick(_G, "_VERSION assert error ipairs rawequal select setmetatable tostring type", guard.globals)
 
 libraries.math, libraries.redis, libraries.string, libraries.table = maths, redis, strings, tables
-for name, library in pairs(libraries) do globals[name] = read_only(library) end
+for name, library in pairs(libraries) do
+  setmetatable(library, { __index = function(_, field) note_absence(name .. ".", field) end })
+  globals[name] = read_only(library)
+end
+
+function globals.getmetatable(...)
+  if type((...)) == "string" then host.lacks("the metatable of strings") end
+  return getmetatable(...)
+end
 
 function globals.next(list, key) return next(contents[list] or list, key) end
 
@@ -286,17 +306,19 @@ function globals.tonumber(value, base)
 end
 
 -- Lua 5.1 computes the number of results in 32 bits, which can overflow.
-function globals.unpack(list, first, last)
+function globals.unpack(...)
+  local list, first, last = ...
   local from, to = tonumber(first) or 1, tonumber(last) or length(list)
   if not (math.abs(from) < 2 ^ 30 and math.abs(to) < 2 ^ 30) then
     error("too many results to unpack")
   end
   if to > from then charge(to - from) end
-  return unpack(list, first, last)
+  return unpack(...)
 end
 
 setmetatable(globals, {
   __index = function(_, name)
+    note_absence("", name)
     name = string.sub(tostring(name), 1, host.LINE_BYTES)
     error("Script attempted to access nonexistent global variable '" .. name .. "'", 2)
   end,

@@ -4,7 +4,7 @@ local host, guard, codec = ...
 local select, unpack, offer_pause = select, unpack, guard.offer_pause
 
 local open = assert(package.loadlib(host.CODECS_PATH, "rl_luacodecs_open"))
-local encode, decode, pack, unpack_values, proceed = open(codec.null, host.CODEC_BYTES)
+local encode, decode, pack, unpack_values, proceed = open(codec.null, host.CODEC_BYTES, guard.stop)
 
 -- Returns false and the results.
 local function finished(job, ...)

@@ -19,9 +19,9 @@ end
 local function prepare(name, subject, pattern, anchors)
   subject, pattern = text(subject, 1, name), text(pattern, 2, name)
   if #pattern > PATTERN_BYTES then
-    error(("a pattern may have at most %d bytes"):format(PATTERN_BYTES))
+    guard.stop(("a pattern may have at most %d bytes"):format(PATTERN_BYTES))
   elseif #subject > STRING_BYTES then
-    error(("string.%s takes at most %d bytes"):format(name, STRING_BYTES))
+    guard.too_long("string." .. name, STRING_BYTES)
   end
   pattern = match(pattern, "^%Z*") -- Lua 5.1 ends a pattern at a zero byte.
   local _, loops = gsub(pattern, "[*+%-]", "")
@@ -186,7 +186,7 @@ function patterns.find(subject, pattern, from, plain)
   subject, pattern = text(subject, 1, "find"), text(pattern, 2, "find")
   if plain or not find(pattern, "[$^*+?.([%%%-]") then
     local steps = #subject * (1 + #pattern / 64)
-    if steps > 2 * STRING_BYTES then error("the strings are too long for string.find") end
+    if steps > 2 * STRING_BYTES then guard.stop("the strings are too long for string.find") end
     charge(steps)
     return find(subject, pattern, from, true)
   end
@@ -239,7 +239,7 @@ function patterns.gsub(subject, pattern, with, most)
   local subject, pattern, cheap = prepare("gsub", subject, pattern, true)
   if type(with) ~= "function" and type(with) ~= "table" then
     with = text(with, 3, "gsub")
-    if #with > STRING_BYTES then error("the replacement is too long for string.gsub") end
+    if #with > STRING_BYTES then guard.too_long("string.gsub", STRING_BYTES) end
     cheap = cheap and (#subject + 1) * #with <= STEPS
   end
   if cheap then return gsub(subject, pattern, with, most) end

@@ -33,6 +33,7 @@ from ringleader.runtime.base.replies import (
     Reply,
     ReplyError,
     Rows,
+    UnsupportedError,
     format_double,
     in_pairs,
 )
@@ -40,7 +41,7 @@ from ringleader.services.store.lua.bytecode import vararg_parameters
 from ringleader.services.store.lua.loops import PAUSE_VARIABLES, with_pauses
 
 #: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
-Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
+Run: TypeAlias = Generator[list[bytes] | ReplyError | None, Reply, Reply]
 
 # driver.lua has the same numbers for its outcomes, and for the marks in a piece of a reply.
 _CALL, _VALUE, _PIECE, _FAILED, _STOPPED, _PAUSED = range(1, 7)
@@ -156,6 +157,8 @@ class Sandbox:
                 reply = ReplyError((out[1] + where).decode(errors="surrogateescape"))
             else:
                 reply = yield from self._gather(usage, number, out)
+            if usage.lacking:
+                yield UnsupportedError(f"ERR {usage.lacking.decode()} is not supported").reply
         except CommandError as error:
             reply = error
         finally:
@@ -260,7 +263,10 @@ class _Lua:
             attribute_filter=_no_attribute,
             max_memory=0,
         )
+        #: The parts of Redis's Lua that the running script has missed.
+        self.lacking: set[bytes] = set()
         host = {
+            "lacks": self.lacking.add,
             "DUE_SECONDS": limits.LUA_STRETCH_SECONDS,
             "STRETCH_KIB": LUA_STRETCH_BYTES_MAX >> 10,
             "CODEC_BYTES": limits.LUA_CODEC_BYTES_MAX,
@@ -316,10 +322,11 @@ class _Lua:
 class _Usage:
     """Counts the time and memory of one script, across all its entries into Lua."""
 
-    __slots__ = ("held", "lua", "pause_at", "peak", "seconds")
+    __slots__ = ("held", "lacking", "lua", "pause_at", "peak", "seconds")
 
     def __init__(self, lua: _Lua) -> None:
         self.lua = lua
+        self.lacking = b""
         self.held = self.peak = 0
         self.seconds = 0.0
         self.pause_at = LUA_PAUSE_SECONDS
@@ -352,6 +359,8 @@ class _Usage:
         finally:
             lua.limit(0)
         self.seconds += perf_counter() - began
+        while lua.lacking:
+            self.lacking = lua.lacking.pop()
         after = lua.used()
         held = self.held + after - before
         if held > after:  # other scripts have collected this one's garbage
@@ -413,9 +422,8 @@ def _size_if_short(items: list[Reply]) -> int:
 def _stopped(reason: bytes) -> ScriptLimitError:
     if reason == b"key":
         return ScriptLimitError(_BAD_KEY)
-    return ScriptLimitError(
-        f"ERR The script was stopped and has changed nothing, because {_REASONS[reason]}."
-    )
+    why = _REASONS.get(reason) or reason.decode()
+    return ScriptLimitError(f"ERR The script was stopped and has changed nothing, because {why}.")
 
 
 def _from_lua(value: bytes | float | bool) -> Reply:

@@ -12,7 +12,7 @@ from ringleader.limits import (
     STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
 )
-from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, CommandError
+from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, CommandError, OwnLimitError
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.strings import integer
@@ -43,7 +43,7 @@ def signed_count(text: bytes) -> int:
 def check_channel(channel: bytes) -> None:
     """Raise `CommandError` if the name of a channel is too long."""
     if len(channel) > PUBSUB_CHANNEL_BYTES_MAX:
-        raise CommandError(
+        raise OwnLimitError(
             f"ERR a channel's name may have at most {PUBSUB_CHANNEL_BYTES_MAX} bytes"
         )
 
@@ -51,7 +51,7 @@ def check_channel(channel: bytes) -> None:
 def check_key_count(count: int) -> None:
     """Raise `CommandError` if a command has more keys than it can look up in one step."""
     if count > STORE_COMBINED_KEYS_MAX:
-        raise CommandError(
+        raise OwnLimitError(
             f"ERR this command may read at most {STORE_COMBINED_KEYS_MAX} keys: "
             "divide them among several commands"
         )

@@ -15,7 +15,7 @@ from ringleader.limits import (
     STORE_STEP_ITEMS,
     STORE_VALUE_BYTES_MAX,
 )
-from ringleader.runtime.base.replies import CommandError, Reply
+from ringleader.runtime.base.replies import CommandError, OwnLimitError, Reply
 from ringleader.runtime.base.scheduler import Steps, finish
 from ringleader.runtime.base.streams import computed
 from ringleader.services.store.machine.keys import Keys
@@ -60,7 +60,7 @@ def _write(value: bytearray, offset: int, width: int, number: int) -> None:
 def _padding(value: bytes, bits: int) -> bytes:
     """Return the zeros that a string lacks to have this many bits, or refuse that length."""
     if bits > 8 * STORE_VALUE_BYTES_MAX:
-        raise CommandError(TOO_LONG)
+        raise OwnLimitError(TOO_LONG)
     return bytes(max((bits + 7) // 8 - len(value), 0))
 
 
@@ -176,7 +176,7 @@ def _operations(args: list[bytes]) -> Iterator[_Operation | None]:
 def bitfield_ro(store: Keys, args: list[bytes]) -> Reply:
     """Run BITFIELD_RO: return the values of integers within a string."""
     if len(args) > 2 + 3 * STORE_READ_INTEGERS_MAX:
-        raise CommandError(f"ERR BITFIELD_RO may read at most {STORE_READ_INTEGERS_MAX} integers")
+        raise OwnLimitError(f"ERR BITFIELD_RO may read at most {STORE_READ_INTEGERS_MAX} integers")
     operations = list(filter(None, _operations(args)))
     if any(operation.name != b"GET" for operation in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")

@@ -10,7 +10,14 @@ import math
 from typing import Final
 
 from ringleader.limits import BLOCKING_KEYS_MAX
-from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, OK, CommandError, Reply
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    NULL_ARRAY,
+    OK,
+    CommandError,
+    OwnLimitError,
+    Reply,
+)
 from ringleader.services.store.machine import lists, sorted_sets, streams
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.numbers import parse_long_double
@@ -49,7 +56,7 @@ def check(args: list[bytes]) -> float:
         CommandError: an argument is invalid.
     """
     if len(args) > BLOCKING_KEYS_MAX + 2:
-        raise CommandError(TOO_MANY_KEYS)
+        raise OwnLimitError(TOO_MANY_KEYS)
     if len(args) == 6 and args[0].upper() == b"BLMOVE":
         lists.is_left(args[3])
         lists.is_left(args[4])

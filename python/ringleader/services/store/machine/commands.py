@@ -19,7 +19,7 @@ from ringleader.limits import (
     STORE_KEY_BYTES_MAX,
     STORE_VALUE_BYTES_MAX,
 )
-from ringleader.runtime.base.replies import CommandError, Reply
+from ringleader.runtime.base.replies import CommandError, OwnLimitError, Reply, UnsupportedError
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, RequestRules, is_repeat
 from ringleader.services.store.machine import (
     bits,
@@ -421,7 +421,7 @@ def check_arity(command: DataCommand, args: list[bytes]) -> None:
         raise wrong_arity(args)
 
 
-class LevelError(CommandError):
+class LevelError(UnsupportedError):
     """Refuses a command that needs a higher feature level than is active on this node."""
 
 
@@ -448,11 +448,11 @@ def check_sizes(command: DataCommand, args: list[bytes]) -> None:
     if total <= STORE_KEY_BYTES_MAX:
         return
     if max(map(len, args)) > STORE_VALUE_BYTES_MAX:
-        raise CommandError(strings.TOO_LONG)
+        raise OwnLimitError(strings.TOO_LONG)
     if total > COMMAND_BYTES_MAX:
-        raise CommandError(f"ERR command exceeds maximum allowed size ({COMMAND_BYTES_MAX} bytes)")
+        raise OwnLimitError(f"ERR command exceeds maximum allowed size ({COMMAND_BYTES_MAX} bytes)")
     if any(len(key) > STORE_KEY_BYTES_MAX for key in keys_of(command, args)):
-        raise CommandError(f"ERR key exceeds maximum allowed size ({STORE_KEY_BYTES_MAX} bytes)")
+        raise OwnLimitError(f"ERR key exceeds maximum allowed size ({STORE_KEY_BYTES_MAX} bytes)")
 
 
 def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:

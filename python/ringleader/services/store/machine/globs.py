@@ -10,7 +10,7 @@ from typing import Final
 
 from ringleader.kernels import globs
 from ringleader.limits import PATTERN_BYTES_MAX, PATTERNS_CACHED_MAX
-from ringleader.runtime.base.replies import CommandError
+from ringleader.runtime.base.replies import OwnLimitError
 
 #: A set of bytes is a number with a bit for each.
 _ANY: Final = 2**256 - 1
@@ -26,7 +26,7 @@ def matcher(pattern: bytes) -> Callable[[bytes], object]:
         CommandError: the pattern is longer than `PATTERN_BYTES_MAX`.
     """
     if len(pattern) > PATTERN_BYTES_MAX:
-        raise CommandError(f"ERR pattern exceeds maximum allowed size ({PATTERN_BYTES_MAX} bytes)")
+        raise OwnLimitError(f"ERR pattern exceeds maximum allowed size ({PATTERN_BYTES_MAX} bytes)")
     places: dict[int, int] = {}  # for each set of bytes, where the pattern wants one of them
     stars = length = at = 0
     while at < len(pattern):

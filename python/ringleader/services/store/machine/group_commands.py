@@ -11,7 +11,16 @@ from typing import Final, TypeAlias
 
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_NAME_BYTES_MAX, STORE_STEP_BYTES
-from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, OK, CommandError, Reply, Rows
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    NULL_ARRAY,
+    OK,
+    CommandError,
+    OwnLimitError,
+    Reply,
+    Rows,
+    UnsupportedError,
+)
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import VALUES, Parts, ValueStream, listing
 from ringleader.services.store.machine import groups, streams
@@ -60,7 +69,7 @@ def _bad_options(args: list[bytes]) -> CommandError:
 def _name(name: bytes) -> bytes:
     """Return the name of a group or a consumer, or refuse one that is too long."""
     if len(name) > STORE_NAME_BYTES_MAX:
-        raise CommandError(
+        raise OwnLimitError(
             f"ERR the name of a group or a consumer may have at most {STORE_NAME_BYTES_MAX} bytes"
         )
     return name
@@ -298,7 +307,7 @@ def xclaim(store: Keys, args: list[bytes]) -> Steps[Reply]:
         if len(ids) % groups.step_entries() == 0:
             yield None
     if len(args) - 5 - len(ids) > OPTIONS_MAX:
-        raise CommandError(SYNTAX)
+        raise OwnLimitError(SYNTAX)
     rest = args[5 + len(ids) :]
     while rest:
         given = rest.pop(0)
@@ -332,7 +341,7 @@ def xautoclaim(store: Keys, args: list[bytes]) -> Steps[Reply]:
     claim, count = _Claim(store, args), 100
     first, _ = streams.interval(args[5], b"+")
     if len(args) > OPTIONS_MAX:
-        raise CommandError(SYNTAX)
+        raise OwnLimitError(SYNTAX)
     rest = args[6:]
     while rest:
         option = rest.pop(0)[:7].upper()
@@ -446,7 +455,7 @@ def _stream_info(store: Keys, args: list[bytes]) -> Reply:
     if len(args) > 3:
         if args[3].upper() != b"FULL":
             raise _bad_options(args)
-        raise CommandError(
+        raise UnsupportedError(
             "ERR XINFO STREAM FULL is not supported: use XINFO GROUPS, XINFO CONSUMERS and XPENDING"
         )
     removed, deleted_id = groups.removals(stream)

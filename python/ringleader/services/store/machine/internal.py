@@ -39,7 +39,14 @@ import msgspec
 
 from ringleader.errors import FormatError
 from ringleader.limits import WATCH_MS, WATCHED_KEYS_MAX
-from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, NULL_ARRAY, CommandError, Reply
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    INT64_MIN,
+    NULL_ARRAY,
+    CommandError,
+    Reply,
+    UnsupportedError,
+)
 from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, OPEN
 from ringleader.services.store.machine.batches import Commands
 from ringleader.services.store.machine.conditions import is_met
@@ -272,7 +279,9 @@ def object_(store: Keys, args: list[bytes]) -> Reply:
     """Run OBJECT ENCODING or OBJECT REFCOUNT for a key, and refuse the other subcommands."""
     asked = args[1].upper()
     if asked not in (b"ENCODING", b"REFCOUNT"):
-        raise CommandError("ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked")
+        raise UnsupportedError(
+            "ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked"
+        )
     value = store.data.get(args[2])
     if value is None:
         return None

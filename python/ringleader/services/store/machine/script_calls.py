@@ -1,4 +1,11 @@
-"""Executes the calls of one script on a trial copy, and collects what the log needs of them."""
+"""Executes the calls of one script on a trial copy, and collects what the log needs of them.
+
+A script that fails only because this is not Redis is undone, as its author could not expect that:
+
+- An `OwnLimitError` stops it at once. If it caught that, it might take a valid job for a bad one.
+- It may catch an `UnsupportedError`, to probe for a command or a function. If it then ends with any
+  error, it is undone, because nobody can tell whether the one error has led to the other.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +25,14 @@ from ringleader.limits import (
     STORE_KEY_BYTES_MAX,
     TRANSACTION_BYTES_MAX,
 )
-from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, ReplyStream
+from ringleader.runtime.base.replies import (
+    CommandError,
+    OwnLimitError,
+    Reply,
+    ReplyError,
+    ReplyStream,
+    UnsupportedError,
+)
 from ringleader.services.store.machine import rights, scripts
 from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.commands import (
@@ -33,14 +47,15 @@ from ringleader.services.store.machine.commands import (
 )
 from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.missing import missing_error
-from ringleader.services.store.machine.scripts import stopped, whole
+from ringleader.services.store.machine.scripts import stopped, undone, whole
 from ringleader.services.store.machine.stepwise import resumed
 
 if TYPE_CHECKING:
     from ringleader.services.store.machine.store import Store
 
 #: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
-Run: TypeAlias = Generator[list[bytes] | None, Reply, Reply]
+#: It yields an error if it has used a part of Lua that only Redis has.
+Run: TypeAlias = Generator[list[bytes] | ReplyError | None, Reply, Reply]
 #: Starts a script, given its SHA1, text, keys and other arguments (`lua.sandbox.Sandbox.run`).
 Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes]], Run]
 #: Returns the error for a write for which there is no room, or None.
@@ -63,11 +78,21 @@ _DATA: Final = {
 }
 #: The commands that need no keys, each with its possible numbers of arguments.
 _LOCAL: Final = {b"PUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
-#: The commands of clients that scripts cannot call, besides those with the flag "noscript".
+#: The commands of clients that the scripts of Redis cannot call either.
 _FORBIDDEN: Final = frozenset(
-    b"ACL ASKING AUTH CLIENT CLUSTER COMMAND CONFIG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC "
-    b"FLUSHALL FLUSHDB HELLO INFO MULTI PSUBSCRIBE PUBSUB PUNSUBSCRIBE QUIT READONLY READWRITE "
-    b"RESET ROLE SCRIPT SELECT SENTINEL SLOWLOG SUBSCRIBE UNSUBSCRIBE UNWATCH WAIT WATCH".split()
+    b"ACL AUTH CLIENT CONFIG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC HELLO MULTI PSUBSCRIBE "
+    b"PUNSUBSCRIBE QUIT RESET ROLE SCRIPT SENTINEL SUBSCRIBE UNSUBSCRIBE UNWATCH WATCH".split()
+)
+#: The commands that only the scripts of Redis can call.
+_ONLY_FOR_CLIENTS: Final = frozenset(
+    b"ASKING CLUSTER COMMAND FLUSHALL FLUSHDB INFO PUBSUB READONLY READWRITE SELECT SLOWLOG "
+    b"WAIT".split()
+)
+#: The commands on keys that came after Redis 7.0. Those of modules have a dot in their names.
+_OF_LATER_VERSIONS: Final = frozenset(
+    b"DELEX DELIFEQ DIGEST HEXPIRE HEXPIREAT HEXPIRETIME HGETDEL HGETEX HPERSIST HPEXPIRE "
+    b"HPEXPIREAT HPEXPIRETIME HPTTL HSETEX HTTL MSETEX VADD VCARD VDIM VEMB VGETATTR VINFO "
+    b"VISMEMBER VLINKS VRANDMEMBER VREM VSETATTR VSIM WAITAOF XACKDEL XDELEX".split()
 )
 _READ_ONLY: Final = ReplyError("ERR Write commands are not allowed from read-only scripts.")
 _ELSEWHERE: Final = "or use a database from 1 to 15, which has no such limit"
@@ -120,6 +145,7 @@ class ScriptCalls:
         "_rights",
         "_slots",
         "_store",
+        "_unsupported",
         "on_denied",
         "pieces",
         "refusal",
@@ -144,6 +170,8 @@ class ScriptCalls:
         self.on_denied = on_denied
         #: The only slots that the script may use, or None if it may use all keys.
         self._slots: set[int] | None = None
+        #: The last error about a command or a part of Lua that only Redis has.
+        self._unsupported: ReplyError | None = None
         self._messages: list[bytes] = []
         #: The bytes of `writes`, and of the messages.
         self._bytes = self._message_bytes = 0
@@ -176,18 +204,21 @@ class ScriptCalls:
                 if call is None:
                     reply = yield
                     continue
-                reply = self._begin(call)
+                reply = call if isinstance(call, ReplyError) else self._begin(call)
                 if (kind := reply.__class__) is not int and kind is not bytes:
                     if kind is GeneratorType:
                         reply = yield from resumed(store, reply)
                     if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
                         reply = yield from whole(reply)
+                    elif reply.__class__ is ReplyError:
+                        self._note_error(reply)
                 if store.keys.size > most_bytes:
                     raise stopped(f"it added more than {SCRIPT_BYTES_MAX >> 20} MiB of data")
                 if not has_time():
                     yield
             raise self.stop_error
         except StopIteration as end:
+            self._check_outcome(end.value)
             return scripts.with_messages(end.value, self._messages)
         except Exception:  # the errors of `begin` pass through too
             # The script frees its memory in steps, and then raises this stop, which no client sees.
@@ -200,13 +231,29 @@ class ScriptCalls:
         finally:
             script.close()
 
+    def _note_error(self, error: ReplyError) -> None:
+        """Stop the script at a limit of ours, or remember that it needs something of Redis."""
+        if error.cause is OwnLimitError:
+            raise undone(error)
+        if error.cause is not None and issubclass(error.cause, UnsupportedError):
+            self._unsupported = error
+
+    def _check_outcome(self, reply: Reply) -> None:
+        """Raise `CommandError` if the script has failed after it needed something of Redis."""
+        if self._unsupported is None or reply.__class__ is not ReplyError:
+            return
+        if (earlier := self._unsupported.text) not in reply.text:
+            reply = ReplyError(f"{reply.text.removesuffix('.')}. An earlier error was: {earlier}")
+        raise undone(reply)
+
     def _begin(self, args: list[bytes]) -> Reply:
         """Check and begin one call, and return its reply or its remaining steps."""
         command = _DATA.get(args[0]) or _DATA.get(args[0].upper())
         if command is None:
             return self._local(args)
         if not has_arity(command, args):
-            return WRONG_ARITY
+            missing = missing_error(*args[:2])  # such as MEMORY STATS
+            return ReplyError(missing, UnsupportedError) if missing else WRONG_ARITY
         if command.is_write and self._is_read_only:
             return _READ_ONLY
         size = sum(map(len, args))
@@ -219,9 +266,9 @@ class ScriptCalls:
                 check_sizes(command, args)
             if self._slots is not None:
                 if not command.first_key:
-                    raise CommandError(_ALL_KEYS)
+                    raise OwnLimitError(_ALL_KEYS)
                 if not self._slots.issuperset(map(hashing.redis_slot, keys_of(command, args))):
-                    raise CommandError(_UNDECLARED)
+                    raise OwnLimitError(_UNDECLARED)
         except CommandError as error:
             return error.reply
         command, args = as_logged(command, args, self._store.level())
@@ -250,9 +297,7 @@ class ScriptCalls:
         """Answer a call that is no command on keys."""
         name = args[0].upper()
         if name not in _LOCAL:
-            if error := missing_error(name):
-                return ReplyError(error)
-            return NOT_ALLOWED if name in _FORBIDDEN or name in COMMANDS else UNKNOWN_COMMAND
+            return _not_callable(name)
         if len(args) not in _LOCAL[name]:
             return WRONG_ARITY
         try:
@@ -291,3 +336,16 @@ class ScriptCalls:
             or count > RELEASED_COMMANDS_MAX
         ):
             raise stopped(TOO_LARGE)
+
+
+def _not_callable(name: bytes) -> ReplyError:
+    """Return the error for a command that scripts cannot call. Its name is in upper case."""
+    if error := missing_error(name):
+        return ReplyError(error, UnsupportedError)
+    if name in _ONLY_FOR_CLIENTS:
+        return ReplyError(NOT_ALLOWED.text, UnsupportedError)
+    if name in _FORBIDDEN or name in COMMANDS:
+        return NOT_ALLOWED
+    if name in _OF_LATER_VERSIONS or (b"." in name and name not in INTERNAL):
+        return ReplyError(UNKNOWN_COMMAND.text, UnsupportedError)
+    return UNKNOWN_COMMAND

@@ -31,7 +31,17 @@ from ringleader.limits import (
     SCRIPT_TRY_STEPS_MAX,
     STORE_STEP_BYTES,
 )
-from ringleader.runtime.base.replies import CommandError, Reply, ReplyStream, Rows, pack, unpack
+from ringleader.runtime.base.replies import (
+    CommandError,
+    OwnLimitError,
+    Reply,
+    ReplyError,
+    ReplyStream,
+    Rows,
+    UnsupportedError,
+    pack,
+    unpack,
+)
 from ringleader.runtime.base.streams import (
     ListingStream,
     ValueStream,
@@ -158,6 +168,11 @@ def stopped(why: str) -> CommandError:
     return CommandError(f"ERR The script was stopped and has changed nothing, because {why}.")
 
 
+def undone(error: ReplyError) -> CommandError:
+    """Return the error that ends a script which has failed only because this is not Redis."""
+    return CommandError(f"{error.text.removesuffix('.')}. The script has changed nothing.")
+
+
 def has_streams_inside(reply: Reply) -> bool:
     """Return whether a command's reply may hold streams, as those of XREAD and XAUTOCLAIM do."""
     if reply.__class__ is list and len(reply) <= _NESTING_ITEMS_MAX:
@@ -241,7 +256,12 @@ def _trying(store: Executor, payload: bytes, time_ms: int) -> Generator[None, No
     replies = yield from store.running_on_copy(commands, time_ms)
     if replies == []:
         raise CommandError(_NO_COMMANDS)
-    return pack((yield from whole(replies[-1]))) if replies.__class__ is list else replies
+    if replies.__class__ is not list:
+        return replies
+    reply = replies[-1]
+    if reply.__class__ is ReplyError and reply.cause in (OwnLimitError, UnsupportedError):
+        raise undone(reply)  # a packed error has no cause, so the dry run itself fails
+    return pack((yield from whole(reply)))
 
 
 def not_run(store: Keys, args: list[bytes]) -> Reply:

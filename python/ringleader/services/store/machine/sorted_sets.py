@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 from ringleader.kernels import keyspace, requests
 from ringleader.limits import STORE_FEW_ARGS, STORE_STEP_BYTES, STORE_STEP_ITEMS
-from ringleader.runtime.base.replies import CommandError, Pairs, Reply, format_double
+from ringleader.runtime.base.replies import CommandError, OwnLimitError, Pairs, Reply, format_double
 from ringleader.runtime.base.streams import VALUES, listing
 from ringleader.services.store.machine.arguments import OPTIONS_MAX, changing, natural, parts
 from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_members
@@ -195,7 +195,7 @@ def _range(store: Keys, args: list[bytes], parse: _Parse | None, reverse: bool |
     with_scores, offset, limit = False, 0, -1
     rest = args[4:]
     if len(rest) > OPTIONS_MAX:
-        raise CommandError(SYNTAX)
+        raise OwnLimitError(SYNTAX)
     while rest:
         option = rest.pop(0).upper()
         if option == b"WITHSCORES":

@@ -42,7 +42,15 @@ from ringleader.limits import (
     TRIAL_COPIED_WATCHES_MAX,
 )
 from ringleader.runtime.base import released
-from ringleader.runtime.base.replies import INT64_MAX, OK, CommandError, Reply, ReplyError, pack
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    OK,
+    CommandError,
+    OwnLimitError,
+    Reply,
+    ReplyError,
+    pack,
+)
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import ListingStream
 from ringleader.runtime.groups.chain import ID_BYTES
@@ -631,7 +639,7 @@ class Store(ReplicaMachine):
             some = command.run(self.keys, args[:first] + args[at : at + _VALUES_TOGETHER])
             size += sum(map(len, filter(None, some)))
             if size > most + CLIENT_OUTPUT_PAUSE_BYTES:
-                raise CommandError(f"ERR the reply is too large: {released.TOO_LARGE} is {most}")
+                raise OwnLimitError(f"ERR the reply is too large: {released.TOO_LARGE} is {most}")
             values += some
         return values
 
@@ -654,7 +662,7 @@ class Store(ReplicaMachine):
         Raising an exception would stop every replica at this log entry.
         """
         self.faults += 1
-        return ReplyError(f"ERR internal error: {type(error).__name__}")
+        return ReplyError(f"ERR internal error: {type(error).__name__}", OwnLimitError)
 
     def _read_hiding(self, args: list[bytes], clock: int) -> Reply:
         """Run a read-only command while hiding the keys that have expired by `clock`."""

@@ -20,7 +20,14 @@ from ringleader.limits import (
     STORE_STEP_BYTES,
     STORE_STEP_ITEMS,
 )
-from ringleader.runtime.base.replies import INT64_MAX, NULL_ARRAY, CommandError, Reply, Rows
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    NULL_ARRAY,
+    CommandError,
+    OwnLimitError,
+    Reply,
+    Rows,
+)
 from ringleader.runtime.base.streams import VALUES, Parts, ValueStream, listing
 from ringleader.services.store.machine.arguments import OPTIONS_MAX, check_key_count, parts
 from ringleader.services.store.machine.groups import ID_BYTES, ID_MAX, count_removals
@@ -197,7 +204,7 @@ def xadd(store: Keys, args: list[bytes]) -> Reply:
     ...`: add an entry, and return its id. The id `*` uses the time of the log entry."""
     key, options = args[1], _xadd_options(args)
     if len(args) - options.end - 1 > 2 * STORE_ENTRY_FIELDS_MAX:
-        raise CommandError(
+        raise OwnLimitError(
             f"ERR an entry may have at most {STORE_ENTRY_FIELDS_MAX} fields: "
             "divide them among several entries"
         )

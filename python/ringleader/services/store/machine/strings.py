@@ -5,7 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from ringleader.limits import STORE_VALUE_BYTES_MAX
-from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    INT64_MIN,
+    OK,
+    CommandError,
+    OwnLimitError,
+    Reply,
+)
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.numbers import (
     LongDouble,
@@ -20,6 +27,7 @@ NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 NOT_FLOAT: Final = "ERR value is not a valid float"
 INFINITE: Final = "ERR increment would produce NaN or Infinity"
 OVERFLOW: Final = "ERR increment or decrement would overflow"
+_REDIS_VALUE_BYTES_MAX: Final = 2**29
 TOO_LONG: Final = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
 
@@ -301,7 +309,7 @@ def append(store: Keys, args: list[bytes]) -> Reply:
     """Run APPEND: add bytes to the end of a key's string, and return the new length."""
     value = (store.string(args[1]) or b"") + args[2]
     if len(value) > STORE_VALUE_BYTES_MAX:
-        raise CommandError(TOO_LONG)
+        raise OwnLimitError(TOO_LONG)
     store.put(args[1], value)
     return len(value)
 
@@ -333,8 +341,10 @@ def setrange(store: Keys, args: list[bytes]) -> Reply:
     old = store.string(args[1])
     if not part:
         return len(old) if old is not None else 0
-    if offset + len(part) > STORE_VALUE_BYTES_MAX:
+    if offset + len(part) > _REDIS_VALUE_BYTES_MAX:
         raise CommandError(TOO_LONG)
+    if offset + len(part) > STORE_VALUE_BYTES_MAX:
+        raise OwnLimitError(TOO_LONG)
     start = (old or b"")[:offset].ljust(offset, b"\0")
     value = start + part + (old or b"")[offset + len(part) :]
     store.put(args[1], value)
