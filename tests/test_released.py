@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, release
+from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, release
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
@@ -59,6 +59,7 @@ def surface(source: Path) -> set[str]:
         (FIFTH, "ringleader.open_mapped"),
         (SIXTH, "ringleader cluster recover --accept-loss"),
         (SEVENTH, "ringleader install --no-start"),
+        (EIGHTH, "ringleader import --journal"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

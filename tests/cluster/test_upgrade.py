@@ -153,7 +153,7 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             assert levels(cluster) == {level}, "nobody has finished it"
             assert any(cluster.directory.glob("*/map.json")) == (level >= features.MAPPED)
             early = ["cluster", *REDELIVER, "--dir", str(cluster.nodes["eu-1"].directory)]
-            if level >= features.MAPPED:
+            if features.MAPPED <= level < features.REDELIVERY:
                 assert "upgrade --finish" in CliRunner().invoke(app, early).output
             code, said = upgrade(cluster, "--finish", "--dry-run", "--json")
             assert code == 1, said

@@ -287,13 +287,12 @@ def execute(shard: Shard, watches: list[tuple[bytes, int]], *lines: str) -> Any:
 
 def test_a_transaction_answers_with_all_replies(shard: Shard) -> None:
     assert execute(shard, []) == []
-    assert execute(shard, [], "SET k 1", "INCR k", "GET k", "HGET k f", "INCR", "NONE") == [
+    assert execute(shard, [], "SET k 1", "INCR k", "GET k", "HGET k f", "INCR") == [
         "OK",
         2,
         b"2",
         WRONG_TYPE,
         wrong_count("incr"),
-        ReplyError("ERR unknown command"),
     ]
     replies = execute(shard, [], "EXEC a b", "watch k", "GET k")
     assert [isinstance(reply, ReplyError) for reply in replies] == [True, True, False]
@@ -493,10 +492,8 @@ def test_internal_commands_are_not_for_clients() -> None:
 
 
 def test_what_no_session_lets_through(shard: Shard) -> None:
-    """A batch may come from another version: it changes nothing, and stops nobody."""
-    assert [type(reply) for reply in shard.batch([("FOO",), ("GET",), ("SET", "k"), ("",)])] == [
-        ReplyError
-    ] * 4
+    """A wrong number of arguments changes nothing, and stops nobody."""
+    assert [type(reply) for reply in shard.batch([("GET",), ("SET", "k")])] == [ReplyError] * 2
     assert not shard.store.data
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Generator
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -17,7 +18,7 @@ from ringleader.services.store.machine import scripts, store, trial
 from ringleader.services.store.machine.batches import encode_batch
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.overlay import Overlay
-from ringleader.services.store.machine.store import Store
+from ringleader.services.store.machine.store import Store, UnknownCommandError
 from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
 
@@ -284,14 +285,17 @@ def test_a_stored_draft_survives_a_snapshot_and_no_other_batch(count: int) -> No
 
 
 @pytest.mark.parametrize("seed", seeds([0], 10))
-def test_damaged_entries_of_a_draft_stop_no_replica(seed: int) -> None:
+def test_damaged_entries_of_a_draft_apply_whole_or_not_at_all(seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(300):
         entries, at, machine = [*DRAFT], rng.randrange(4), Store()
         damaged = bytearray(entries[at][1])
         damaged[rng.randrange(len(damaged))] = rng.choice(b"DPE3\0\x91\xff")
         entries[at] = at + 1, bytes(damaged)
-        assert any(machine.apply(entries)) or not machine.count
+        replies = []
+        with suppress(UnknownCommandError):  # a damaged name stops the replica
+            replies = machine.apply(entries)
+        assert any(replies) or not machine.count
 
 
 def test_a_text_travels_only_when_the_leader_lacks_it() -> None:
@@ -380,7 +384,11 @@ def test_a_damaged_result_gets_an_error_or_a_reply(seed: int) -> None:
         damaged = bytearray(args[at])
         damaged[rng.randrange(len(damaged))] = rng.randrange(256)
         args[at], machine = bytes(damaged), Store()
-        (replies,) = machine.apply([(1, encode_batch(1, [args]))])
+        try:
+            (replies,) = machine.apply([(1, encode_batch(1, [args]))])
+        except UnknownCommandError:
+            assert b"\x03SET" not in args[1]
+            continue
         assert replies is not None
         assert not (type(replies[0]) is ReplyError and machine.count), args
 

@@ -54,7 +54,7 @@ FindKeys: TypeAlias = Callable[[list[bytes]], list[bytes]]
 #: The flags that COMMAND INFO does not show.
 HIDDEN_FLAGS: Final = frozenset(
     {"compound", "internal", "once", "pop", "push", "random", "value"}
-    | {"level3", "level5", "level6", "level7", "level8"}
+    | {"level3", "level5", "level6", "level7", "level8", "level9"}
 )
 #: The errors that a bug in a command raises.
 BUG_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)

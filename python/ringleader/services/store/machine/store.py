@@ -19,6 +19,7 @@ Rules:
     S9  A command or a split that needs a slot which a transaction across shards has locked changes
         nothing, and no key expires there (`participant`).
     S10 A batch of several entries takes effect with the last of them, or not at all (`drafts`).
+    S11 A command that this release does not know stops the replica. Others may have executed it.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from types import GeneratorType
 from typing import TYPE_CHECKING, Any, Final, Protocol, final
 
 from ringleader._internal import features
+from ringleader.errors import RingleaderError
 from ringleader.kernels import keyspace
 from ringleader.limits import (
     BATCH_COMMANDS_MAX,
@@ -125,6 +127,16 @@ _LINKED_HEADS: Final = [
 ]
 _linked_head = struct.Struct(f"{split_entries.HEAD_BYTES}s{2 * ID_BYTES}s").unpack_from
 _known = KNOWN.get
+
+
+class UnknownCommandError(RingleaderError):
+    """Stops a replica by rule S11. Unlike `BUG_ERRORS`, it never becomes a reply."""
+
+    def __init__(self, name: bytes) -> None:
+        super().__init__(
+            f"the log has the command {name[:32].decode(errors='replace')!r}, which this node does "
+            "not know: install the release of the node that has written it, and restart this one"
+        )
 
 
 class Rewriter(Protocol):
@@ -484,7 +496,7 @@ class Store(ReplicaMachine):
         with much to do returns its remaining steps, for `stepwise.resumed`."""
         command = _known(args[0]) or find(args[0])
         if command is None:
-            return ReplyError("ERR unknown command")
+            raise UnknownCommandError(args[0])
         arity = command.arity
         if len(args) != arity and (arity > 0 or len(args) < -arity):
             return wrong_arity(args).reply
