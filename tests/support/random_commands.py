@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Final
 
+_INPUTS: Final = "1,key|2,key,key|3,key,key,key|2,key,key,WEIGHTS,score,score|few,key,key"
 #: The arguments of each command, by family. A word in lower case is a key of `WORDS`, and any other
 #: stands for itself. "a,b" is a and then b, "a|b" is one of them, and a final ?, * or + repeats.
 FAMILIES: Final = {
@@ -63,6 +64,18 @@ FAMILIES: Final = {
         "ZREVRANK": "key item",
         "ZSCAN": "key 0 MATCH,pattern|COUNT,count*",
         "ZSCORE": "key item",
+    },
+    "several sorted sets": {
+        "SADD": "key item+",
+        "ZADD": "key score,item score,item?",
+        "ZDIFF": f"{_INPUTS} WITHSCORES?",
+        "ZDIFFSTORE": f"key {_INPUTS}",
+        "ZINTER": f"{_INPUTS} AGGREGATE,aggregate|WITHSCORES*",
+        "ZINTERCARD": f"{_INPUTS} LIMIT,few?",
+        "ZINTERSTORE": f"key {_INPUTS} AGGREGATE,aggregate?",
+        "ZRANGESTORE": "key key index,index|bound,bound,BYSCORE REV|WITHSCORES|LIMIT,few,few?",
+        "ZUNION": f"{_INPUTS} AGGREGATE,aggregate|WITHSCORES*",
+        "ZUNIONSTORE": f"key {_INPUTS} AGGREGATE,aggregate?",
     },
     "options of ZADD": {
         "ZADD": "key NX|XX|GT|LT|CH|INCR* score,item score,item?",
@@ -163,6 +176,7 @@ WORDS: Final = {
     "score": "0 -0 -0.0 1 1 1 2 2 2.5 -1 0.1 .5 5. 3e0 inf -inf +Infinity 1e308 -1e308 5e-324 "
     "0x1p1 1798293600123456789 1e400 1e-400 nan 1_0",
     "span": f"- - + + (0-0 (1 (1-1 (3 (- (+ ({_TOP}-{_TOP} (",
+    "aggregate": "SUM MIN MAX max avg",
     "amount": "0 1 -1 2 100 -100 127 128 -129 255 256 4611686018427387904" + _EXTREMES,
     "consumer": "ann bob",
     "entry": "1-0 1-1 1-2 1-3 1-4 1-6",

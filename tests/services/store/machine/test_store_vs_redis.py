@@ -580,3 +580,34 @@ def test_the_table_agrees_with_redis(redis: Redis) -> None:
             assert (ours[1], *ours[3:6]) == (theirs[1], *theirs[3:6]), name
             for flag in (b"readonly", b"movablekeys"):
                 assert (flag in ours[2]) == (flag in theirs[2]), name
+
+
+@pytest.mark.parametrize("size", [10, 1000, 100_000])
+def test_sorted_sets_are_combined_in_steps(redis: Redis, size: int) -> None:
+    store = Store()
+
+    def run(*args: bytes) -> int:
+        """Compare one command, and return its number of pauses."""
+        steps, pauses = store.applying(store.applied + 1, encode_batch(1, [[*args]])), 0
+        try:
+            while True:
+                next(steps)
+                pauses += 1
+        except StopIteration as end:
+            (reply,) = end.value
+        assert sent(reply, 2, True) == redis(*args), args[:9]
+        return pauses
+
+    for key, step in ((b"a", 1), (b"b", 2)):
+        run(b"ZADD", key, *(b"%d" % it for n in range(size) for it in (n % 97, n * step)))
+    run(b"SADD", b"c", *(b"%d" % (3 * n) for n in range(size)))
+    for line in (
+        b"ZUNIONSTORE d 3 a b c WEIGHTS 2 1 0.5",
+        b"ZINTERSTORE d 2 d b AGGREGATE MAX",
+        b"ZDIFFSTORE d 3 a b c",
+        b"ZRANGESTORE d a (90 3 BYSCORE REV LIMIT 1 -1",
+    ):
+        assert run(*line.split()) >= size // 1024
+        run(*b"ZRANGE d 0 -1 WITHSCORES".split())
+    for line in (b"ZUNION 2 a c WITHSCORES", b"ZINTER 2 a b", b"ZDIFF 2 c a", b"ZINTERCARD 2 a b"):
+        run(*line.split())

@@ -18,6 +18,7 @@ NAMES: Final = (
 #: The category of the data commands that each module implements.
 _OF_MODULE: Final = {
     "bits": "bitmap",
+    "combinations": "sortedset",
     "generic": "keyspace",
     "group_commands": "stream",
     "hashes": "hash",

@@ -24,6 +24,7 @@ from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL, RequestRules, 
 from ringleader.services.store.machine import (
     bits,
     blocking,
+    combinations,
     cross_shard,
     deliveries,
     drafts,
@@ -40,6 +41,7 @@ from ringleader.services.store.machine import (
     strings,
 )
 from ringleader.services.store.machine.batches import decode_batch, encode_batch
+from ringleader.services.store.machine.combinations import all_keys, input_keys
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.strings import wrong_arity
 
@@ -269,7 +271,12 @@ COMMANDS: Final = _table(
     ("ZADD", -4, "write denyoom fast level5", 1, 1, 1, sorted_sets.zadd),
     ("ZCARD", 2, "read fast level5", 1, 1, 1, sorted_sets.zcard),
     ("ZCOUNT", 4, "read fast level5", 1, 1, 1, sorted_sets.zcount),
+    ("ZDIFF", -3, "read level9", 1, -1, 1, combinations.zdiff, input_keys),
+    ("ZDIFFSTORE", -4, "write denyoom level9", 1, -1, 1, combinations.zdiffstore, all_keys),
     ("ZINCRBY", 4, "write denyoom fast level5", 1, 1, 1, sorted_sets.zincrby),
+    ("ZINTER", -3, "read level9", 1, -1, 1, combinations.zinter, input_keys),
+    ("ZINTERCARD", -3, "read level9", 1, -1, 1, combinations.zintercard, input_keys),
+    ("ZINTERSTORE", -4, "write denyoom level9", 1, -1, 1, combinations.zinterstore, all_keys),
     ("ZLEXCOUNT", 4, "read fast level5", 1, 1, 1, sorted_sets.zlexcount),
     ("ZMSCORE", -3, "read fast level5", 1, 1, 1, sorted_sets.zmscore),
     ("ZPOPMAX", -2, "write pop fast value level5", 1, 1, 1, sorted_sets.zpopmax),
@@ -277,6 +284,7 @@ COMMANDS: Final = _table(
     ("ZRANGE", -4, "read level5", 1, 1, 1, sorted_sets.zrange),
     ("ZRANGEBYLEX", -4, "read level5", 1, 1, 1, sorted_sets.zrangebylex),
     ("ZRANGEBYSCORE", -4, "read level5", 1, 1, 1, sorted_sets.zrangebyscore),
+    ("ZRANGESTORE", -5, "write denyoom level9", 1, 2, 1, sorted_sets.zrangestore),
     ("ZRANK", 3, "read fast level5", 1, 1, 1, sorted_sets.zrank),
     ("ZREM", -3, "write fast level5", 1, 1, 1, sorted_sets.zrem),
     ("ZREMRANGEBYLEX", 4, "write level5", 1, 1, 1, sorted_sets.zremrangebylex_5),
@@ -288,6 +296,8 @@ COMMANDS: Final = _table(
     ("ZREVRANK", 3, "read fast level5", 1, 1, 1, sorted_sets.zrevrank),
     ("ZSCAN", -3, "read level5", 1, 1, 1, sorted_sets.zscan),
     ("ZSCORE", 3, "read fast level5", 1, 1, 1, sorted_sets.zscore),
+    ("ZUNION", -3, "read level9", 1, -1, 1, combinations.zunion, input_keys),
+    ("ZUNIONSTORE", -4, "write denyoom level9", 1, -1, 1, combinations.zunionstore, all_keys),
 )
 
 #: The commands that only nodes send: see `ringleader.services.store.machine.internal`.

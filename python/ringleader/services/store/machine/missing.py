@@ -18,9 +18,6 @@ MISSING: Final = {
     "use SINTERSTORE, which returns the size of the result": "SINTERCARD",
     "use HKEYS or HSCAN, and choose in the client": "HRANDFIELD",
     "use ZCARD, and then ZRANGE with a random rank": "ZRANDMEMBER",
-    "read the members with ZRANGE, and combine them in a script or in the client": (
-        "ZDIFF ZDIFFSTORE ZINTER ZINTERCARD ZINTERSTORE ZRANGESTORE ZUNION ZUNIONSTORE"
-    ),
     "use a sorted set, or sort in the client": "SORT SORT_RO",
     "give XADD an explicit id": "XSETID",
     "there are no geospatial indexes": (

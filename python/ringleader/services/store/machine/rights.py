@@ -40,7 +40,8 @@ _NEEDS: Final = {
         "getset hincrby hincrbyfloat incr incrby incrbyfloat lpop rpop setbit spop xautoclaim "
         "xclaim xreadgroup zincrby zpopmax zpopmin",
         (_BOTH, _WRITE): "blmove brpoplpush lmove rename renamenx rpoplpush smove",
-        (_WRITE, _READ): "sdiffstore sinterstore sunionstore",
+        (_WRITE, _READ): "sdiffstore sinterstore sunionstore zdiffstore zinterstore zrangestore "
+        "zunionstore",
         (_BOTH, _READ): "pfmerge",
     }.items()
     for name in names.split()

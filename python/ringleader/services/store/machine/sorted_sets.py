@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Generator, Iterator
+from functools import partial
 from typing import Final, TypeAlias
 
 from ringleader.kernels import keyspace, requests
@@ -172,33 +173,45 @@ def zscan(store: Keys, args: list[bytes]) -> Reply:
 # --- reading ranges ----------------------------------------------------------------------------
 
 
-def _listed(scores: keyspace.SortedSet, ranks: range, *, reverse: bool, with_scores: bool) -> Reply:
-    """Return the members with these ranks, which count from the highest score if `reverse`."""
+def pages(
+    scores: keyspace.SortedSet, ranks: range, reverse: bool, with_scores: bool
+) -> Iterator[list[Reply]]:
+    """Yield the members with these ranks, or members and scores in alternation, in short lists.
+    With `reverse`, the ranks count from the highest score."""
+    at = ranks.start
+    while at < ranks.stop:
+        count = min(ranks.stop - at, STORE_STEP_ITEMS // (1 + with_scores))
+        at, members, values = scores.ranked(at, count, STORE_STEP_BYTES, reverse)
+        if with_scores:
+            yield [part for pair in zip(members, values, strict=True) for part in pair]
+        else:
+            yield members
 
-    def pages() -> Iterator[list[Reply]]:
-        """Yield the members, or members and scores in alternation, in short lists."""
-        at = ranks.start
-        while at < ranks.stop:
-            count = min(ranks.stop - at, STORE_STEP_ITEMS // (1 + with_scores))
-            at, members, values = scores.ranked(at, count, STORE_STEP_BYTES, reverse)
-            if with_scores:
-                yield [part for pair in zip(members, values, strict=True) for part in pair]
-            else:
-                yield members
 
-    return listing(pages, len(ranks) * (1 + with_scores), Pairs.kind if with_scores else VALUES)
+def _listed(scores: keyspace.SortedSet, ranks: range, reverse: bool, with_scores: bool) -> Reply:
+    """Return the reply that consists of these `pages`."""
+    found = partial(pages, scores, ranks, reverse, with_scores)
+    return listing(found, len(ranks) * (1 + with_scores), Pairs.kind if with_scores else VALUES)
 
 
 def _range(store: Keys, args: list[bytes], parse: _Parse | None, reverse: bool | None) -> Reply:
-    """Run a command of the ZRANGE family. Its options may choose `parse` and `reverse` if those are
-    None."""
+    """Run a command of the ZRANGE family."""
+    selection = _select(store, args, parse, reverse)
+    return [] if selection is None else _listed(*selection)
+
+
+def _select(
+    store: Keys, args: list[bytes], parse: _Parse | None, reverse: bool | None, stores: bool = False
+) -> tuple[keyspace.SortedSet, range, bool, bool] | None:
+    """Return the arguments of `pages` for a command of the ZRANGE family, or None if its key is
+    missing. Its options may choose `parse` and `reverse` if those are None."""
     with_scores, offset, limit = False, 0, -1
     rest = args[4:]
     if len(rest) > OPTIONS_MAX:
         raise OwnLimitError(SYNTAX)
     while rest:
         option = rest.pop(0).upper()
-        if option == b"WITHSCORES":
+        if option == b"WITHSCORES" and not stores:
             with_scores = True
         elif option == b"LIMIT" and len(rest) >= 2:
             offset, limit = integer(rest.pop(0)), integer(rest.pop(0))
@@ -222,18 +235,32 @@ def _range(store: Keys, args: list[bytes], parse: _Parse | None, reverse: bool |
         ranks_in = parse(args[3], args[2]) if is_swapped else parse(args[2], args[3])
     scores = store.sorted_set_at(args[1])
     if scores is None:
-        return []
+        return None
     ranks = ranks_in(scores)
     if is_swapped:
         ranks = range(len(scores) - ranks.stop, len(scores) - ranks.start)
     if parse is not by_rank:
         ranks = range(0) if offset < 0 else ranks[offset : None if limit < 0 else offset + limit]
-    return _listed(scores, ranks, reverse=bool(reverse), with_scores=with_scores)
+    return scores, ranks, bool(reverse), with_scores or stores
 
 
 def zrange(store: Keys, args: list[bytes]) -> Reply:
     """Run `ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]`."""
     return _range(store, args, None, None)
+
+
+def zrangestore(store: Keys, args: list[bytes]) -> Generator[None, None, int]:
+    """Run `ZRANGESTORE destination key ...`: store the result of ZRANGE, and return its size."""
+    selection = _select(store, args[1:], None, None, stores=True)
+    result, count = keyspace.Keyspace(), 0
+    for page in pages(*selection) if selection else ():
+        if count:
+            yield
+        for member, score in zip(page[::2], page[1::2], strict=True):
+            result.set_score(b"", member, score)
+        count += len(page) // 2
+    store.put_value(args[1], result.get(b""))
+    return count
 
 
 def zrevrange(store: Keys, args: list[bytes]) -> Reply:

@@ -59,7 +59,7 @@ _SCANS: Final = frozenset((b"HSCAN", b"SCAN"))
 #: The reads whose short request can return many items of a collection.
 _RANGES: Final = frozenset(
     b"LPOS LRANGE SDIFF SINTER SMEMBERS SRANDMEMBER SUNION XRANGE XREVRANGE ZRANGE ZRANGEBYLEX "
-    b"ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE".split()
+    b"ZRANGEBYSCORE ZREVRANGE ZREVRANGEBYLEX ZREVRANGEBYSCORE ZDIFF ZINTER ZUNION".split()
 )
 #: These commands copy no stored value, unless they fail or return it. So after a reply that is
 #: neither an error nor a string of `_SHORT` bytes or more, nobody needs to look at the clock.

@@ -29,7 +29,7 @@ from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.groups.routing import CommandRouter, Origin, ReplyWaiter
-from ringleader.services.store.machine.commands import DataCommand
+from ringleader.services.store.machine.commands import DataCommand, keys_of
 
 
 class PortRedirects:
@@ -65,16 +65,13 @@ class PortRedirects:
         The command's number of arguments must be valid.
         """
         if command is None:
-            at = (
-                3
-                if len(args) > 3 and args[0].upper().startswith(b"EVAL") and args[2] != b"0"
-                else 0
-            )
+            has_keys = len(args) > 3 and args[0].upper().startswith(b"EVAL") and args[2] != b"0"
+            keys = args[3:4] if has_keys else []
         else:
-            at = command.first_key if command.is_write or not origin.readonly else 0
-        if not at:
+            keys = keys_of(command, args) if command.is_write or not origin.readonly else []
+        if not keys:
             return None
-        number = self._router.shard_of_slot[slot := slot_of(args[at])]
+        number = self._router.shard_of_slot[slot := slot_of(keys[0])]
         if number not in self.shards:
             return None
         # Look up the leader each time, or nodes with different maps could bounce a client.

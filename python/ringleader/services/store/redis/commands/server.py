@@ -57,7 +57,7 @@ def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
     keys = (command.first_key, command.last_key, command.step) if command is not None else (0, 0, 0)
     if command is not None and command.find_keys is not None:
         flags.add("movablekeys")
-        keys = (0, 0, 0)
+        keys = (1, 1, 1) if command.name.endswith(b"STORE") else (0, 0, 0)
     return [
         shown.name.lower(),
         shown.arity,
