@@ -6,7 +6,7 @@
 #include "lua_job.h"
 
 /* The letter that follows a backslash for each byte that has one, and the byte for each letter.
- * A job cannot be interrupted within a string, so even megabytes of escapes must be quick. */
+ * A job cannot pause within a string, so even megabytes of escapes must be quick. */
 static const char LETTERS[256] = {['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['\b'] = 'b',
                                   ['\f'] = 'f', ['\n'] = 'n',  ['\r'] = 'r', ['\t'] = 't'};
 static const char MEANINGS[256] = {['"'] = '"',  ['\\'] = '\\', ['/'] = '/',  ['b'] = '\b',
@@ -23,7 +23,7 @@ static int is_control(uint8_t byte) { return byte < ' ' || byte == 127; }
 static void put_string(lua_State *L, rl_lua_job *job, int index) {
     size_t size, at = 0;
     const uint8_t *text = (const uint8_t *)LUA(tolstring, index, &size);
-    if (size > job->shared->bytes_max) rl_lua_grow(L, job, size); /* it fails */
+    if (size > job->bytes_max) rl_lua_grow(L, job, size); /* it fails */
     rl_lua_charge(job, size);
     while (!is_control(text[at]) && !LETTERS[text[at]]) at++; /* a zero byte follows the text */
     rl_lua_put_byte(L, job, '"');
@@ -132,7 +132,7 @@ static int put_next(lua_State *L, rl_lua_job *job) {
 
 static int encoding(lua_State *L, rl_lua_job *job) {
     while (job->depth || job->phase == PUT_VALUE) {
-        if (rl_lua_is_due(job)) return RL_LUA_UNFINISHED;
+        rl_lua_step(L, job);
         job->phase = job->phase == PUT_VALUE  ? put_value(L, job)
                      : job->phase == PUT_NEXT ? put_next(L, job)
                                               : count_key(L, job);
@@ -143,12 +143,12 @@ static int encoding(lua_State *L, rl_lua_job *job) {
 
 int rl_lua_json_encode(lua_State *L) {
     rl_lua_job job;
-    rl_lua_begin(L, &job, encoding, "cjson.encode");
+    rl_lua_begin(L, &job, "cjson.encode");
     for (int at = PRECISION; at <= SPARSE_SAFE; at++) job.options[at] = (int64_t)LUA(tonumber, 3 + at);
     job.options[CONVERTS_SPARSE] = LUA(toboolean, 7);
     job.options[ENCODES_INVALID] = LUA(type, 8) == LUA_TSTRING ? WRITES_NULL : LUA(toboolean, 8);
     LUA(settop, 2);
-    return rl_lua_start(L, &job);
+    return encoding(L, &job);
 }
 
 /* --- decoding -------------------------------------------------------------------------------- */
@@ -327,7 +327,7 @@ static int get_next(lua_State *L, rl_lua_job *job) {
 
 static int decoding(lua_State *L, rl_lua_job *job) {
     while (job->depth || job->phase != STORE) {
-        if (rl_lua_is_due(job)) return RL_LUA_UNFINISHED;
+        rl_lua_step(L, job);
         size_t before = job->at;
         job->phase = get_next(L, job);
         rl_lua_charge(job, job->at - before);
@@ -339,9 +339,9 @@ static int decoding(lua_State *L, rl_lua_job *job) {
 
 int rl_lua_json_decode(lua_State *L) {
     rl_lua_job job;
-    rl_lua_begin(L, &job, decoding, "cjson.decode");
+    rl_lua_begin(L, &job, "cjson.decode");
     job.text = LUA(tolstring, 2, &job.text_size);
     job.options[DECODE_DEPTH] = (int64_t)LUA(tonumber, 3);
     job.options[DECODES_INVALID] = LUA(toboolean, 4);
-    return rl_lua_start(L, &job);
+    return decoding(L, &job);
 }

@@ -98,7 +98,7 @@ static int put_next(lua_State *L, rl_lua_job *job) {
 
 static int packing(lua_State *L, rl_lua_job *job) {
     while (job->depth || job->phase != PUT_NEXT || job->index < job->options[ARGUMENTS]) {
-        if (rl_lua_is_due(job)) return RL_LUA_UNFINISHED;
+        rl_lua_step(L, job);
         job->phase = job->phase == PUT_VALUE  ? put_value(L, job)
                      : job->phase == PUT_NEXT ? put_next(L, job)
                                               : count_key(L, job);
@@ -109,9 +109,9 @@ static int packing(lua_State *L, rl_lua_job *job) {
 
 int rl_lua_msgpack_pack(lua_State *L) {
     rl_lua_job job;
-    rl_lua_begin(L, &job, packing, "cmsgpack.pack");
+    rl_lua_begin(L, &job, "cmsgpack.pack");
     job.options[ARGUMENTS] = rl_lua.lua_gettop(L) - 1;
-    return rl_lua_start(L, &job);
+    return packing(L, &job);
 }
 
 /* --- unpacking ------------------------------------------------------------------------------- */
@@ -206,7 +206,7 @@ static int store(lua_State *L, rl_lua_job *job) {
 static int unpacking(lua_State *L, rl_lua_job *job) {
     while (job->depth || job->phase == STORE ||
            (job->at < job->text_size && job->index < job->options[VALUES_MAX])) {
-        if (rl_lua_is_due(job)) return RL_LUA_UNFINISHED;
+        rl_lua_step(L, job);
         job->phase = job->phase == STORE ? store(L, job) : get_value(L, job);
     }
     LUA(pushnumber, job->at < job->text_size ? (double)job->at : -1);
@@ -216,10 +216,10 @@ static int unpacking(lua_State *L, rl_lua_job *job) {
 
 int rl_lua_msgpack_unpack(lua_State *L) {
     rl_lua_job job;
-    rl_lua_begin(L, &job, unpacking, "cmsgpack.unpack");
+    rl_lua_begin(L, &job, "cmsgpack.unpack");
     job.text = LUA(tolstring, 2, &job.text_size);
     double most = LUA(tonumber, 3);
     job.options[VALUES_MAX] = most < INT32_MAX ? (int64_t)most : INT32_MAX;
     job.at = (size_t)LUA(tonumber, 4);
-    return rl_lua_start(L, &job);
+    return unpacking(L, &job);
 }

@@ -1,20 +1,16 @@
 /* The encoders and decoders of cjson and cmsgpack, as a module for the Lua 5.1 of another library.
  *
- * Redis's own libraries cannot be interrupted, and need 100 ms for a long text. These keep all their
- * state on Lua's stack, so that they can return after about half a millisecond and continue later.
- * services/store/lua/native.lua calls them. */
+ * Redis's own libraries cannot pause, and need 100 ms for a long text. These can. They do not recurse,
+ * so a pause has little of the C stack to copy. services/store/lua/native.lua calls them. */
 #ifndef RL_LUACODECS_H
 #define RL_LUACODECS_H
 
-/* Find Lua's C API in the loaded shared library at `path`. Return 0 if it exports none.
- * Every call in a process must name the same library. */
+/* Call `rl_lua_bind`. This also makes the linker keep `rl_luacodecs_open`, which only Lua calls. */
 int rl_luacodecs_bind(const char *path);
 
-/* For `package.loadlib`, after `rl_luacodecs_bind` has succeeded. It takes cjson.null and the most
- * bytes of a result, and returns the functions encode, decode, pack, unpack and proceed.
- *
- * The first four return false and their results, or else a job that is not finished. `proceed` takes
- * that, and returns the next job, or else false, a table of the results, and their number. */
+/* For `package.loadlib`, after that has succeeded. It takes cjson.null, the most bytes of a
+ * result, a function that stops the script with a reason, and one that offers a pause. It returns
+ * the functions encode, decode, pack and unpack. */
 struct lua_State;
 #if defined(__GNUC__)
 __attribute__((visibility("default")))

@@ -73,7 +73,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "runtime": ALL_RUNTIME,
     "services": set(),
     "services.store.machine": {*UNDER_RUNTIME, "runtime.base", "runtime.groups"},
-    "services.store.lua": {"kernels", "runtime.base"},
+    "services.store.lua": {"_reference", "kernels", "runtime.base"},
     "services.store.transactions": {
         *("runtime.base", "runtime.groups", "runtime.routing"),
         "services.store.machine",
@@ -138,6 +138,7 @@ OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
+    "_reference.luabridge": {"lupa"},
     "_pyinstaller": {"PyInstaller"},
     "polars": {"numpy", "polars"},
     "duckdb": {"duckdb", "pyarrow"},
@@ -156,7 +157,7 @@ OUTSIDE: dict[str, set[str]] = {
     "runtime.net.native_tls": {"aiofastnet"},
     "runtime.peers": {"cryptography", "msgspec", "structlog"},
     "services": {"msgspec"},
-    "services.store.lua": {"lupa"},
+    "services.store.lua": {"greenlet", "lupa"},
     "services.store.redis": {"hiredis", "msgspec"},
     "node": {"msgspec"},
     "replicated": {"msgspec"},

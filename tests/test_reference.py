@@ -116,7 +116,7 @@ def test_every_metric_of_a_real_node_is_in_the_reference() -> None:
     [
         ("STORE_KEY_BYTES_MAX", "64 KiB"),
         ("CELL_LISTING_BYTES_MAX", "1,000,000 bytes"),
-        ("LUA_STRETCH_SECONDS_MAX", "10 ms"),
+        ("SCRIPT_BATCH_SECONDS", "10 ms"),
         ("OBJECT_KEY_MS", "24 hours"),
         ("SHARDS_MAX", "4,096"),
     ],

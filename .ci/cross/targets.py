@@ -29,7 +29,7 @@ ZIG = "ziglang==0.17.0"
 #: What the tests import. Each is installed in the version that .venv has.
 LIBRARIES = ["numpy", "pytest", "hypothesis", "xxhash", "mmh3", "pyarrow", "redis", "kazoo"]
 LIBRARIES += ["click", "rich", "cloudpickle", "msgspec", "cryptography", "prometheus-client"]
-LIBRARIES += ["structlog", "hiredis", "lupa", "uhashring"]
+LIBRARIES += ["structlog", "greenlet", "hiredis", "lupa", "uhashring"]
 
 
 def run(*words: str | Path, cwd: Path | None = None, **env: str) -> None:

@@ -97,8 +97,10 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "its calls of `PUBLISH`": "{SCRIPT_MESSAGES_MAX}",
             "its reply": "{LUA_REPLY_BYTES_MAX}, {LUA_REPLY_ITEMS_MAX} elements, 14 levels, or "
             "{LUA_REPLY_MAPPED_ITEMS_MAX} elements in maps and sets",
-            "its work [without a pause](commands.md#lua)": "{LUA_STRETCH_SECONDS_MAX} of CPU, "
-            "or {LUA_STRETCH_BYTES_MAX} of memory",
+            "a new string, or one growth of a table": "{LUA_STEP_BYTES_MAX}, which allows "
+            "2,097,152 elements in an array, and 262,144 other keys",
+            "the different strings that it holds, with its garbage": "about 2 million",
+            "the elements that `table.insert` or `table.remove` moves": "262,144",
             "a pattern": "{LUA_PATTERN_BYTES_MAX}",
             "a string in `rep`, `format`, `upper`, `lower`, `reverse` and the pattern "
             "functions": "{LUA_STRING_BYTES_MAX}",

@@ -23,6 +23,7 @@ EXTRAS = ("cli", "arrow", "xlsx", "plot", "node", "demo")
 NODE_PACKAGES = (
     "uvloop",
     "aiofastnet",
+    "greenlet",
     "hiredis",
     "lupa",
     "msgspec",

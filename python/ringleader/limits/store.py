@@ -306,13 +306,17 @@ PUBSUB_TURN_WORK: Final = 2**12
 PUBSUB_WAKE_WORK: Final = 2**4
 
 # --- Lua scripts ----------------------------------------------------------------------------
-#: The text of a script, which is compiled in one turn, and all texts that stay compiled.
+#: The text of a script, which is compiled in one turn, and all texts that a Lua state keeps.
 LUA_TEXT_BYTES_MAX: Final = 2**16
 LUA_COMPILED_BYTES_MAX: Final = 2**21
-#: The time after which a script's loops try to pause, and what it may use without a pause.
-LUA_STRETCH_SECONDS: Final = 0.0025
-LUA_STRETCH_SECONDS_MAX: Final = 0.01
-LUA_STRETCH_BYTES_MAX: Final = 2**24
+#: What a string or a table may grow by at once, which cannot pause. It admits an array of 2**21
+#: elements, and a table of 2**18 other keys.
+LUA_STEP_BYTES_MAX: Final = 2**24
+#: The Lua states that a node keeps for later scripts, and the garbage that each may keep.
+LUA_IDLE_STATES_MAX: Final = 16
+LUA_GARBAGE_BYTES_MAX: Final = 2**22
+#: The scripts across shards that run on one node at once, each in a Lua state. Further ones wait.
+SCRIPTS_ACROSS_SHARDS_MAX: Final = 256
 #: The memory of a script, with its garbage.
 LUA_MEMORY_BYTES_MAX: Final = 2**29
 #: A script offers its caller a pause after this time.
@@ -330,7 +334,7 @@ LUA_REPLY_BYTES_MAX: Final = 2**25
 LUA_LINE_BYTES_MAX: Final = 2**12
 #: The items in the maps and sets of a reply, which are encoded without a pause.
 LUA_REPLY_MAPPED_ITEMS_MAX: Final = 2**14
-#: Values that pass between Python and Lua at once.
+#: Values of a reply that pass from Lua to Python at once.
 LUA_PIECE_ITEMS: Final = 2**10
 #: Named parameters of a function that also takes `...`. With more, Lua 5.1 overruns its stack.
 LUA_VARARG_PARAMETERS_MAX: Final = 4

@@ -140,6 +140,36 @@ class Scheduler:
 
 
 @final
+class Semaphore:
+    """Lets only `count` jobs run some steps at once. The others sleep, and follow in order."""
+
+    def __init__(self, count: int) -> None:
+        self._free = count
+        self._waiting: deque[DeferredReply] = deque()
+
+    def holding(self, steps: Steps[T]) -> Steps[T]:
+        """Run the steps once there is a place for them, and return their result."""
+        place = DeferredReply()
+        self._waiting.append(place)
+        self._admit()
+        try:
+            if not place.is_done:
+                yield place
+            return (yield from steps)
+        finally:
+            if place.is_done:
+                self._free += 1
+                self._admit()
+            else:
+                self._waiting.remove(place)
+
+    def _admit(self) -> None:
+        if self._free and self._waiting:
+            self._free -= 1
+            self._waiting.popleft().resolve(None)
+
+
+@final
 class SerialQueue:
     """Runs generators one after another, strictly in the order of their arrival.
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 import random
 from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 import pytest
-from services.store.lua.test_sandbox import SimulatedClocks, evaluate
+from services.store.lua.running import counted, evaluate, pause_always
 from support.scale import scaled
 from support.store_parts import Redis, redis_server
 
@@ -21,16 +20,10 @@ from ringleader.services.store.lua.sandbox import Sandbox, ScriptLimitError
 compiled = pytest.mark.skipif(kernels.PURE, reason="the reference is too slow for the limit")
 
 
-def allow_for_sanitizers(patch: pytest.MonkeyPatch) -> None:
-    if "RINGLEADER_SANITIZED" in os.environ:  # the code is about ten times as slow
-        patch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 10 * limits.LUA_STRETCH_SECONDS_MAX)
-
-
 @pytest.fixture(scope="module", params=["native", "reference"])
 def sandbox(request: pytest.FixtureRequest) -> Sandbox:
     made = Sandbox()
     with pytest.MonkeyPatch.context() as patch:
-        allow_for_sanitizers(patch)
         if request.param == "reference":
             patch.setattr(kernels.luacodecs, "bind", lambda path: False)
         elif kernels.PURE:
@@ -51,11 +44,6 @@ def redis(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Redis]:
 def default_settings(redis: Redis) -> None:
     """Redis keeps the settings of cjson from one script to the next."""
     redis(b"SCRIPT", b"FLUSH")
-
-
-@pytest.fixture(autouse=True)
-def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
-    allow_for_sanitizers(monkeypatch)
 
 
 def some_value(rng: random.Random, depth: int, keys: tuple[Any, ...] = ()) -> Any:
@@ -156,36 +144,20 @@ def records(size: int) -> bytes:
 
 
 ROUND_TRIP = """
-setmetatable({}, {})
 local value = cmsgpack.unpack(cmsgpack.pack(cjson.decode(ARGV[1])))
 return cjson.encode(value)
 """
 
 
 @compiled
-def test_the_longest_text_is_handled_with_pauses(redis: Redis) -> None:
+def test_the_longest_text_is_handled_with_pauses(
+    redis: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pause_always(monkeypatch)
     data = records(limits.LUA_CODEC_BYTES_MAX - 2)
-    run = Sandbox().run(b"", ROUND_TRIP.encode(), [], [data])
-    pauses = 0
-    with pytest.raises(StopIteration) as end:  # noqa: PT012
-        while next(run) is None:
-            pauses += 1
-    assert encoded(end.value.value, 2) == redis(b"EVAL", ROUND_TRIP.encode(), b"0", data)
-    assert pauses > 5
-
-
-@compiled
-def test_a_codec_pauses_however_slow_the_collector_is(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each look at the clock finds the time of a state used up, as after a slow collection."""
-    clocks = SimulatedClocks(monkeypatch, limits.LUA_STRETCH_SECONDS / 1.9)
-    text = b"while true do cjson.decode(ARGV[1]) end"
-    run = Sandbox().run(b"", text, [], [records(limits.LUA_CODEC_BYTES_MAX - 2)])
-    for _ in range(3):
-        assert next(run) is None
-    clocks.step_s = limits.LUA_STRETCH_SECONDS_MAX
-    for _ in range(20):
-        assert next(run) is None
-    run.close()
+    reply, pauses = counted(Sandbox(), ROUND_TRIP, data)
+    assert encoded(reply, 2) == redis(b"EVAL", ROUND_TRIP.encode(), b"0", data)
+    assert pauses > 4 * len(data) // 4096
 
 
 @compiled
@@ -199,7 +171,10 @@ def test_a_codec_pauses_however_slow_the_collector_is(monkeypatch: pytest.Monkey
         "return cmsgpack.pack({[{1, {2}}] = {[true] = ARGV[1]}})",
     ],
 )
-def test_deep_and_many_values_survive_interruptions(redis: Redis, text: str) -> None:
+def test_deep_and_many_values_survive_interruptions(
+    redis: Redis, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pause_always(monkeypatch)
     text = f"local last for _ = 1, 20 do last = (function() {text} end)() end return last"
     data = b'"%b"' % (b"x" * 5000)
     assert encoded(evaluate(Sandbox(), text, data), 2) == redis(b"EVAL", text.encode(), b"0", data)
@@ -231,17 +206,3 @@ def test_what_is_too_large_stops_the_script(text: str, error: str) -> None:
 )
 def test_what_is_too_large_for_redis_too_is_an_error(text: str, error: str) -> None:
     assert error in evaluate(Sandbox(), text).text
-
-
-def test_a_codec_that_cannot_pause_is_stopped(sandbox: Sandbox) -> None:
-    text = "string.gsub('a', 'a', function() for _ = 1, 99 do cjson.decode(ARGV[1]) end end)"
-    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
-        evaluate(sandbox, text, records(2**19))
-
-
-@compiled
-def test_a_tail_call_after_setmetatable_can_pause() -> None:
-    text = """local job = setmetatable({}, {__index = function() end})
-        local function decode(text) return cjson.decode(text) end
-        return #decode(ARGV[1])"""
-    assert evaluate(Sandbox(), text, b"[" + b'{"a":[1,2]},' * 100_000 + b"0]") == 100_001

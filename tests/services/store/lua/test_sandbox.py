@@ -2,76 +2,45 @@
 
 from __future__ import annotations
 
-import itertools
 import random
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
-from typing import Any
 
 import pytest
+from services.store.lua.running import (
+    REPLIES,
+    collect,
+    evaluate,
+    pause_never,
+    pausing,
+    use_bridge,
+    used_bytes,
+)
 from support.store_parts import Redis, redis_server
 
 from ringleader import limits
-from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError, encoded
+from ringleader.runtime.base.replies import ReplyError, encoded
 from ringleader.services.store.lua import sandbox as module
 from ringleader.services.store.lua.sandbox import (
     Sandbox,
     ScriptLimitError,
-    script_sha,
 )
-from ringleader.services.store.machine.script_calls import UNKNOWN_COMMAND
-
-WRONG_TYPE = ReplyError("WRONGTYPE Operation against a key holding the wrong kind of value")
-#: What the commands of these tests reply, here and on the prepared Redis.
-REPLIES: dict[bytes, Reply] = {
-    b"ping": "PONG",
-    b"get": None,
-    b"hlen": 1,
-    b"hgetall": {b"f": b"v"},
-    b"hmget": (b"v", None),
-    b"zscore": 1.5,
-    b"smembers": {b"m"},
-    b"lpop": NULL_ARRAY,
-    b"scan": [b"0", []],
-    b"incr": WRONG_TYPE,
-    b"many": [b"%d" % number for number in range(5000)],
-}
 
 
-def evaluate(sandbox: Sandbox, text: str, *argv: bytes, pauses_max: int = -1) -> Reply:
-    run = sandbox.run(script_sha(text.encode()), text.encode(), [b"h"], [*argv])
-    reply = None
-    try:
-        while True:
-            args = run.send(reply)
-            if args is None:
-                reply, pauses_max = None, pauses_max - 1
-                if pauses_max == 0:
-                    run.throw(ScriptLimitError("ERR its time is over"))
-            elif isinstance(args, list):
-                reply = args[1] if args[0] == b"echo" else REPLIES.get(args[0], UNKNOWN_COMMAND)
-    except StopIteration as end:
-        return end.value
-
-
-class SimulatedClocks:
-    """Lets `step_s` pass whenever a new sandbox reads the wall clock, and only then."""
-
-    def __init__(self, patch: pytest.MonkeyPatch, step_s: float) -> None:
-        self.step_s, self._now_s = step_s, 0.0
-        patch.setattr(module, "monotonic", self._monotonic)
-        patch.setattr(module, "thread_time", lambda: self._now_s)
-
-    def _monotonic(self) -> float:
-        self._now_s += self.step_s
-        return self._now_s
+@pytest.fixture(scope="module", params=["native", "reference"])
+def bridge(request: pytest.FixtureRequest) -> str:
+    return request.param
 
 
 @pytest.fixture(scope="module")
-def sandbox() -> Sandbox:
-    return Sandbox()
+def sandbox(bridge: str) -> Sandbox:
+    made = Sandbox()
+    with pytest.MonkeyPatch.context() as patch:
+        use_bridge(patch, bridge)
+        patch.setattr(limits, "LUA_MEMORY_BYTES_MAX", 2**26)
+        made.check(b"")
+    return made
 
 
 @pytest.fixture(scope="module")
@@ -116,8 +85,13 @@ return redis.call('smembers', 's')
 return redis.call('scan', 0, 'match', 'none')
 return {redis.call('echo', 0.1), redis.call('echo', 1e15), redis.call('echo', 2^63)}
 return {redis.call('echo', -0), redis.call('echo', 1/0), redis.call('echo', 1766790000123)}
+return {redis.call('echo', 1e17 - 16), redis.call('echo', 1e17), redis.call('echo', -7)}
+return {('ab'):gsub('.', function(c) return redis.call('echo', c .. c) end)}
+table.sort({1, 2}, function() redis.call('incr', 'h') end)
+return setmetatable({}, {__index = function(_, key) return redis.call('hlen', key) end}).h
+return select('#', unpack({}, 1, 7997))
 return redis.call('incr', 'h')
-local a = 1\nlocal function f()\n return redis.call('incr', 'h') end\nf()
+local a = 1\nlocal function f()\n redis.call('incr', 'h') end\nf()
 return redis.pcall('incr', 'h')
 return redis.pcall('incr', 'h').err
 return {pcall(redis.call, 'incr', 'h')}
@@ -177,6 +151,14 @@ def test_replies_are_those_of_redis(sandbox: Sandbox, redis: Redis, text: str) -
     assert encoded(evaluate(sandbox, text, b"a\0\xff", b""), 2) == theirs
 
 
+def test_an_error_in_a_tail_call_has_its_line(
+    redis: Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_bridge(monkeypatch, "native")
+    text = "local a = 1\nlocal function f()\n return redis.call('incr', 'h') end\nf()"
+    assert encoded(evaluate(Sandbox(), text), 2) == redis(b"EVAL", text.encode(), b"0")
+
+
 SEARCHES = """
 local s, p, all = ARGV[1], ARGV[2], {}
 for a, b in string.gmatch(s, p) do all[#all + 1] = {a, b} end
@@ -226,16 +208,6 @@ def test_a_script_leaves_nothing_behind(sandbox: Sandbox, text: str) -> None:
     for _ in range(2):
         assert "assertion" not in repr(evaluate(sandbox, f"{check}; tostring(1); {text}"))
     assert evaluate(sandbox, f"{check}; return tostring(1)") == b"1"
-
-
-def test_runs_of_one_script_take_turns_with_their_own_variables(
-    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(module, "LUA_PAUSE_SECONDS", 9)  # or a busy machine adds a pause
-    text = b"mine = ARGV[1]; redis.call('a'); redis.call(mine, ARGV[1])"
-    runs = [sandbox.run(script_sha(text), text, [], [name]) for name in (b"x", b"y")]
-    assert [next(run) for run in runs] == [[b"a"], [b"a"]]
-    assert [run.send(1) for run in runs] == [[b"x", b"x"], [b"y", b"y"]]
 
 
 @pytest.mark.parametrize(
@@ -288,12 +260,10 @@ GREEDY = [
 
 @pytest.mark.parametrize("text", GREEDY)
 def test_greedy_scripts_are_stopped(sandbox: Sandbox, text: str) -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(module, "LUA_MEMORY_BYTES_MAX", 2**26)
-        with pytest.raises(ScriptLimitError):
-            evaluate(sandbox, text, pauses_max=12)
+    with pytest.raises(ScriptLimitError):
+        evaluate(sandbox, text, pauses_max=12)
     assert evaluate(sandbox, "return redis.call('hlen', 'h')") == 1
-    assert sandbox._lua.used() < limits.LUA_STRETCH_BYTES_MAX
+    assert used_bytes(sandbox) < limits.LUA_STEP_BYTES_MAX
 
 
 LIBRARIES = r"""
@@ -389,103 +359,6 @@ def test_json_is_read_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
         assert encoded(evaluate(sandbox, text, json.encode()), 2) == theirs, json
 
 
-SPIN = "local function spin() for _ = 1, 2e4 do end end "
-PAUSES = {
-    "spin()": True,
-    "pcall(function() pcall(spin) end)": True,
-    "for _ in pairs({1}) do (function() return spin() end)() end": True,
-    "setmetatable({}, {__index = spin}) local function f(...) return spin() end f(1, 2)": True,
-    "local function f(n) return n < 2 and n or f(n - 1) + f(n - 2) end f(18)": True,
-    "local _ = 1 .. 2 .. setmetatable({}, {__concat = function() return spin() or '' end})": False,
-    "(function(...) setmetatable({}, {__newindex = spin}).x = ... end)(1, 2)": False,
-    "for _ in spin do end": False,
-    "for _ in function() return spin() end do end": False,
-    "for _ in function() pcall(spin) end do end": False,
-    "local _ = setmetatable({}, {__index = spin}).x": False,
-    "local _ = -setmetatable({}, {__unm = function() return spin() end})": False,
-    "string.gsub('a', 'a', spin)": False,
-    "table.sort({1, 2}, function() pcall(spin) end)": False,
-}
-
-
-@pytest.mark.parametrize(("text", "pauses"), PAUSES.items())
-def test_loops_pause_where_lua_allows_it(
-    text: str, pauses: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-9)
-    monkeypatch.setattr(module, "LUA_PAUSE_SECONDS", 9)
-    script = f"{SPIN} {text} return redis.call('end')".encode()
-    # A pause that was due in vain may still take place afterwards.
-    assert (sum(it is None for it in Sandbox().run(b"", script, [], [])) > 2) == pauses
-    assert evaluate(Sandbox(), f"{SPIN} {text} return 1") == 1
-
-
-@pytest.mark.parametrize(
-    "iterator",
-    [
-        "string.gmatch(string.rep('key=value,', 5000), '(%a+)=(%a+)')",
-        "function(_, i) for _ = 1, 200 do end return i < 2000 and i + 1 or nil end, nil, 0",
-    ],
-)
-def test_an_iterator_leaves_each_pause_to_its_loop(
-    iterator: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 9)
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-4)
-    assert len(list(Sandbox().run(b"", f"for _ in {iterator} do end".encode(), [], []))) > 5
-
-
-DEEP = "local function deep(n) if n > 0 then deep(n - 1) else work() end end "
-
-
-def test_time_may_end_on_the_way_to_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two slow instructions take a second each, and then the script still gets its pause."""
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-9)
-    text = f"local function work() for _ = 1, 5000 do end end {DEEP}"
-    seconds = itertools.count()
-    monkeypatch.setattr(module, "thread_time", lambda: min(next(seconds), 1))
-    assert evaluate(Sandbox(), f"{text} deep(80) return 1") == 1
-    monkeypatch.setattr(module, "thread_time", seconds.__next__)
-    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
-        evaluate(Sandbox(), f"{text} for _ in deep, 80 do end")
-
-
-def test_a_loop_with_much_memory_reaches_its_pause(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The hook runs every few instructions, and the collector takes 6 ms each time."""
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS", 1e-9)
-    seconds = itertools.count(step=0.006)
-    monkeypatch.setattr(module, "thread_time", seconds.__next__)
-    text = "local sum = 0 for number = 1, 1000 do sum = sum + number end return sum"
-    assert evaluate(Sandbox(), text, *[b"%d" % it * 2**20 for it in range(10, 19)]) == 500500
-
-
-def test_a_script_that_only_tries_to_pause_is_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nearly every look at the clock falls into a walk of the stack, and finds a second used."""
-    seconds = itertools.count()
-    monkeypatch.setattr(module, "thread_time", seconds.__next__)
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1e-9)
-    text = f"""local pause while not pause do pause = __pause5 end
-        local function work() while true do pause() end end {DEEP}
-        redis.call('get') for _ in deep, 90 do end"""
-    run = Sandbox().run(b"", text.encode(), [], [])
-    while next(run) is None:
-        pass
-    before = next(seconds)
-    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
-        list(run)
-    assert next(seconds) - before < 20
-
-
-@pytest.mark.parametrize("call", ["deep(90)", "pcall(deep, 90)"])
-def test_a_script_goes_on_after_failed_pauses(call: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The time suffices only if most loops do not repeat the walk of the deep stack."""
-    SimulatedClocks(monkeypatch, 1e-4)
-    monkeypatch.setattr(limits, "LUA_STRETCH_SECONDS_MAX", 1)
-    text = f"local function work() for _ = 1, 1000 do {'for _ = 1, 5 do end ' * 31} end end {DEEP}"
-    assert evaluate(Sandbox(), f"{text} string.gsub('x', '.', function() {call} end)") is None
-
-
 LONG_WORK = r"""
 local n = 0 for _ in string.gmatch(string.rep('word,', 20000), '[^,]+') do n = n + 1 end return n
 return string.match(string.rep('x', 100000) .. 'id=12', 'id=(%d+)')
@@ -502,24 +375,29 @@ def test_work_on_100_kb_needs_no_fast_machine(redis: Redis, text: str) -> None:
     assert encoded(evaluate(Sandbox(), text), 2) == redis(b"EVAL", text.encode(), b"0")
 
 
-def test_memory_may_run_out_anywhere(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_memory_may_run_out_anywhere(bridge: str, monkeypatch: pytest.MonkeyPatch) -> None:
     text = """local all = {}
         for i = 1, 1e9 do
           redis.log(redis.LOG_WARNING, i)
           all = {all, redis.sha1hex(i), math.random(), pcall(redis.call, 'incr', i),
             redis.call('hgetall'), redis.pcall('incr'), (('ab' .. i):gsub('(.-)b.*.*.*.*', '%1'))}
         end"""
-    own = Sandbox()
-    monkeypatch.setattr(module, "_SLACK_BYTES", 2**10)
+    use_bridge(monkeypatch, bridge)
+
+    def prepared() -> Sandbox:
+        made = Sandbox()
+        made.check(text.encode())
+        collect(made)
+        return made
+
+    empty = used_bytes(prepared())
     for size in range(0, 2**15, 97):
-        monkeypatch.setattr(module, "LUA_MEMORY_BYTES_MAX", size)
-        with pytest.raises(ScriptLimitError):
+        monkeypatch.setattr(limits, "LUA_MEMORY_BYTES_MAX", empty + size)
+        own = prepared()
+        with pytest.raises(ScriptLimitError, match="it needed more than"):
             evaluate(own, text)
-        for _ in range(2):
-            while not own._lua.collect():
-                pass
-    monkeypatch.undo()
-    assert evaluate(own, "return {pcall(redis.call, 'hlen')}") == [1, 1]
+        collect(own)
+        assert size < 2**14 or evaluate(own, "return {pcall(redis.call, 'hlen')}") == [1, 1]
 
 
 def test_an_endless_script_with_calls_pauses(sandbox: Sandbox) -> None:
@@ -533,39 +411,16 @@ def test_an_endless_script_with_calls_pauses(sandbox: Sandbox) -> None:
         "return unpack({}, 0, 2^31 - 1)",
         "return unpack({}, -2^31, 2^31 - 1)",
         f"error(setmetatable({{}}, {{__tostring = {LOOP}, __index = {LOOP}}}))",
-        "table.sort({1, 2}, function() redis.call('ping') end)",
     ],
 )
 def test_oversized_arguments_are_ordinary_errors(sandbox: Sandbox, text: str) -> None:
     assert isinstance(evaluate(sandbox, text), ReplyError)
 
 
-RECURSION = "local function f() return 1 + f() end f()"
-
-
-@pytest.mark.parametrize("text", [RECURSION, "local function f() assert(pcall(f)) end f()"])
-def test_a_stack_overflow_is_an_ordinary_error(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The clock stands still, because a slow machine reaches the limit of time first."""
-    SimulatedClocks(monkeypatch, 0)
-    own = Sandbox()
-    assert "stack overflow" in evaluate(own, text).text
-    assert evaluate(own, "return redis.call('hlen', 'h')") == 1
-
-
-def test_a_slow_recursion_is_stopped_before_it_overflows(monkeypatch: pytest.MonkeyPatch) -> None:
-    SimulatedClocks(monkeypatch, 0.002)
-    own = Sandbox()
-    with pytest.raises(ScriptLimitError, match="where it cannot pause"):
-        evaluate(own, RECURSION)
-    assert module.thread_time() < 3 * limits.LUA_STRETCH_SECONDS_MAX
-    assert evaluate(own, "return redis.call('hlen', 'h')") == 1
-
-
 def test_no_metamethod_runs_after_the_script(sandbox: Sandbox) -> None:
     text = f"return setmetatable({{1}}, {{__index = {LOOP}, __gc = {LOOP}, __len = {LOOP}}})"
     assert evaluate(sandbox, text) == [1]
-    while not sandbox._lua.collect():
-        pass
+    collect(sandbox)
 
 
 def test_long_values_pass_in_pieces(sandbox: Sandbox) -> None:
@@ -576,34 +431,14 @@ def test_long_values_pass_in_pieces(sandbox: Sandbox) -> None:
 
 def test_scripts_leave_no_memory_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LUA_COMPILED_BYTES_MAX", 2**14)
+    pause_never(monkeypatch)
     own = Sandbox()
     for number in range(2000):
-        text = b"pcall(redis.call, '%d')" % number
-        run = own.run(script_sha(text), text, [], [])
+        run = pausing(own, f"pcall(redis.call, 'later', {number})")
         next(run)
         run.close()
-    for _ in range(2):
-        while not own._lua.collect():
-            pass
-    assert own._lua.used() < 2**18
-
-
-@pytest.mark.parametrize("ending", ["return 1", "error('no')", "return {map = {[{}] = 1}}"])
-def test_a_stop_does_not_interrupt_the_freeing_of_memory(
-    ending: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """No time passes, so all pauses lie between the collector's steps after the script's end."""
-    SimulatedClocks(monkeypatch, 0)
-    text, pauses = f"local t = {{}} for i = 1, 1e5 do t[i] = {{}} end {ending}", 0
-    with suppress(ScriptLimitError):
-        for _ in Sandbox().run(b"", text.encode(), [b"h"], []):
-            pauses += 1
-    assert pauses >= 2
-    for at in range(1, pauses + 1):
-        own = Sandbox()
-        with pytest.raises(ScriptLimitError, match="its time is over"):
-            evaluate(own, text, pauses_max=at)
-        assert own._lua.used() < 2**18
+    collect(own)
+    assert used_bytes(own) < 2**18
 
 
 def test_the_log_gets_a_few_lines() -> None:
@@ -616,20 +451,3 @@ def test_the_log_gets_a_few_lines() -> None:
 def test_lupa_is_imported_by_the_first_script() -> None:
     code = f"import sys, {module.__name__} as m; m.Sandbox(); assert 'lupa' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
-
-
-def test_pieces_shrink_when_lua_is_slow_to_take_strings(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The clock is simulated: each string costs more than the one before, as in a hash chain."""
-    costs = [0.0]
-    monkeypatch.setattr(module, "perf_counter", lambda: sum(costs))
-    monkeypatch.setattr(module, "thread_time", lambda: sum(costs))
-    sandbox = Sandbox()
-    extend = sandbox._lua.extend
-
-    def slowly(table: Any, done: int, *piece: bytes) -> Any:
-        costs.append(len(piece) * done * 4e-8)
-        return extend(table, done, *piece)
-
-    monkeypatch.setattr(sandbox._lua, "extend", slowly)
-    assert evaluate(sandbox, "return redis.call('many')") == REPLIES[b"many"]
-    assert max(costs) < 0.02

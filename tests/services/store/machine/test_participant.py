@@ -38,6 +38,7 @@ from ringleader.services.store.machine.split_entries import split_entry
 from ringleader.services.store.machine.store import Store, UnknownCommandError
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.machine.two_phase import ABORTED, COMMITTED, GONE, LOCKED, PREPARED
+from ringleader.sim.scenarios.frontend.scripts import PythonSandbox
 
 OPEN = [ids.OPEN, ids.NONCE.pack(7)]
 CHAIN: Any = SimpleNamespace(is_applying=False, last_id=NO_BATCH, next_id=NO_BATCH, in_flight=list)
@@ -85,7 +86,9 @@ class Shard:
         """Let the two replicas change roles."""
         self.store, self.follower = self.follower, self.store
         self.store.answering, self.follower.answering = True, False
-        self.store.trial = Trial(self.store, runner, lambda command, args: self.refusal)
+        self.store.trial = Trial(
+            self.store, PythonSandbox(runner).run, lambda command, args: self.refusal
+        )
 
     def batch(self, *lines: str | list[bytes]) -> list[Any]:
         logged = list(map(parsed, lines))

@@ -21,6 +21,7 @@ from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.store import Store, UnknownCommandError
 from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
+from ringleader.sim.scenarios.frontend.scripts import PythonSandbox
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 TEXT = b"the text of a script"
@@ -44,7 +45,7 @@ class Group(NodeGroup):
             now_s = node.time.now_s
             machine.trial = Trial(
                 machine,
-                self._runner(node.name),
+                PythonSandbox(self._runner(node.name)).run,
                 clock_s=now_s,
                 supervisor=Supervisor(2, now_s),
                 piece_writes=2,

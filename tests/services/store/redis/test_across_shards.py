@@ -6,6 +6,7 @@ from time import thread_time
 from typing import Any
 
 import pytest
+from services.store.lua.running import used_bytes
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
 from services.store.redis.nodes import KEYS, Client, Cluster
@@ -13,7 +14,7 @@ from support.node_group import NAMES
 
 from ringleader.limits import MSETNX_KEYS_MAX
 from ringleader.runtime.base.replies import CommandError, ReplyError
-from ringleader.runtime.base.scheduler import DeferredReply
+from ringleader.runtime.base.scheduler import DeferredReply, Semaphore
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.replica import BUSY
@@ -378,8 +379,21 @@ def test_a_refused_script_across_shards_frees_its_memory() -> None:
         redis.call('set', KEYS[1], 1)
         redis.call('rename', KEYS[1], KEYS[2])"""
     assert "call RENAME with keys in several shards" in talk.ask("EVAL", script, 2, "a", "b")
-    assert sandbox._lua.used() < 2**20
+    assert used_bytes(sandbox) < 2**20
     assert talk.line("EXISTS a") == 0
+
+
+def test_scripts_across_shards_wait_for_a_lua_state() -> None:
+    first = Talk(FakeRouter(deferred=True))
+    state = first.state
+    state.scripts.sandbox, state.spanning_scripts = Sandbox(), Semaphore(2)
+    talks = [Talk(first.router, state=state) for _ in range(6)]
+    # It waits in the middle, for the watch of a key that it has not declared.
+    script = "return redis.call('incr', KEYS[1]) + redis.call('incr', '{' .. KEYS[9] .. '}')"
+    for number, talk in enumerate(talks):
+        talk.send("EVAL", script, 9, *(f"{number}:{at}" for at in range(9)))
+    assert [talk.commit() for talk in talks] == [[2]] * 6
+    assert len(state.scripts.sandbox._idle) == 2
 
 
 def test_a_script_across_shards_keeps_its_writes_after_an_ordinary_error() -> None:

@@ -1,6 +1,6 @@
 -- Offers bit, the operations on 32 bits of Lua BitOp. Results are signed.
 
-local _, guard, codec = ...
+local _, codec = ...
 local floor, select, type = math.floor, select, type
 
 local bit = {}
@@ -39,7 +39,6 @@ for name, combine in pairs({
   bit[name] = function(first, ...)
     local result, others = unsigned(first, 1, name), { ... }
     for at = 1, select("#", ...) do
-      if guard.due then guard.pause() end
       result = combine(result, unsigned(others[at], at + 1, name))
     end
     return signed(result)

@@ -1,6 +1,6 @@
 -- Offers cmsgpack, with the results and the errors that lua-cmsgpack 0.4 has in Redis.
 
-local _, _, codec, msgpack = ...
+local _, codec, msgpack = ...
 local select, huge = select, math.huge
 
 local cmsgpack = { _NAME = "cmsgpack", _VERSION = "lua-cmsgpack 0.4.0" }

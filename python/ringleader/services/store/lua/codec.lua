@@ -14,7 +14,6 @@ function codec.refuse(position, name, why)
 end
 
 function codec.number(value, position, name)
-  if type(value) == "string" then guard.charge(#value) end
   return tonumber(value) or codec.refuse(position, name, "number expected, got " .. type(value))
 end
 
@@ -36,12 +35,9 @@ function codec.output(name)
     if bytes > BYTES then guard.too_long(name, BYTES) end
     if count == 256 then
       joined[#joined + 1], count = concat(pieces), 0
-      guard.charge(#joined[#joined])
-      if guard.due then guard.pause() end
     end
   end
   return put, function()
-    guard.charge(bytes)
     joined[#joined + 1] = concat(pieces, "", 1, count)
     return joined[2] and concat(joined) or joined[1]
   end

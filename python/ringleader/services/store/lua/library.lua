@@ -1,9 +1,10 @@
 -- Builds the global variables that scripts see. What is not named here cannot be reached.
+--
+-- A script cannot pause inside a C function, so the arguments of the slow ones are bounded.
 
-local host, guard, patterns, sort, libraries = ...
-local create, resume, yield, status =
-  coroutine.create, coroutine.resume, coroutine.yield, coroutine.status
-local charge, floor, STRING_BYTES = guard.charge, math.floor, host.STRING_BYTES
+local host, guard, patterns, libraries = ...
+local serve, floor, STRING_BYTES = host.serve, math.floor, host.STRING_BYTES
+local pcall, select, tonumber, type = pcall, select, tonumber, type
 
 local function pick(from, names, into)
   for name in names:gmatch("%S+") do into[name] = assert(from[name]) end
@@ -35,42 +36,24 @@ for name in ([[
 end
 
 local function note_absence(prefix, name)
-  if type(name) == "string" and UNSUPPORTED[prefix .. name] then host.lacks(prefix .. name) end
+  if type(name) == "string" and UNSUPPORTED[prefix .. name] then serve("lacks", prefix .. name) end
 end
 
 -- pcall and xpcall ---------------------------------------------------------------------------
 
--- Lua 5.1 cannot yield across its own pcall, so the function runs in a coroutine of its own.
--- This passes on what that yields, and returns true and the answer, or false and its results.
-local function relay(thread, ok, ...)
-  if status(thread) ~= "suspended" then return false, { ok, count = select("#", ...) + 1, ... } end
-  if ... == guard.PAUSE and not guard.can_yield() then return true end
-  return true, yield(...)
-end
-
-local function finish(run, thread, outer, ok, ...)
-  guard.release(run, thread)
-  run.innermost = outer
-  if guard.stopped or not ok and ... == "not enough memory" then guard.stop("memory") end
-  if not ok and type((...)) == "string" then -- A position in these files means nothing to a script.
-    local _, last = string.find(..., "^sandbox:%d+: ")
-    if last then return false, string.sub(..., last + 1) end
+-- Passes on the results of Lua's own pcall, unless that has caught a stop.
+local function unless_stopped(ok, ...)
+  if ok then return true, ... end
+  local problem = ...
+  guard.caught(problem)
+  if type(problem) == "string" then -- A position in these files means nothing to a script.
+    local _, last = string.find(problem, "^sandbox:%d+: ")
+    if last then return false, string.sub(problem, last + 1) end
   end
-  return ok, ...
+  return false, problem
 end
 
-local function invoke(callee, ...) return callee(...) end
-
-local function protected(...)
-  local run, thread = guard.run, create(invoke)
-  local outer = run.innermost
-  charge(4096) -- A new coroutine's count of instructions starts from zero.
-  guard.watch(thread)
-  run.innermost = thread
-  local goes_on, value = relay(thread, resume(thread, ...))
-  while goes_on do goes_on, value = relay(thread, resume(thread, value)) end
-  return finish(run, thread, outer, unpack(value, 1, value.count))
-end
+local function protected(...) return unless_stopped(pcall(...)) end
 
 -- As in Redis, pcall turns the error of a command into its text.
 local function as_text(ok, ...)
@@ -80,6 +63,7 @@ local function as_text(ok, ...)
   return ok, ...
 end
 
+-- Lua's own xpcall would run the handler inside the hook that raises a stop, where nothing ends it.
 local function handled(handler, ok, ...)
   if ok then return true, ... end
   return false, (select(2, protected(handler, ...)))
@@ -91,7 +75,6 @@ local strings = pick(string, "byte char len sub", pick(patterns, "find gmatch gs
 
 local function bounded(name, bytes)
   if bytes > STRING_BYTES then guard.too_long("string." .. name, STRING_BYTES) end
-  charge(bytes)
 end
 
 local function size(value) return type(value) == "string" and #value or 24 end
@@ -124,12 +107,12 @@ meta.__index, meta.__metatable = strings, false
 
 -- table --------------------------------------------------------------------------------------
 
-local tables = pick(table, "getn", { sort = sort })
-local concat, insert, remove, unpack = table.concat, table.insert, table.remove, unpack
+local tables = pick(table, "getn", {})
+local concat, insert, remove, sort, unpack = table.concat, table.insert, table.remove, table.sort, unpack
 
 local function length(list) return type(list) == "table" and #list or 0 end
 
--- Accounts for the elements that move up or down behind a position.
+-- Bounds the elements that move up or down behind a position.
 local function shift(list, position)
   position = tonumber(position)
   if not position then return end
@@ -137,7 +120,6 @@ local function shift(list, position)
   if not (moved <= STRING_BYTES / 4 and position < 2 ^ 31) then
     guard.stop(("table.insert and table.remove move at most %d elements"):format(STRING_BYTES / 4))
   end
-  if moved > 0 then charge(16 * moved) end
 end
 
 function tables.insert(list, ...)
@@ -158,19 +140,26 @@ function tables.concat(list, separator, first, last)
     for at = tonumber(first) or 1, tonumber(last) or #list do
       local value = rawget(list, floor(at))
       if value == nil then break end
-      if guard.due then guard.pause() end
       bytes = bytes + size(value) + (separator and size(separator) or 0)
     end
   end
   if bytes > 4 * STRING_BYTES then guard.too_long("table.concat", 4 * STRING_BYTES) end
-  charge(bytes)
   return concat(list, separator, first, last)
+end
+
+local function less(a, b) return a < b end
+
+-- C always gets a Lua function to compare with, so that the hook runs.
+function tables.sort(list, before)
+  if before ~= nil and type(before) ~= "function" then
+    error(("bad argument #2 to 'sort' (function expected, got %s)"):format(type(before)))
+  end
+  sort(list, before and function(a, b) return before(a, b) end or less)
 end
 
 function tables.maxn(list)
   local most = 0
   for key in pairs(list) do
-    if guard.due then guard.pause() end
     if type(key) == "number" and key > most then most = key end
   end
   return most
@@ -190,7 +179,7 @@ end
 
 function maths.random(...)
   local run, count, least, most = guard.run, select("#", ...), ...
-  if not run.low then maths.randomseed(host.seed()) end
+  if not run.low then maths.randomseed(serve("seed")) end
   local low = run.low * 0xECE66D + 0xB
   run.high = (run.high * 0xECE66D + run.low * 0x5DE + floor(low / 2 ^ 24)) % 2 ^ 24
   run.low = low % 2 ^ 24
@@ -205,15 +194,10 @@ end
 
 -- redis --------------------------------------------------------------------------------------
 
--- redis.pcall yields this before its arguments.
-local PROTECTED = {}
-
 local redis = {
-  call = yield, -- A C function keeps its caller's line for errors, even in a tail call.
+  call = host.call, pcall = host.pcall,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
 }
-
-function redis.pcall(...) return yield(PROTECTED, ...) end
 
 function redis.replicate_commands() return true end
 
@@ -231,14 +215,11 @@ function redis.error_reply(...)
   return { err = string.find(text, " ", 1, true) and text or "ERR " .. text }
 end
 
--- Python returns numbers only, because a string could meet the memory limit inside Python's frames.
 function redis.sha1hex(...)
   if select("#", ...) ~= 1 then error({ err = "ERR wrong number of arguments" }) end
   local text = type((...)) == "string" and ... or type((...)) == "number" and tostring(...) or ""
   if #text > 4 * STRING_BYTES then guard.too_long("redis.sha1hex", 4 * STRING_BYTES) end
-  charge(#text)
-  if guard.due then guard.pause() end
-  return format("%08x%08x%08x%08x%08x", host.sha1(text))
+  return serve("sha1", text)
 end
 
 function redis.log(level, ...)
@@ -255,12 +236,12 @@ function redis.log(level, ...)
       words[#words + 1] = string.sub(word, 1, host.LINE_BYTES)
     end
   end
-  if tonumber(level) >= redis.LOG_NOTICE then host.log(concat(words, " ")) end
+  if tonumber(level) >= redis.LOG_NOTICE then serve("log", concat(words, " ")) end
 end
 
 -- the base functions -------------------------------------------------------------------------
 
-local globals = pick(_G, "_VERSION assert error ipairs rawequal select setmetatable tostring type", guard.globals)
+local globals = pick(_G, "_VERSION assert error ipairs rawequal select setmetatable tonumber tostring type", {})
 
 libraries.math, libraries.redis, libraries.string, libraries.table = maths, redis, strings, tables
 for name, library in pairs(libraries) do
@@ -269,7 +250,7 @@ for name, library in pairs(libraries) do
 end
 
 function globals.getmetatable(...)
-  if type((...)) == "string" then host.lacks("the metatable of strings") end
+  if type((...)) == "string" then serve("lacks", "the metatable of strings") end
   return getmetatable(...)
 end
 
@@ -281,7 +262,6 @@ function globals.pairs(list)
   local all = {}
   for name, value in pairs(globals) do all[name] = value end
   for name, value in pairs(list) do all[name] = value end
-  for name in pairs(guard.pauses) do all[name] = nil end
   return pairs(all)
 end
 
@@ -300,11 +280,6 @@ function globals.pcall(...) return as_text(protected(...)) end
 
 function globals.xpcall(callee, handler) return handled(handler, protected(callee)) end
 
-function globals.tonumber(value, base)
-  if type(value) == "string" and #value > 64 then charge(#value) end
-  return tonumber(value, base)
-end
-
 -- Lua 5.1 computes the number of results in 32 bits, which can overflow.
 function globals.unpack(...)
   local list, first, last = ...
@@ -312,7 +287,6 @@ function globals.unpack(...)
   if not (math.abs(from) < 2 ^ 30 and math.abs(to) < 2 ^ 30) then
     error("too many results to unpack")
   end
-  if to > from then charge(to - from) end
   return unpack(...)
 end
 
@@ -324,4 +298,4 @@ setmetatable(globals, {
   end,
 })
 
-return globals, PROTECTED
+return globals

@@ -1,11 +1,11 @@
--- Offers string.find, match, gmatch and gsub in a form that the guard can stop.
+-- Offers string.find, match, gmatch and gsub in a form that can pause.
 --
 -- No hook runs inside the C functions, and a short pattern can backtrack for hours. So C gets only
 -- the searches whose worst case is small. The others backtrack here, and leave single items to C.
 
 local host, guard = ...
 local find, match, gmatch, gsub = string.find, string.match, string.gmatch, string.gsub
-local sub, concat, charge = string.sub, table.concat, guard.charge
+local sub, concat = string.sub, table.concat
 local PATTERN_BYTES, STRING_BYTES, STEPS = host.PATTERN_BYTES, host.STRING_BYTES, host.MATCH_STEPS
 
 local function text(value, position, name)
@@ -29,7 +29,6 @@ local function prepare(name, subject, pattern, anchors)
   local _, options = gsub(pattern, "%?", "")
   local starts = anchors and sub(pattern, 1, 1) == "^" and 0 or 1
   local steps = (#subject + 1) ^ (loops + scans + starts) * 2 ^ options * (#pattern + 1)
-  charge(math.min(steps, STEPS))
   return subject, pattern, steps <= STEPS
 end
 
@@ -102,7 +101,6 @@ local function searcher(subject, pattern, anchors)
   -- Returns a captured string, or the position that "()" has captured.
   local function capture(number)
     if not ends[number] then return starts[number] end
-    charge(ends[number] - starts[number])
     return sub(subject, starts[number], ends[number])
   end
 
@@ -122,7 +120,6 @@ local function searcher(subject, pattern, anchors)
       at = at + #value
     elseif kind == "-" then
       repeat
-        if guard.due then guard.pause() end
         local after = rest(index + 1, at)
         if after then return after end
         at = at + 1
@@ -130,15 +127,12 @@ local function searcher(subject, pattern, anchors)
       return nil
     elseif item.all then
       local _, last = find(subject, item.all, at)
-      charge((last - at + 1) * #item.all)
       for from = last + 1, kind == "+" and at + 1 or at, -1 do
-        if guard.due then guard.pause() end
         local after = rest(index + 1, from)
         if after then return after end
       end
       return nil
     else
-      if kind == "%b" then charge(#subject - at + 1) end
       local _, last = find(subject, item.one, at)
       if not last then return nil end
       at = last + 1
@@ -149,10 +143,8 @@ local function searcher(subject, pattern, anchors)
   return function(from)
     local at, last = from, anchored and from or #subject + 1
     while at <= last do
-      if guard.due then guard.pause() end
       if lead then
         local found = find(subject, lead, at)
-        charge(((found or last) - at) * #lead)
         if not found then return nil end
         at = found
       end
@@ -187,7 +179,6 @@ function patterns.find(subject, pattern, from, plain)
   if plain or not find(pattern, "[$^*+?.([%%%-]") then
     local steps = #subject * (1 + #pattern / 64)
     if steps > 2 * STRING_BYTES then guard.stop("the strings are too long for string.find") end
-    charge(steps)
     return find(subject, pattern, from, true)
   end
   local subject, pattern, cheap = prepare("find", subject, pattern, true)
@@ -222,7 +213,6 @@ local function replacement(with, whole, ...)
     value = with[(...)]
   else
     local captures = { [0] = whole, ... }
-    charge(#with)
     value = gsub(with, "%%(.?)", function(char)
       if not find(char, "%d") then return char == "" and "\0" or char end
       return captures[tonumber(char)] or error("invalid capture index")

@@ -1,6 +1,6 @@
 -- Encodes and decodes JSON for cjson.lua where csrc/lua_json.c is not available.
 
-local _, guard, codec = ...
+local _, codec = ...
 local byte, char, find, format, gsub, sub =
   string.byte, string.char, string.find, string.format, string.gsub, string.sub
 local floor, huge, type, next, rawget, tonumber = math.floor, math.huge, type, next, rawget, tonumber
@@ -20,8 +20,6 @@ local function put_string(put, text)
   if #text <= 256 then return put('"' .. gsub(text, SPECIAL, ESCAPED) .. '"') end
   put('"')
   for at = 1, #text, PIECE_BYTES do
-    guard.charge(16 * math.min(#text, PIECE_BYTES))
-    if guard.due then guard.pause() end
     put((gsub(sub(text, at, at + PIECE_BYTES - 1), SPECIAL, ESCAPED)))
   end
   put('"')
@@ -41,7 +39,6 @@ local function array_length(list, settings)
   local most, count = 0, 0
   for key in next, list do
     if type(key) ~= "number" or key < 1 or key >= 2 ^ 31 or key % 1 ~= 0 then return 0 end
-    if guard.due then guard.pause() end
     most, count = key > most and key or most, count + 1
   end
   local ratio = settings.sparse_ratio
@@ -139,7 +136,6 @@ local function number_at(text, at, allows_invalid)
   for length = #word, 1, -1 do
     local number = tonumber(length == #word and word or sub(word, 1, length))
     if number then return number, at + length - 1 end
-    guard.charge(length)
   end
 end
 
@@ -158,7 +154,6 @@ local function tokens(text, settings)
       local last = quote < escape and quote or escape
       if last >= stop then return "unexpected end of string", nil, stop end
       local piece = sub(text, at, last - 1)
-      if #piece > 256 then guard.charge(#piece) end
       if last == quote then
         at = last + 1
         if put then put(piece) end
@@ -175,7 +170,6 @@ local function tokens(text, settings)
   return function()
     local code
     repeat
-      if guard.due then guard.pause() end
       code, at = byte(text, at), at + 1
     until not SPACES[code]
     local first = at - 1
@@ -236,7 +230,6 @@ local function read_value(read, depth, most, kind, value, at)
 end
 
 function json.decode(text, settings)
-  guard.charge(#text)
   local read = tokens(text, settings)
   local result = read_value(read, 1, settings.decode_depth, read())
   local kind, value, at = read()

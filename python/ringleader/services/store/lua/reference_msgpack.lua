@@ -1,6 +1,6 @@
 -- Packs and unpacks MessagePack for cmsgpack.lua where csrc/lua_msgpack.c is not available.
 
-local _, guard, codec = ...
+local _, codec = ...
 local byte, char, sub, type, next = string.byte, string.char, string.sub, type, next
 local pack_integer, unpack_integer = codec.pack_integer, codec.unpack_integer
 
@@ -42,7 +42,6 @@ local function put_value(put, value, depth)
   else
     local count, most = 0, 0
     for key in next, value do
-      if guard.due then guard.pause() end
       local is_index = type(key) == "number" and key >= 1 and key % 1 == 0
       count, most = count + 1, not is_index and math.huge or key > most and key or most
     end
@@ -83,7 +82,6 @@ end
 
 -- Returns the value at a position, and the position after it.
 local function read_value(text, at)
-  if guard.due then guard.pause() end
   local mark = byte(text, at) or need(text, at)
   local kind, number = KINDS[mark], nil
   at = at + 1
@@ -106,7 +104,6 @@ local function read_value(text, at)
   end
   if kind == "string" then
     need(text, at + number - 1)
-    if number > 256 then guard.charge(number) end
     return sub(text, at, at + number - 1), at + number
   elseif kind ~= "array" and kind ~= "map" then
     return number, at

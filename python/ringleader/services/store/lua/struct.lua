@@ -1,6 +1,6 @@
 -- Offers struct, with the results that Roberto Ierusalimschy's library has in Redis on x86-64.
 
-local _, guard, codec = ...
+local _, codec = ...
 local find, rep, reverse, sub = string.find, string.rep, string.reverse, string.sub
 
 local SIZES = { b = 1, B = 1, h = 2, H = 2, l = 8, L = 8, T = 8, i = 4, I = 4, f = 4, d = 8, x = 1, c = 1, s = 0 }
@@ -21,7 +21,6 @@ local function items(format, name)
   end
   return function(offset)
     while at <= #format do
-      if guard.due then guard.pause() end
       local letter = sub(format, at, at)
       local size = SIZES[letter]
       at = at + 1
@@ -63,7 +62,6 @@ function struct.pack(format, ...)
     if letter == "c" or letter == "s" then
       bytes = codec.string(values[used], used + 1, "pack")
       if #bytes < size then codec.refuse(used + 2, "pack", "string too short") end
-      guard.charge(#bytes)
       bytes = letter == "s" and bytes .. "\0" or size > 0 and sub(bytes, 1, size) or bytes
     elseif letter ~= "x" then
       bytes = packed_number(letter, size, codec.number(values[used], used + 1, "pack"))
@@ -101,7 +99,6 @@ function struct.unpack(format, data, start)
     if letter == "s" then
       size = (find(data, "\0", offset + 1, true) or error("unfinished string in data")) - offset - 1
     end
-    guard.charge(size)
     local bytes = sub(data, offset + 1, offset + size)
     if letter == "c" or letter == "s" then
       values[#values + 1] = bytes

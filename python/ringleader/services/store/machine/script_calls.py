@@ -53,11 +53,11 @@ from ringleader.services.store.machine.stepwise import resumed
 if TYPE_CHECKING:
     from ringleader.services.store.machine.store import Store
 
-#: A running script. It yields a command and is sent its reply, or yields None to offer a pause.
-#: It yields an error if it has used a part of Lua that only Redis has.
-Run: TypeAlias = Generator[list[bytes] | ReplyError | None, Reply, Reply]
+#: A running script. It yields None to offer a pause. It also yields the steps that
+#: `ScriptCalls.call` has returned, and is then sent their result.
+Run: TypeAlias = Generator[Steps | None, Reply, Reply]
 #: Starts a script, given its SHA1, text, keys and other arguments (`lua.sandbox.Sandbox.run`).
-Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes]], Run]
+Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes], "ScriptCalls"], Run]
 #: Returns the error for a write for which there is no room, or None.
 Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
 #: Returns how many subscriptions in the cluster match a channel, which is the reply of PUBLISH.
@@ -112,6 +112,8 @@ TOO_LARGE: Final = (
 _SCRIPTS_LEVEL: Final = INTERNAL[scripts.RUN].level
 #: What each argument adds to a log entry besides its own bytes.
 ARGUMENT_BYTES: Final = 5
+#: The types of the replies that need no further look.
+_COMPLETE: Final = frozenset((bytes, int, str, float, type(None)))
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -143,6 +145,7 @@ class ScriptCalls:
         "_receivers",
         "_refusal_of",
         "_rights",
+        "_size_max",
         "_slots",
         "_store",
         "_unsupported",
@@ -175,6 +178,8 @@ class ScriptCalls:
         self._messages: list[bytes] = []
         #: The bytes of `writes`, and of the messages.
         self._bytes = self._message_bytes = 0
+        #: The size of the store at which the script has added too much.
+        self._size_max = 0
         self._piece_writes = piece_writes
         self._receivers = receivers
         self.pieces: list[bytes] = []
@@ -188,34 +193,19 @@ class ScriptCalls:
         Raises:
             CommandError: a limit has stopped the script. The caller must undo its changes.
         """
-        store, has_time = self._store, self._store.has_time
         keys = scripts.declared_keys(args)
         if args[1]:
             mode, _, encoded = args[1].partition(scripts.RIGHTS)
             self._rights = rights.decoded(encoded) if encoded else None
             self._is_read_only = scripts.READ_ONLY in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
-        most_bytes = store.keys.size + SCRIPT_BYTES_MAX
-        script = runner(args[-3], text, keys, args[3 + len(keys) : -3])
+        self._size_max = self._store.keys.size + SCRIPT_BYTES_MAX
+        script = runner(args[-3], text, keys, args[3 + len(keys) : -3], self)
         reply: Reply = None
         try:
             while self.stop_error is None:
-                call = script.send(reply)
-                if call is None:
-                    reply = yield
-                    continue
-                reply = call if isinstance(call, ReplyError) else self._begin(call)
-                if (kind := reply.__class__) is not int and kind is not bytes:
-                    if kind is GeneratorType:
-                        reply = yield from resumed(store, reply)
-                    if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
-                        reply = yield from whole(reply)
-                    elif reply.__class__ is ReplyError:
-                        self._note_error(reply)
-                if store.keys.size > most_bytes:
-                    raise stopped(f"it added more than {SCRIPT_BYTES_MAX >> 20} MiB of data")
-                if not has_time():
-                    yield
+                steps = script.send(reply)
+                reply = (yield) if steps is None else (yield from steps)
             raise self.stop_error
         except StopIteration as end:
             self._check_outcome(end.value)
@@ -231,7 +221,33 @@ class ScriptCalls:
         finally:
             script.close()
 
-    def _note_error(self, error: ReplyError) -> None:
+    def call(self, args: list[bytes]) -> Reply:
+        """Begin one call. Return its reply, or its remaining steps if the script must wait.
+
+        Raises:
+            CommandError: a limit stops the script.
+        """
+        store, reply = self._store, self._begin(args)
+        if reply.__class__ not in _COMPLETE or store.keys.size > self._size_max:
+            return self._finishing(reply)
+        return reply if store.has_time() else _after_pause(reply)
+
+    def _finishing(self, reply: Reply) -> Steps:
+        """Run the remaining steps of a call, and return its whole reply."""
+        store = self._store
+        if reply.__class__ is GeneratorType:
+            reply = yield from resumed(store, reply)
+        if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
+            reply = yield from whole(reply)
+        elif reply.__class__ is ReplyError:
+            self.note_error(reply)
+        if store.keys.size > self._size_max:
+            raise stopped(f"it added more than {SCRIPT_BYTES_MAX >> 20} MiB of data")
+        if not store.has_time():
+            yield
+        return reply
+
+    def note_error(self, error: ReplyError) -> None:
         """Stop the script at a limit of ours, or remember that it needs something of Redis."""
         if error.cause is OwnLimitError:
             raise undone(error)
@@ -336,6 +352,11 @@ class ScriptCalls:
             or count > RELEASED_COMMANDS_MAX
         ):
             raise stopped(TOO_LARGE)
+
+
+def _after_pause(reply: Reply) -> Steps:
+    yield
+    return reply
 
 
 def _not_callable(name: bytes) -> ReplyError:

@@ -15,7 +15,7 @@ class ScriptCache:
     """Holds the most recently used scripts of one node's clients. All of them compile.
 
     Attributes:
-        sandbox: the node's Lua runtime.
+        sandbox: runs the node's scripts.
         texts: the scripts by their SHA1.
     """
 

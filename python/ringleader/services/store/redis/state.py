@@ -14,9 +14,10 @@ from ringleader.limits import (
     CLIENT_WARNING_SECONDS,
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
+    SCRIPTS_ACROSS_SHARDS_MAX,
 )
 from ringleader.runtime.base.callbacks import ignore
-from ringleader.runtime.base.scheduler import DeferredReply
+from ringleader.runtime.base.scheduler import DeferredReply, Semaphore
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.users import Users
@@ -103,6 +104,7 @@ class ServerState(Generic[S]):
         replication_waits: the WAIT commands of all connections.
         transactions: coordinates and recovers the transactions across shards.
         last_on_slot: for each slot, what its next optimistic command waits for (`atomic.in_order`).
+        spanning_scripts: bounds the scripts across shards that hold a Lua state.
         stable_shards: the shards that cannot be split before this node has prepared for it.
         presence: what this node and the others know of each other's clients.
         pubsub: the subscriptions of all connections.
@@ -179,6 +181,7 @@ class ServerState(Generic[S]):
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router, node.on_deferred)
         self.last_on_slot: dict[int, DeferredReply] = {}
+        self.spanning_scripts = Semaphore(SCRIPTS_ACROSS_SHARDS_MAX)
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)

@@ -16,6 +16,7 @@ from ringleader.services.store.redis.state import ServerState
 from ringleader.services.store.service import StoreService
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.process import Process
+from ringleader.sim.scenarios.frontend.scripts import PythonSandbox
 
 _REFUSALS: Final = {
     request_ids.NO_SESSION: "refused: their session has ended",
@@ -25,10 +26,7 @@ _REFUSALS: Final = {
 
 
 class PythonScripts:
-    """Stands in for the Lua sandbox, whose limit on time would make runs differ."""
-
-    def check(self, text: bytes) -> None:
-        """Accept any text as a script."""
+    """The scripts of a scenario, for `PythonSandbox`."""
 
     def run(
         self, sha: bytes, text: bytes, keys: list[bytes], argv: list[bytes]
@@ -75,7 +73,7 @@ class RedisProcess(Process):
 
     def __init__(self, computer: Computer, scripts: PythonScripts) -> None:
         super().__init__(computer)
-        self._scripts = cast("Sandbox", scripts)
+        self._scripts = cast("Sandbox", PythonSandbox(scripts.run))
 
     def make_store(self) -> StoreService:
         """Return the real service, with observed stores and with scripts in Python."""

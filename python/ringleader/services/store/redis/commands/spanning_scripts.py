@@ -70,7 +70,7 @@ def _retrying(
     while not session.state.router.is_overdue(deadline_s):
         attempt = _Attempt(session, deadline_s)
         try:
-            reply = yield from attempt.running(run)
+            reply = yield from session.state.spanning_scripts.holding(attempt.running(run))
         except _AttemptError as error:
             if error.reply is not None:
                 return error.reply
