@@ -16,6 +16,7 @@ from ringleader import kernels, limits
 from ringleader._reference import luabridge as reference
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.services.store.lua.bytecode import vararg_parameters
+from ringleader.services.store.lua.stack import Stack
 from ringleader.services.store.lua.values import for_lua
 
 
@@ -24,13 +25,15 @@ class Interpreter:
     """A Lua state that is ready to run one script at a time.
 
     Attributes:
+        stack: runs the requests that may pause.
         state: takes the requests of `driver.lua`.
         collect_above_bytes: with more memory than this, the state should be collected.
     """
 
-    __slots__ = ("_compiled", "_compiled_bytes", "collect_above_bytes", "state")
+    __slots__ = ("_compiled", "_compiled_bytes", "collect_above_bytes", "stack", "state")
 
     def __init__(self) -> None:
+        self.stack = Stack()
         self.state = _new_state()
         self.state.run([b"load", _settings(), _dumps()])
         self.collect_above_bytes = limits.LUA_GARBAGE_BYTES_MAX

@@ -4,7 +4,7 @@
 -- and a number. Every other value stands for itself. No metamethod of the script runs here.
 
 local host, guard = ...
-local type, rawget, unpack, sub = type, rawget, unpack, string.sub
+local getmetatable, ipairs, rawget, type, unpack, sub = getmetatable, ipairs, rawget, type, unpack, string.sub
 local LINE_BYTES, PIECE_ITEMS, PIECE_BYTES = host.LINE_BYTES, host.PIECE_ITEMS, host.STRING_BYTES
 local ITEMS, BYTES, MAPPED_ITEMS = host.REPLY_ITEMS, host.REPLY_BYTES, host.REPLY_MAPPED_ITEMS
 
@@ -16,7 +16,7 @@ local BAD_KEY = "a map in its reply has a key that is neither a string nor a num
 
 local function field(value, name, kind)
   value = rawget(value, name)
-  return value ~= nil and type(value) == kind and value
+  return type(value) == kind and value
 end
 
 -- Returns the string in a table that stands for a big number or a verbatim string.
@@ -26,65 +26,76 @@ local function string_in(value)
   return verbatim and field(verbatim, "format", "string") and field(verbatim, "string", "string")
 end
 
+-- Returns whether a table may stand for something else than an array.
+local function may_have_field(value)
+  return getmetatable(value) ~= nil or value.err or value.ok or value.double or value.map or value.set
+    or value.big_number or value.verbatim_string
+end
+
 local function scalar(value, kind)
   return (kind == "string" or kind == "number") and value or value == true and 1
 end
 
--- Sends the values of a long reply in pieces, and returns those of the last piece.
-local function flatten(reply)
-  local piece, count, items, bytes, sent, mapped = {}, 0, 0, 0, 0, 0
-  local function put(value)
-    count = count + 1
-    piece[count] = value
+local function put_mark(piece, mark, value)
+  local count = #piece
+  piece[count + 1], piece[count + 2], piece[count + 3] = true, mark, value
+end
+
+-- What the current reply has so far, and its bytes when the last piece was sent.
+local items, mapped, bytes, sent
+
+-- Adds a value to a piece, and sends the pieces that become full. Returns the last piece.
+local function walk(piece, value, depth, is_mapped)
+  local kind = type(value)
+  if is_mapped then mapped = mapped + 1 end
+  items, bytes = items + 1, bytes + (kind == "string" and #value or 0)
+  if items > ITEMS or bytes > BYTES or mapped > MAPPED_ITEMS then guard.stop(TOO_LARGE) end
+  if #piece >= PIECE_ITEMS or bytes - sent > PIECE_BYTES then
+    host.serve("piece", unpack(piece))
+    piece, sent = {}, bytes
   end
-  local function walk(value, depth, is_mapped)
-    local kind = type(value)
-    if is_mapped then mapped = mapped + 1 end
-    items, bytes = items + 1, bytes + (kind == "string" and #value or 0)
-    if items > ITEMS or bytes > BYTES or mapped > MAPPED_ITEMS then guard.stop(TOO_LARGE) end
-    if count >= PIECE_ITEMS or count > 0 and bytes - sent > PIECE_BYTES then
-      host.serve("piece", unpack(piece, 1, count))
-      count, sent = 0, bytes
-    end
-    if kind ~= "table" then return put(scalar(value, kind)) end
+  if kind ~= "table" then
+    piece[#piece + 1] = scalar(value, kind)
+    return piece
+  end
+  local map, set
+  if may_have_field(value) then
     local failure, double = field(value, "err", "string"), field(value, "double", "number")
     local line = failure or field(value, "ok", "string")
-    local text = not (line or double) and string_in(value)
-    if text then return walk(text, depth) end
-    put(true)
     if line then
       line = sub(line, 1, LINE_BYTES)
       bytes = bytes + #line
     end
     if line or double then
-      put(failure and ERROR or line and STATUS or DOUBLE)
-      return put(line or double)
+      put_mark(piece, failure and ERROR or line and STATUS or DOUBLE, line or double)
+      return piece
     end
-    if depth == 0 then guard.stop(TOO_LARGE) end
-    local map, set = field(value, "map", "table"), field(value, "set", "table")
-    put(map and MAP or set and SET or ARRAY)
-    if map or set then
-      for key, item in pairs(map or set) do
-        if map and type(key) ~= "string" and type(key) ~= "number" then guard.stop(BAD_KEY) end
-        walk(key, depth - 1, true)
-        if map then walk(item, depth - 1, true) end
-      end
-    else
-      for _, item in ipairs(value) do walk(item, depth - 1, is_mapped) end
-    end
-    put(true)
-    put(END)
+    local text = string_in(value)
+    if text then return walk(piece, text, depth) end
+    map, set = field(value, "map", "table"), field(value, "set", "table")
   end
-  walk(reply, host.REPLY_DEPTH)
-  return unpack(piece, 1, count)
+  if depth == 0 then guard.stop(TOO_LARGE) end
+  put_mark(piece, map and MAP or set and SET or ARRAY)
+  if map or set then
+    for key, item in pairs(map or set) do
+      if map and type(key) ~= "string" and type(key) ~= "number" then guard.stop(BAD_KEY) end
+      piece = walk(piece, key, depth - 1, true)
+      if map then piece = walk(piece, item, depth - 1, true) end
+    end
+  else
+    for _, item in ipairs(value) do piece = walk(piece, item, depth - 1, is_mapped) end
+  end
+  put_mark(piece, END)
+  return piece
 end
 
 local reply = {}
 
 function reply.of_value(value)
   local kind = type(value)
-  if kind == "table" or kind == "string" and #value > BYTES then return flatten(value) end
-  return scalar(value, kind)
+  if kind ~= "table" and (kind ~= "string" or #value <= BYTES) then return scalar(value, kind) end
+  items, mapped, bytes, sent = 0, 0, 0, 0
+  return unpack(walk({}, value, host.REPLY_DEPTH))
 end
 
 function reply.of_error(text) return true, ERROR, text end

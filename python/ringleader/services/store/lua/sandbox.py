@@ -14,8 +14,6 @@ from functools import partial
 from time import monotonic
 from typing import Any, Protocol, TypeAlias
 
-from greenlet import getcurrent, greenlet
-
 from ringleader import limits
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, UnsupportedError
 from ringleader.services.store.lua.interpreter import Interpreter
@@ -88,7 +86,7 @@ class Sandbox:
             builder = ReplyBuilder()
             serve = partial(self._serve, calls, builder)
             try:
-                piece = yield from _in_greenlet(
+                piece = yield from lua.stack.running(
                     state.run, [b"run", sha, keys, argv], calls.call, serve
                 )
                 outcome = builder.finish(piece)
@@ -136,18 +134,6 @@ class Sandbox:
         self._log_second = second
         if self._log is not None and self._log_lines <= limits.LUA_LOG_LINES_MAX:
             self._log(line[: limits.LUA_LINE_BYTES_MAX].decode(errors="replace"))
-
-
-def _in_greenlet(function: Callable[..., Any], *args: Any) -> Run:
-    """Call `function(*args, wait)` on a stack of its own, where `wait` acts like `yield`."""
-    own = greenlet(function)
-    try:
-        value = own.switch(*args, getcurrent().switch)
-        while not own.dead:
-            value = own.switch((yield value))
-        return value
-    finally:
-        del own  # this raises GreenletExit in it, unless it has ended
 
 
 def _stopped(why: str) -> ScriptLimitError:

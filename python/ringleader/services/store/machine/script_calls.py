@@ -38,6 +38,7 @@ from ringleader.services.store.machine.arguments import check_channel
 from ringleader.services.store.machine.commands import (
     COMMANDS,
     INTERNAL,
+    SUCCESSORS,
     DataCommand,
     as_logged,
     check_level,
@@ -76,6 +77,10 @@ _DATA: Final = {
     if command.flags.isdisjoint(("noscript", "pubsub"))
     for spelling in (command.name, command.name.lower())
 }
+#: The commands that `as_logged` may change.
+_REWRITTEN: Final = frozenset(
+    it for it in _DATA.values() if it in SUCCESSORS or "random" in it.flags
+)
 #: The commands that need no keys, each with its possible numbers of arguments.
 _LOCAL: Final = {b"PUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
 #: The commands of clients that the scripts of Redis cannot call either.
@@ -113,7 +118,7 @@ _SCRIPTS_LEVEL: Final = INTERNAL[scripts.RUN].level
 #: What each argument adds to a log entry besides its own bytes.
 ARGUMENT_BYTES: Final = 5
 #: The types of the replies that need no further look.
-_COMPLETE: Final = frozenset((bytes, int, str, float, type(None)))
+_WHOLE: Final = frozenset((bytes, int, str, float, dict, type(None)))
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -227,8 +232,13 @@ class ScriptCalls:
         Raises:
             CommandError: a limit stops the script.
         """
-        store, reply = self._store, self._begin(args)
-        if reply.__class__ not in _COMPLETE or store.keys.size > self._size_max:
+        store, command = self._store, _DATA.get(args[0]) or _DATA.get(args[0].upper())
+        if command is None:
+            return self._finishing(self._local(args))
+        reply = self._begin(command, args)
+        kind = type(reply)
+        is_whole = kind in _WHOLE or (kind is list and not scripts.has_streams_inside(reply))
+        if not is_whole or (command.is_write and store.keys.size > self._size_max):
             return self._finishing(reply)
         return reply if store.has_time() else _after_pause(reply)
 
@@ -262,12 +272,9 @@ class ScriptCalls:
             reply = ReplyError(f"{reply.text.removesuffix('.')}. An earlier error was: {earlier}")
         raise undone(reply)
 
-    def _begin(self, args: list[bytes]) -> Reply:
-        """Check and begin one call, and return its reply or its remaining steps."""
-        command = _DATA.get(args[0]) or _DATA.get(args[0].upper())
-        if command is None:
-            return self._local(args)
-        if not has_arity(command, args):
+    def _begin(self, command: DataCommand, args: list[bytes]) -> Reply:
+        """Check and begin a command on keys, and return its reply or its remaining steps."""
+        if len(args) != command.arity and not has_arity(command, args):
             missing = missing_error(*args[:2])  # such as MEMORY STATS
             return ReplyError(missing, UnsupportedError) if missing else WRONG_ARITY
         if command.is_write and self._is_read_only:
@@ -287,7 +294,8 @@ class ScriptCalls:
                     raise OwnLimitError(_UNDECLARED)
         except CommandError as error:
             return error.reply
-        command, args = as_logged(command, args, self._store.level())
+        if command in _REWRITTEN:
+            command, args = as_logged(command, args, self._store.level())
         if command.is_write:
             if self._piece_writes and (
                 len(self.writes) >= self._piece_writes or self._bytes > BATCH_BYTES
