@@ -168,6 +168,16 @@ def test_large_requests_get_their_answers(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+@pytest.mark.needs("redis-server", "node", "npm")
+def test_scripts_are_measured_beside_redis() -> None:
+    subprocess.run([ROOT / ".ci/frameworks", "--install"], check=True)
+    command = [sys.executable, "-m", "bench.scripts", "--scale=0.01", "--rounds=1"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert [float(line.split()[-1]) > 0 for line in done.stdout.splitlines()[1:]] == [True] * 7
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_a_split_under_load_loses_nothing() -> None:
     command = [sys.executable, "-m", "bench.split", "--keys=20000", "--election-ms=1000"]
     done = subprocess.run(

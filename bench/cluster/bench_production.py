@@ -93,9 +93,14 @@ def test_tls(record: Record, lineup: Lineup) -> None:
 class OneNode(Service):
     name, kind = "ringleader", "ours"
 
+    def __init__(self, package: Path | None = None) -> None:
+        """`package` is the folder that has another compiled version."""
+        super().__init__()
+        self._environment = {"PYTHONPATH": str(package)} if package else {}
+
     def start(self, directory: Path) -> None:
         settings = {"shards": 1, "limits": {"patience_ms": 60_000}}  # the machine may be busy
-        self._cluster = Cluster(directory, {"eu": 1}, settings)
+        self._cluster = Cluster(directory, {"eu": 1}, settings, environment=self._environment)
         self._cluster.start()
         self._cluster.healthy("eu-1")
         first_use_s(self._cluster, "eu-1", 1)

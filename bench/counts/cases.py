@@ -21,7 +21,7 @@ import hiredis
 import meter
 
 from bench.counts.cluster import Client, Cluster
-from ringleader import HashRing, kernels
+from ringleader import HashRing, kernels, limits
 from ringleader.node.node import Node, replicated_services
 from ringleader.replicated import command
 from ringleader.replicated.handles import Handle
@@ -39,6 +39,9 @@ Load: TypeAlias = Callable[[], int]
 
 KEYS: Final = [b"key:%08d" % number for number in range(100)]
 VALUE: Final = b"v" * 100
+LIMITER: Final = b"""local count = redis.call('INCR', KEYS[1])
+redis.call('PEXPIRE', KEYS[1], ARGV[1])
+return {count > 0, redis.call('PTTL', KEYS[1])}"""
 
 
 def _nodes() -> Cluster:
@@ -71,6 +74,22 @@ def _store(name: bytes, connections: int, rounds: int) -> Load:
     def load() -> int:
         assert _exchange(cluster, requests) == [reply] * connections * rounds
         return connections * rounds
+
+    return load
+
+
+def _script(rounds: int) -> Load:
+    limits.LUA_PAUSE_SECONDS = 3600  # this follows the real clock, and valgrind is slow
+    cluster = _nodes()
+    leader = cluster.leader(lambda runtime: next(iter(runtime.shards)))
+    client = Client(leader, leader.own.port)
+    (loaded,) = _exchange(cluster, {client: [hiredis.pack_command((b"SCRIPT", b"LOAD", LIMITER))]})
+    request = hiredis.pack_command((b"EVALSHA", loaded.split()[1], 1, KEYS[0], 60_000))
+
+    def load() -> int:
+        replies = _exchange(cluster, {client: [request] * rounds})
+        assert replies == [b"*2\r\n:1\r\n:60000\r\n"] * rounds
+        return rounds
 
     return load
 
@@ -205,6 +224,7 @@ CASES: Final[dict[str, Callable[[], Load]]] = {
     "set-1": partial(_store, b"SET", 1, 100),
     "set-32": partial(_store, b"SET", 32, 30),
     "get-32": partial(_store, b"GET", 32, 30),
+    "script-1": partial(_script, 100),
     "setdata-1": partial(_set_data, 100),
     "object-command": partial(_object_command, 60),
     "idle-second": partial(_idle, 2),

@@ -135,6 +135,23 @@ def test_sidekiq_clears_its_backlog(tmp_path: Path, store: str) -> None:
         assert passes(["ruby", PROGRAMS / "kiq_backlog.rb"], port, tmp_path)
 
 
+def dramatiq() -> tuple[Command, Command]:
+    taskiq()  # it installs them all
+    return [PYTHON, PROGRAMS / "drama.py"], [PYTHON, "-m", "dramatiq", "drama", "--processes", "1"]
+
+
+@pytest.mark.parametrize("framework", [bullmq, dramatiq, sidekiq])
+def test_a_worker_runs_each_job_of_a_backlog(tmp_path: Path, framework: Any) -> None:
+    (interpreter, program, *_), work = framework()
+    count, ran = 2000, tmp_path / "ran"
+    jobs = set(map(str, range(count)))
+    with ports_of("ringleader", tmp_path) as (_, port):
+        with running([interpreter, program, "fill", str(count)], port, tmp_path) as producer:
+            assert producer.wait(600) == 0
+        with running(work, port, tmp_path):
+            wait_until(lambda: set(ran.read_text("ascii").split()) == jobs, "all have run", 600)
+
+
 @pytest.mark.parametrize("service", ["ringleader", "zookeeper"])
 def test_the_queue_of_kazoo_holds_a_backlog(tmp_path: Path, service: str) -> None:
     timing = SETTINGS["timing"]

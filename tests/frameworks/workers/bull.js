@@ -1,13 +1,20 @@
-// BullMQ's producer and worker for test_killed_leader.py.
+// BullMQ's producer and worker for test_killed_leader.py and test_backlog.py.
 const fs = require("fs");
 const { Queue, Worker } = require("bullmq");
 
 const url = new URL(process.env.REDIS_URL);
 const connection = { host: url.hostname, port: Number(url.port), db: Number(url.pathname.slice(1)) };
+const kinds = [{}, { priority: 3 }, { delay: 50 }, { attempts: 2 }, { removeOnComplete: 5 }];
+
+async function fill(length) {
+  const queue = new Queue("jobs", { connection });
+  const job = (_, number) => ({ name: "note", data: { number }, opts: kinds[number % kinds.length] });
+  await queue.addBulk(Array.from({ length }, job));
+  await queue.close();
+}
 
 async function produce() {
   const queue = new Queue("jobs", { connection });
-  const kinds = [{}, { priority: 3 }, { delay: 50 }, { attempts: 2 }, { removeOnComplete: 5 }];
   for (let number = 0; ; number++) {
     await queue.add("note", { number }, kinds[number % kinds.length]);
     fs.appendFileSync("acknowledged", `${number}\n`);
@@ -22,6 +29,8 @@ async function note(job) {
 
 if (process.argv[2] === "produce") {
   produce();
+} else if (process.argv[2] === "fill") {
+  fill(Number(process.argv[3]));
 } else {
   const options = { connection, concurrency: 4, lockDuration: 4000, stalledInterval: 2000 };
   new Worker("jobs", note, { ...options, maxStalledCount: 9 }).on("error", () => {});
