@@ -91,3 +91,6 @@ LONG_SCRIPTS: Final = 8
 LONG_TRANSACTIONS: Final = 8
 #: The names of a znode's children may take more than `CELL_LISTING_BYTES_MAX`.
 LONG_LISTINGS: Final = 8
+
+#: Nodes send each other the messages of SPUBLISH.
+SHARD_CHANNELS: Final = 9

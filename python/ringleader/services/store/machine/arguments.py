@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from ringleader.limits import (
-    PUBSUB_CHANNEL_BYTES_MAX,
     STORE_COMBINED_KEYS_MAX,
     STORE_FEW_ARGS,
     STORE_STEP_BYTES,
@@ -38,14 +37,6 @@ def signed_count(text: bytes) -> int:
             f"ERR value is out of range, value must between {-INT64_MAX} and {INT64_MAX}"
         )
     return number
-
-
-def check_channel(channel: bytes) -> None:
-    """Raise `CommandError` if the name of a channel is too long."""
-    if len(channel) > PUBSUB_CHANNEL_BYTES_MAX:
-        raise OwnLimitError(
-            f"ERR a channel's name may have at most {PUBSUB_CHANNEL_BYTES_MAX} bytes"
-        )
 
 
 def check_key_count(count: int) -> None:

@@ -55,9 +55,9 @@ _LISTED: Final = {
     "transaction": "exec",
     "scripting": "eval eval_ro evalsha evalsha_ro script|exists script|flush script|kill "
     "script|load",
-    "pubsub fast": "publish",
+    "pubsub fast": "publish spublish",
     "pubsub": "psubscribe punsubscribe subscribe unsubscribe pubsub|channels pubsub|numpat "
-    "pubsub|numsub",
+    "pubsub|numsub ssubscribe sunsubscribe pubsub|shardchannels pubsub|shardnumsub",
     "fast": "time",
     "dangerous": "info",
     "admin dangerous": "acl|deluser acl|dryrun acl|getuser acl|list acl|log acl|setuser acl|users "

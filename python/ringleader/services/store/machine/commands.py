@@ -442,9 +442,15 @@ def check_level(command: DataCommand, active_level: int) -> None:
     Raises:
         LevelError: the command needs a higher level.
     """
-    if active_level < (needed := command.level):
+    if active_level < command.level:
+        check_feature(command.name, command.level, active_level)
+
+
+def check_feature(name: bytes, needed: int, active_level: int) -> None:
+    """Do what `check_level` does, for any command with this name."""
+    if active_level < needed:
         raise LevelError(
-            f"ERR {command.name.decode()} needs level {needed}: see `ringleader cluster upgrade`"
+            f"ERR {name.decode().upper()} needs level {needed}: see `ringleader cluster upgrade`"
         )
 
 

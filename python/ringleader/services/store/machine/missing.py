@@ -27,9 +27,6 @@ MISSING: Final = {
     _BY_HAND: "COPY DUMP MIGRATE RESTORE RESTORE-ASKING",
     f"{_OWN_LOG}, so {_BY_HAND}": "MOVE",
     f"{_OWN_LOG} and replicas, so let clients SELECT the other one": "SWAPDB",
-    "use PUBLISH and SUBSCRIBE, which reach all nodes": (
-        "SPUBLISH SSUBSCRIBE SUNSUBSCRIBE PUBSUB|SHARDCHANNELS PUBSUB|SHARDNUMSUB"
-    ),
     "use EVAL or EVALSHA": "FCALL FCALL_RO FUNCTION",
     "the cluster stores every change of its users at once": "ACL|LOAD ACL|SAVE",
     "every write is on disk before its reply; for a copy, use `ringleader backup`": (

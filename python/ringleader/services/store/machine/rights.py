@@ -207,8 +207,8 @@ class Rights:
     def _local_refusal(self, name: str, args: list[bytes]) -> Refusal | None:
         """Return the refusal of a command without keys that names channels or other databases."""
         match name:
-            case "publish" | "subscribe" | "psubscribe":
-                for channel in args[1:2] if name == "publish" else args[1:]:
+            case "publish" | "subscribe" | "psubscribe" | "spublish" | "ssubscribe":
+                for channel in args[1:2] if name.endswith("publish") else args[1:]:
                     if not self.may_subscribe(channel, name == "psubscribe"):
                         return Refusal("channel", channel)
             case "select" if args[1].isdigit() and len(args[1]) < 3:

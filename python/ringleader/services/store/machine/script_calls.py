@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias, final
 
 import msgspec
 
+from ringleader._internal import features
 from ringleader.kernels import hashing
 from ringleader.limits import (
     BATCH_BYTES,
@@ -34,13 +35,14 @@ from ringleader.runtime.base.replies import (
     UnsupportedError,
 )
 from ringleader.services.store.machine import rights, scripts
-from ringleader.services.store.machine.arguments import check_channel
+from ringleader.services.store.machine.channels import channel_of
 from ringleader.services.store.machine.commands import (
     COMMANDS,
     INTERNAL,
     SUCCESSORS,
     DataCommand,
     as_logged,
+    check_feature,
     check_level,
     check_sizes,
     has_arity,
@@ -82,11 +84,12 @@ _REWRITTEN: Final = frozenset(
     it for it in _DATA.values() if it in SUCCESSORS or "random" in it.flags
 )
 #: The commands that need no keys, each with its possible numbers of arguments.
-_LOCAL: Final = {b"PUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
+_LOCAL: Final = {b"PUBLISH": (3,), b"SPUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
 #: The commands of clients that the scripts of Redis cannot call either.
 _FORBIDDEN: Final = frozenset(
     b"ACL AUTH CLIENT CONFIG DISCARD EVAL EVAL_RO EVALSHA EVALSHA_RO EXEC HELLO MULTI PSUBSCRIBE "
-    b"PUNSUBSCRIBE QUIT RESET ROLE SCRIPT SENTINEL SUBSCRIBE UNSUBSCRIBE UNWATCH WATCH".split()
+    b"PUNSUBSCRIBE QUIT RESET ROLE SCRIPT SENTINEL SUBSCRIBE UNSUBSCRIBE UNWATCH WATCH "
+    b"SSUBSCRIBE SUNSUBSCRIBE".split()
 )
 #: The commands that only the scripts of Redis can call.
 _ONLY_FOR_CLIENTS: Final = frozenset(
@@ -330,20 +333,22 @@ class ScriptCalls:
             return error.reply
         if name == b"TIME":
             return [b"%d" % part for part in divmod(1000 * self._store.now, 10**6)]
-        if name != b"PUBLISH":
+        if not name.endswith(b"PUBLISH"):
             return args[1] if len(args) > 1 else "PONG"
         if self._is_read_only:
             return _READ_ONLY
         try:
-            check_channel(args[1])
+            if name == b"SPUBLISH":
+                check_feature(name, features.SHARD_CHANNELS, self._store.level())
+            channel = channel_of(name, args[1])
         except CommandError as error:
             return error.reply
         if len(self._messages) == 2 * SCRIPT_MESSAGES_MAX:
             raise stopped(f"it published more than {SCRIPT_MESSAGES_MAX} messages")
-        self._messages += args[1:]
-        self._message_bytes += len(args[1]) + len(args[2]) + 2 * ARGUMENT_BYTES
+        self._messages += channel, args[2]
+        self._message_bytes += len(channel) + len(args[2]) + 2 * ARGUMENT_BYTES
         self._check_room()
-        return self._receivers(args[1])
+        return self._receivers(channel)
 
     def _end_piece(self) -> None:
         """Move the writes so far into a piece, and stop the script if it has written too much."""

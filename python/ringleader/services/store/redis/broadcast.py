@@ -22,9 +22,9 @@ import msgspec
 
 from ringleader.limits import (
     PUBSUB_BEHIND_BYTES,
-    PUBSUB_CHANNEL_BYTES_MAX,
     PUBSUB_SUMMARY_CHANNELS_MAX,
 )
+from ringleader.services.store.machine.channels import NAME_BYTES_MAX
 from ringleader.services.store.redis.links import HEAD, PREFIX, SUMMARY, Links, has_room, link_id
 from ringleader.services.store.redis.presence import BEHIND, Presence
 
@@ -222,7 +222,7 @@ class Broadcast:
         """Handle another node's message, summary or count. Malformed data is ignored."""
         length = HEAD.unpack_from(data)[2] if len(data) >= HEAD.size else len(data)
         end = HEAD.size + length
-        is_message = length <= PUBSUB_CHANNEL_BYTES_MAX and end <= len(data)
+        is_message = length <= NAME_BYTES_MAX and end <= len(data)
         if length == SUMMARY:
             self._receive_summary(name, data[HEAD.size :])
         elif is_message or len(data) == _COUNT.size:

@@ -20,10 +20,10 @@ import msgspec
 from ringleader.limits import (
     PRESENCE_QUERY_S_MAX,
     PRESENCE_STEP_COUNTS,
-    PUBSUB_CHANNEL_BYTES_MAX,
     PUBSUB_PATTERN_BYTES_MAX,
 )
 from ringleader.runtime.base.scheduler import DeferredReply
+from ringleader.services.store.machine.channels import NAME_BYTES_MAX, RESERVED
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.redis.links import HEAD, PREFIX, UPDATE, Links, has_room, link_id
 
@@ -44,7 +44,7 @@ CLIENTS: Final = 6
 _KINDS: Final = range(7)
 
 _Kind: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=len(_KINDS))]
-_Name: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=PUBSUB_CHANNEL_BYTES_MAX)]
+_Name: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=NAME_BYTES_MAX)]
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 
 
@@ -86,6 +86,8 @@ class Table:
 
     def matching(self, channel: bytes) -> list[bytes]:
         """Return the patterns that match a channel."""
+        if channel.startswith(RESERVED):
+            return []
         return [pattern for pattern, matches in self.matchers.items() if matches(channel)]
 
 

@@ -20,6 +20,7 @@ from ringleader.limits import (
     PUBSUB_WAKE_WORK,
 )
 from ringleader.runtime.base.replies import Push, encoded
+from ringleader.services.store.machine.channels import SHARD
 from ringleader.services.store.machine.rights import SENTINEL_EVENTS
 from ringleader.services.store.redis.broadcast import Broadcast, Loss
 from ringleader.services.store.redis.links import Links
@@ -75,16 +76,17 @@ class Subscriber:
     Attributes:
         client: the connection, or None once it has closed or been reset.
         channels, patterns: the names that it has subscribed to, oldest first, with the times.
+        shard_count: how many of the channels are those of SSUBSCRIBE.
         held_bytes: the memory of these subscriptions.
     """
 
-    __slots__ = ("channels", "client", "held_bytes", "patterns")
+    __slots__ = ("channels", "client", "held_bytes", "patterns", "shard_count")
 
     def __init__(self, client: Client) -> None:
         self.client: Client | None = client
         self.channels: dict[bytes, float] = {}
         self.patterns: dict[bytes, float] = {}
-        self.held_bytes = 0
+        self.shard_count = self.held_bytes = 0
 
     @property
     def count(self) -> int:
@@ -111,6 +113,7 @@ class PubSub:
 
     Attributes:
         channels, patterns: the subscribers of each name on this node.
+        shard_count: how many of the channels are those of SSUBSCRIBE.
         subscribers: all connections that have subscriptions.
         call_soon: calls a function in the next turn; None: all work is done at once.
         broadcast: carries messages to and from the other nodes; None without links.
@@ -140,7 +143,7 @@ class PubSub:
         self.channels: dict[bytes, dict[Subscriber, None]] = {}
         self.patterns: dict[bytes, dict[Subscriber, None]] = {}
         self.subscribers: dict[Subscriber, None] = {}
-        self.evicted_count = self.interrupted_count = 0
+        self.shard_count = self.evicted_count = self.interrupted_count = 0
         #: The work that is left for later turns, each with its memory.
         self._backlog: deque[tuple[_Work, int]] = deque()
         self._backlog_bytes = 0
@@ -163,6 +166,9 @@ class PubSub:
             own[name] = self._clock_s()
             self._presence.add(PATTERNS if is_pattern else CHANNELS, name, 1)
             subscriber.held_bytes += len(name) + 4 * _OVERHEAD_BYTES
+            if not is_pattern and name.startswith(SHARD):
+                subscriber.shard_count += 1
+                self.shard_count += name not in self.channels
             (self.patterns if is_pattern else self.channels).setdefault(name, {})[subscriber] = None
 
     def unsubscribe(self, client: Client, name: bytes, is_pattern: bool) -> None:
@@ -172,6 +178,7 @@ class PubSub:
             own = subscriber.patterns if is_pattern else subscriber.channels
             if name in own:
                 del own[name]
+                subscriber.shard_count -= not is_pattern and name.startswith(SHARD)
                 subscriber.held_bytes -= len(name) + 4 * _OVERHEAD_BYTES
                 self._remove(subscriber, name, is_pattern)
                 if not subscriber.count:
@@ -198,6 +205,7 @@ class PubSub:
         del index[name][subscriber]
         if not index[name]:
             del index[name]
+            self.shard_count -= not is_pattern and name.startswith(SHARD)
         self._presence.add(PATTERNS if is_pattern else CHANNELS, name, -1)
 
     # --- messages -------------------------------------------------------------------------------
@@ -205,7 +213,7 @@ class PubSub:
     def publish(self, channel: bytes, message: bytes) -> int:
         """Send a message to all nodes, and return how many subscriptions it matches.
 
-        The caller has checked the channel (`check_channel`) and the feature level. A message
+        The caller has checked the channel (`channel_of`) and the feature level. A message
         that poses as an event of Sentinel is dropped, because it would send clients to any host.
         """
         if channel in SENTINEL_EVENTS:
@@ -282,17 +290,18 @@ class PubSub:
     def _delivering(self, channel: bytes, message: bytes, wants: _Filter) -> _Work:
         """Pass a message to its subscribers."""
         if channel in self.channels:
-            push = Push((b"message", channel, message))
-            yield from self._pushing(self.channels[channel], push, wants)
+            kind = b"smessage" if channel.startswith(SHARD) else b"message"
+            push = Push((kind, channel.removeprefix(SHARD), message))
+            yield from self._pushing(channel, push, wants)
         for pattern in (yield from self._matching(channel)):
             push = Push((b"pmessage", pattern, channel, message))
-            yield from self._pushing(self.patterns.get(pattern, {}), push, wants)
+            yield from self._pushing(pattern, push, wants)
 
-    def _pushing(self, subscribers: dict[Subscriber, None], push: Push, wants: _Filter) -> _Work:
+    def _pushing(self, name: bytes, push: Push, wants: _Filter) -> _Work:
         data: dict[int, bytes] = {}
-        is_pattern, name = push[0] == b"pmessage", push[1]
+        is_pattern = push[0] == b"pmessage"
         work = 1 + len(push[-1]) // _WORK_BYTES
-        for subscriber in list(subscribers):
+        for subscriber in list((self.patterns if is_pattern else self.channels).get(name, ())):
             client = subscriber.client
             own = subscriber.patterns if is_pattern else subscriber.channels
             if client is None or name not in own or (wants and not wants(client)):

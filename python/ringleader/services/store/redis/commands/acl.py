@@ -18,6 +18,7 @@ from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
 from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
 from ringleader.services.store.machine import categories
 from ringleader.services.store.machine.arguments import shown
+from ringleader.services.store.machine.channels import SHARD
 from ringleader.services.store.machine.commands import check_arity
 from ringleader.services.store.machine.rights import Rights, check_commands, rights_of
 from ringleader.services.store.redis.access import refusal_of
@@ -68,7 +69,7 @@ def _may_go_on(session: RedisSession, rights: Rights) -> bool:
             return False
     subscriber = session.subscriber
     return subscriber is None or (
-        all(rights.may_subscribe(name, False) for name in subscriber.channels)
+        all(rights.may_subscribe(name.removeprefix(SHARD), False) for name in subscriber.channels)
         and all(rights.may_subscribe(name, True) for name in subscriber.patterns)
     )
 

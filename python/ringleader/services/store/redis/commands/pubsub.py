@@ -1,4 +1,4 @@
-"""Serves PUBLISH, the commands that subscribe and unsubscribe, and PUBSUB.
+"""Serves PUBLISH, SPUBLISH, the commands that subscribe and unsubscribe, and PUBSUB.
 
 All wait for the connection's earlier commands. So a message never overtakes the writes
 that its publisher sent before it, and a subscription is confirmed in the order of the replies.
@@ -20,8 +20,9 @@ from ringleader.limits import (
 from ringleader.runtime.base.replies import CommandError, Push, Reply, encoded
 from ringleader.runtime.base.scheduler import Job, Steps, yield_point
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
-from ringleader.services.store.machine.arguments import check_channel, shown
-from ringleader.services.store.machine.commands import LevelError
+from ringleader.services.store.machine.arguments import shown
+from ringleader.services.store.machine.channels import SHARD, channel_of, prefix_for, prefix_in
+from ringleader.services.store.machine.commands import check_feature
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.rights import SENTINEL_EVENTS
 from ringleader.services.store.redis.commands.atomic import in_steps
@@ -32,24 +33,20 @@ from ringleader.services.store.redis.waiters import NO_REPLY
 
 
 def _check_level(args: list[bytes], active: int) -> None:
-    if active < features.PUBSUB:
-        name = args[0].decode().upper()
-        raise LevelError(
-            f"ERR {name} needs level {features.PUBSUB}: see `ringleader cluster upgrade`"
-        )
+    needed = features.SHARD_CHANNELS if prefix_for(args[0]) else features.PUBSUB
+    check_feature(args[0], needed, active)
 
 
-def check_publish(args: list[bytes], active_level: int) -> None:
-    """Refuse a PUBLISH that the feature level does not allow, or whose channel is too long or
-    reserved.
+def published_channel(args: list[bytes], active_level: int) -> bytes:
+    """Return the channel of a PUBLISH or SPUBLISH.
 
     Raises:
-        CommandError: it is refused.
+        CommandError: the feature level does not allow it, or the channel is too long or reserved.
     """
     _check_level(args, active_level)
-    check_channel(args[1])
-    if args[1] in SENTINEL_EVENTS:
-        raise CommandError(f"ERR the channel '{shown(args[1])}' is reserved for Sentinel's events")
+    if (channel := channel_of(args[0], args[1])) in SENTINEL_EVENTS:
+        raise CommandError(f"ERR the channel '{shown(channel)}' is reserved for Sentinel's events")
+    return channel
 
 
 def publish(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
@@ -67,8 +64,8 @@ def publish(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
 
 def publish_at_once(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run PUBLISH for a transaction that has taken effect, whose reply cannot wait."""
-    check_publish(args, session.state.cluster.level.active)
-    return session.state.pubsub.publish(args[1], args[2])
+    channel = published_channel(args, session.state.cluster.level.active)
+    return session.state.pubsub.publish(channel, args[2])
 
 
 def _check_limits(session: RedisSession, name: bytes, is_pattern: bool) -> None:
@@ -86,30 +83,56 @@ def _check_limits(session: RedisSession, name: bytes, is_pattern: bool) -> None:
             "unsubscribe, or open another connection"
         )
     if not is_pattern:
-        check_channel(name)
-    elif len(name) > PUBSUB_PATTERN_BYTES_MAX:
+        return
+    if len(name) > PUBSUB_PATTERN_BYTES_MAX:
         raise CommandError(f"ERR a pattern may have at most {PUBSUB_PATTERN_BYTES_MAX} bytes")
-    elif name not in patterns and len(patterns) >= PUBSUB_PATTERNS_MAX:
+    if name not in patterns and len(patterns) >= PUBSUB_PATTERNS_MAX:
         raise CommandError(
             f"ERR a node's subscribers may have at most {PUBSUB_PATTERNS_MAX} different patterns: "
             "subscribe to channels instead"
         )
 
 
+def _confirmation(session: RedisSession, command: bytes, given: bytes | None) -> Push:
+    """Return the reply for one name. Shard channels are counted apart from all others."""
+    count = 0
+    if subscriber := session.subscriber:
+        sharded = subscriber.shard_count
+        count = sharded if prefix_for(command) else subscriber.count - sharded
+    return Push((command, given, count))
+
+
+def _subscribed(session: RedisSession, command: bytes) -> Steps[list[bytes]]:
+    """Return all names from which a command can unsubscribe the connection."""
+    if (subscriber := session.subscriber) is None:
+        return []
+    if command == b"punsubscribe":
+        return [*subscriber.patterns]
+    prefix, names = prefix_for(command), []
+    for at, name in enumerate([*subscriber.channels]):
+        if prefix_in(name) == prefix:
+            names.append(name.removeprefix(prefix))
+        yield from yield_point(at, STORE_STEP_ITEMS)
+    return names
+
+
 def _changing(session: RedisSession, command: bytes, names: list[bytes]) -> Job:
     """Subscribe to or unsubscribe from each name in turn, and confirm or refuse each."""
     pubsub, is_pattern = session.state.pubsub, command.startswith(b"p")
-    for name in names:
+    if not (names := names or (yield from _subscribed(session, command))):
+        session.push(encoded(_confirmation(session, command, None), session.protocol))
+    for given in names:
         if session.closing:
             return
         reply: Reply
         try:
+            name = given if is_pattern else channel_of(command, given)
             if command.endswith(b"unsubscribe"):
                 pubsub.unsubscribe(session, name, is_pattern)
             else:
                 _check_limits(session, name, is_pattern)
                 pubsub.subscribe(session, name, is_pattern)
-            reply = Push((command, name, session.subscriber.count if session.subscriber else 0))
+            reply = _confirmation(session, command, given)
         except CommandError as error:
             session.state.errors_count += 1
             reply = error.reply
@@ -118,19 +141,13 @@ def _changing(session: RedisSession, command: bytes, names: list[bytes]) -> Job:
 
 
 def change(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Run SUBSCRIBE, PSUBSCRIBE, UNSUBSCRIBE or PUNSUBSCRIBE, which answer once for each name."""
+    """Run a command that subscribes or unsubscribes. It answers once for each name."""
     _check_level(args, session.state.cluster.level.active)
     command, names, subscriber = args[0].lower(), args[1:], session.subscriber
     if len(names) > PUBSUB_SUBSCRIPTIONS_MAX:
         raise CommandError(f"ERR one command may name at most {PUBSUB_SUBSCRIPTIONS_MAX} channels")
-    if not names and subscriber:
-        names = [*(subscriber.patterns if command == b"punsubscribe" else subscriber.channels)]
-    if not names:
-        reply = Push((command, None, subscriber.count if subscriber else 0))
-        session.push(encoded(reply, session.protocol))
-        return NO_REPLY
     steps = _changing(session, command, names)
-    if len(names) <= PUBSUB_STEP_NAMES:
+    if (len(names) or (subscriber.count if subscriber else 0)) <= PUBSUB_STEP_NAMES:
         for _ in steps:
             pass
         return NO_REPLY
@@ -155,17 +172,19 @@ def _counts(session: RedisSession, kind: int) -> Steps[list[dict[bytes, int]]]:
 
 @in_steps
 def _channels(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
-    """Run PUBSUB CHANNELS: list the channels that have subscribers, and match a pattern."""
+    """Run PUBSUB CHANNELS or SHARDCHANNELS: list the matching channels that have subscribers."""
     if len(args) > 3:
         name = shown(args[1])
         raise CommandError(
             f"ERR unknown subcommand or wrong number of arguments for '{name}'. Try PUBSUB HELP."
         )
     matches = matcher(args[2]) if len(args) == 3 else None
+    prefix = SHARD if args[1].upper() == b"SHARDCHANNELS" else b""
     found: dict[bytes, None] = {}
     for counts in (yield from _counts(session, CHANNELS)):
-        for at, channel in enumerate(list(counts)):
-            if matches is None or matches(channel):
+        for at, known in enumerate(list(counts)):
+            channel = known.removeprefix(prefix)
+            if prefix_in(known) == prefix and (matches is None or matches(channel)):
                 found[channel] = None
             yield from yield_point(at, STORE_STEP_ITEMS // 16)
     return list(found)
@@ -173,13 +192,14 @@ def _channels(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
 
 @in_steps
 def _numsub(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
-    """Run PUBSUB NUMSUB: return each channel with the number of its subscribers."""
+    """Run PUBSUB NUMSUB or SHARDNUMSUB: return each channel with the number of its subscribers."""
     if len(args) - 2 > PUBSUB_SUBSCRIPTIONS_MAX:
         raise CommandError(f"ERR one command may name at most {PUBSUB_SUBSCRIPTIONS_MAX} channels")
     tables = yield from _counts(session, CHANNELS)
+    prefix = SHARD if args[1].upper() == b"SHARDNUMSUB" else b""
     reply: list[Reply] = []
     for at, channel in enumerate(args[2:]):
-        reply += channel, sum(counts.get(channel, 0) for counts in tables)
+        reply += channel, sum(counts.get(prefix + channel, 0) for counts in tables)
         yield from yield_point(at, STORE_STEP_ITEMS // 16)
     return reply
 
@@ -194,7 +214,13 @@ def _numpat(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
 
 _PUBSUB: Final = Subcommands(
     "PUBSUB",
-    {"CHANNELS": (-2, _channels), "NUMSUB": (-2, _numsub), "NUMPAT": (2, _numpat)},
+    {
+        "CHANNELS": (-2, _channels),
+        "NUMSUB": (-2, _numsub),
+        "NUMPAT": (2, _numpat),
+        "SHARDCHANNELS": (-2, _channels),
+        "SHARDNUMSUB": (-2, _numsub),
+    },
     (
         "CHANNELS [<pattern>]",
         "    Return the channels that have subscribers.",
@@ -202,6 +228,10 @@ _PUBSUB: Final = Subcommands(
         "    Return the number of different patterns.",
         "NUMSUB [<channel> ...]",
         "    Return the number of subscribers of each channel.",
+        "SHARDCHANNELS [<pattern>]",
+        "    Return the shard channels that have subscribers.",
+        "SHARDNUMSUB [<channel> ...]",
+        "    Return the number of subscribers of each shard channel.",
     ),
 )
 _CHANGE: Final = "pubsub noscript no_multi barrier"
@@ -212,5 +242,8 @@ COMMANDS: Final = (
     LocalCommand("PSUBSCRIBE", -2, change, _CHANGE),
     LocalCommand("UNSUBSCRIBE", -1, change, _CHANGE),
     LocalCommand("PUNSUBSCRIBE", -1, change, _CHANGE),
+    LocalCommand("SPUBLISH", 3, publish, "pubsub barrier"),
+    LocalCommand("SSUBSCRIBE", -2, change, _CHANGE),
+    LocalCommand("SUNSUBSCRIBE", -1, change, _CHANGE),
     LocalCommand("PUBSUB", -2, _PUBSUB.run, "pubsub alone barrier"),
 )

@@ -103,6 +103,8 @@ def may_publish(session: RedisSession, args: list[bytes]) -> bool:
         session.state.scripts.names_publish(args[-3], args[-2])
         or b"PUBLISH" in args
         or b"publish" in args
+        or b"SPUBLISH" in args
+        or b"spublish" in args
     )
 
 

@@ -17,6 +17,7 @@ from ringleader.limits import DATABASES, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
 from ringleader.runtime.base.replies import OK, CommandError, Reply
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.categories import CATEGORIES, NAMES
+from ringleader.services.store.machine.channels import prefix_for
 from ringleader.services.store.machine.commands import (
     HIDDEN_FLAGS,
     INTERNAL,
@@ -58,6 +59,8 @@ def _described(state: ServerState[RedisSession], name: bytes) -> Reply:
     if command is not None and command.find_keys is not None:
         flags.add("movablekeys")
         keys = (1, 1, 1) if command.name.endswith(b"STORE") else (0, 0, 0)
+    elif prefix_for(name):  # cluster clients route a shard channel like a key
+        keys = (1, 1 if shown.arity > 0 else -1, 1)
     return [
         shown.name.lower(),
         shown.arity,
@@ -216,7 +219,8 @@ def _sections(state: ServerState[RedisSession], database: int) -> dict[str, dict
             "redelivered_pops": state.blocking.redelivery.returned_count,
             "maybe_lost_elements": state.blocking.lost_count,
             "evicted_clients": state.memory_evicted_connections,
-            "pubsub_channels": len(state.pubsub.channels),
+            "pubsub_channels": len(state.pubsub.channels) - state.pubsub.shard_count,
+            "pubsubshard_channels": state.pubsub.shard_count,
             "pubsub_patterns": len(state.pubsub.patterns),
             "evicted_subscribers": state.pubsub.evicted_count,
             "interrupted_subscribers": state.pubsub.interrupted_count,

@@ -46,7 +46,7 @@ from ringleader.services.store.machine.cross_shard import CROSSSLOT, DIVISIBLE, 
 from ringleader.services.store.redis.commands import atomic, conditional, scripts
 from ringleader.services.store.redis.commands.connection import integer, wait_in_transaction
 from ringleader.services.store.redis.commands.keyspace import knows_all_databases
-from ringleader.services.store.redis.commands.pubsub import check_publish, publish_at_once
+from ringleader.services.store.redis.commands.pubsub import publish_at_once, published_channel
 from ringleader.services.store.redis.commands.watches import check_watched_database
 from ringleader.services.store.redis.databases import NO_SHARDS
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Run, wrong_arity
@@ -61,6 +61,7 @@ _NOT_HERE: Final = "ERR Command not allowed inside a transaction"
 _WITHOUT_WAITING: Final[dict[bytes, Run[RedisSession]]] = {
     b"WAIT": wait_in_transaction,
     b"PUBLISH": publish_at_once,
+    b"SPUBLISH": publish_at_once,
 }
 _ONE_DATABASE: Final = "ERR a transaction cannot use two databases: send SELECT before MULTI"
 _FLUSHES: Final = (b"FLUSHDB", b"FLUSHALL")
@@ -166,9 +167,8 @@ class Transaction:
             "no_multi" in local.flags or (local.name == b"SCRIPT" and args[1].upper() == b"KILL")
         ):
             raise CommandError(_NOT_HERE)
-        elif local is not None and local.name == b"PUBLISH":
-            check_publish(args, level)
-            self._channels.append(args[1])
+        elif local is not None and local.name in (b"PUBLISH", b"SPUBLISH"):
+            self._channels.append(published_channel(args, level))
             if len(self._channels) > TRANSACTION_MESSAGES_MAX:
                 raise CommandError(
                     f"ERR a transaction may have at most {TRANSACTION_MESSAGES_MAX} PUBLISH "
