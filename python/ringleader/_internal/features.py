@@ -94,3 +94,5 @@ LONG_LISTINGS: Final = 8
 
 #: Nodes send each other the messages of SPUBLISH.
 SHARD_CHANNELS: Final = 9
+#: The map's policy has the settings for Redis clients, and database 0 may act as a single Redis.
+STORE_POLICY: Final = 9

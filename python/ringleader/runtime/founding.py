@@ -27,6 +27,7 @@ from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.datadir import disks
 from ringleader.runtime.datadir.about import About
+from ringleader.runtime.datadir.identity import service_of
 from ringleader.runtime.membership.map import bootstrap
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.interfaces import LocalReplica
@@ -55,6 +56,11 @@ def first_map(admission: Admission, abouts: Abouts, admin_key: bytes) -> Cluster
     is_inside = all(map.allows(0, name) for it in map.reserved_groups for name in it.nodes)
     if not is_inside and active >= features.DATABASES:
         map = replace(map, policy=replace(map.policy, cell_follows=True))
+    # Programs of an upgraded or a restored cluster may have moved their data to database 0.
+    is_new = admission.level.made_at >= features.STORE_POLICY and not own.restored
+    is_store = not service_of(map.head.name)
+    if is_new and is_store and active >= features.STORE_POLICY and not admission.level.is_old:
+        map = replace(map, policy=replace(map.policy, redis_mode="mixed"))
     return map
 
 

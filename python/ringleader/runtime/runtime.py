@@ -41,7 +41,7 @@ from ringleader.runtime.membership import agent, standalone
 from ringleader.runtime.membership.admin_server import AdminServer
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.throttle import ThrottledSender
-from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.requests import AdminReply, ClientChange
 from ringleader.runtime.monitor import verdict
 from ringleader.runtime.monitor.health import LocalNodeStatus, ShardStatus, node_state
 from ringleader.runtime.monitor.http_server import HealthServer
@@ -676,10 +676,10 @@ class Runtime:
         self.agent_host.enter()
         self.agent_host.agent.admin(request, respond)
 
-    def change_users(
-        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
+    def change_map(
+        self, request: ClientChange, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
+        """Change the map on all nodes for the user `by`, and pass the outcome to `done` later."""
         user = self.users.all.get(by)
         self._user_editor.submit(request, lambda: self.users.all.get(by) == user, done)
 

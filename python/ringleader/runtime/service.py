@@ -54,7 +54,7 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.host import Host
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP, ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas
-from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.requests import AdminReply, ClientChange
 from ringleader.runtime.membership.splitter import Reports, Splitter
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.http_request import HttpRequest
@@ -150,10 +150,10 @@ class ServiceContext(Protocol):
         Its answer is passed to `respond`.
         """
 
-    def change_users(
-        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
+    def change_map(
+        self, request: ClientChange, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
+        """Change the map on all nodes for the user `by`, and pass the outcome to `done` later."""
 
 
 class Service:

@@ -1,4 +1,4 @@
-"""Has the coordinator change users for a node's client, and waits until the nodes follow."""
+"""Has the coordinator change users or settings for a client, and waits until the nodes follow."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from ringleader._internal import features
 from ringleader.limits import USER_CHANGE_S_MAX, USER_SPREAD_S_MAX
 from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.datadir import level
-from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.requests import AdminReply, ClientChange
 from ringleader.runtime.membership.planner.users import NEEDS_LEVEL
 from ringleader.runtime.user_sync import UserSync
 
@@ -22,7 +22,7 @@ Done = Callable[[AdminReply], None]
 
 
 class UserEditor:
-    """Submits changes of users to the coordinator, the leader of the cluster map's group."""
+    """Submits the changes of clients to the coordinator, the leader of the cluster map's group."""
 
     def __init__(
         self, host: AgentHost, own: level.Level, loop: asyncio.AbstractEventLoop, sync: UserSync
@@ -32,9 +32,7 @@ class UserEditor:
         self._loop = loop
         self._sync = sync
 
-    def submit(
-        self, request: SetUser | DeleteUsers, is_allowed: Callable[[], bool], done: Done
-    ) -> None:
+    def submit(self, request: ClientChange, is_allowed: Callable[[], bool], done: Done) -> None:
         """Have a change made, and call `done` once, later, as `await_spread` does.
 
         The request is sent only while `is_allowed`. After the outcome "later", the change may still

@@ -158,9 +158,10 @@ def _invitation(client: AdminClient, name: str, join_secret: str, leaving: str =
 def _set(client: AdminClient, words: Sequence[str], database: int | None) -> str:
     """Change the settings of a node, a database or the cluster, and wait for the replica moves that
     this causes."""
-    if database is not None:
+    if database:
         return set_database.apply(client, database, words)
-    request = settings.parse_request(words)
+    parse = settings.parse_request if database is None else settings.parse_database_0_request
+    request = parse(words)
     client.warn_of(request)
     plan = client.submit(request, f"set {' '.join(words)}")
     placing = ("replicas", "cell_replicas", "weight", "dc", "zone")
@@ -354,11 +355,11 @@ def _cancel(client: AdminClient, job: int) -> str:
     return f"job {job} cancelled: nothing has moved"
 
 
-def _split(client: AdminClient, shards: int) -> str:
+def _split(client: AdminClient, shards: int, force: bool) -> str:
     """Split shards until there are `shards` of them, and wait for that."""
     before = counted(client.status().shards, "shard")
     would = f"split {before} into {shards}, one at a time; no data leaves its node"
-    plan = client.submit(requests.Split(shards), would)
+    plan = client.submit(requests.Split(shards, force), would)
     if not plan.job:
         return f"the cluster has {counted(shards, 'shard')} already"
     client.follow(plan.job)

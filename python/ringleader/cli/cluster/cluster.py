@@ -139,6 +139,8 @@ def set_() -> None:
                       on other nodes, such as 30m, or never
       moved           which clients are redirected with -MOVED: auto (only Redis
                       Cluster clients), always or never
+      redis-mode      which databases call themselves a Redis Cluster: mixed (only
+                      database 0), standalone (none) or cluster (all)
 
     \b
     Settings of a database, as in `set --db 2 replicas eu=3 memory 2GB`:
@@ -149,7 +151,8 @@ def set_() -> None:
       redeliver       on: a popped element returns to its queue if its delivery
                       is not confirmed, and so can arrive twice; or off
 
-    With --db, the command waits until the database serves, and prints its URL last.
+    With --db 1 to 15, the command waits until the database serves, and prints its URL last.
+    Database 0 has only the setting redeliver, and only while it has one shard.
 
     If the new settings would not survive the loss of a datacenter, a warning comes before they are
     applied. The command asks no question, so use --dry-run to see the warning without the change.
@@ -322,6 +325,11 @@ def rotate_key() -> None:
     type=int,
     required=True,
     help="Number of shards that the cluster should have in the end.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Split even if programs rely on the only shard of database 0. They may then fail.",
 )
 @_dry_run
 @_wait

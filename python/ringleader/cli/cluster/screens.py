@@ -53,6 +53,7 @@ def policy_line(policy: Policy) -> str:
         "moves": policy.moves,
         "repair-after": duration(policy.repair_after_s) if policy.repair_after_s else "never",
         "moved": policy.moved != "auto" and policy.moved,
+        "redis-mode": policy.redis_mode == "standalone" and policy.redis_mode,
     }
     return _settings(values)
 
@@ -91,7 +92,8 @@ def status_screen(status: ClusterStatus) -> Iterator[RenderableType]:
         (problems, "bold red") if status.problems else ("healthy", "green"),
         ("   paused" * status.policy.paused, "yellow"),
     )
-    own = (_database_line(*each) for each in status.database_policies.items())
+    policies = {0: DatabasePolicy(redeliver=status.policy.redeliver), **status.database_policies}
+    own = (_database_line(*each) for each in policies.items())
     yield Text("\n".join([policy_line(status.policy), *filter(None, own), ""]), "dim")
     yield _nodes_table(status)
     if status.databases:

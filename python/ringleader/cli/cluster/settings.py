@@ -103,6 +103,7 @@ _POLICY: Final[_Keys] = {
     "moves": ("moves", _whole),
     "repair-after": ("repair_after_s", _repair_after),
     "moved": ("moved", lambda _, text: text),
+    "redis-mode": ("redis_mode", lambda _, text: text),
 }
 _DATABASE: Final[_Keys] = {
     "replicas": ("replicas", _or_default(_replicas)),
@@ -151,11 +152,28 @@ def parse_database_request(number: int, words: Sequence[str]) -> SetDatabase:
     Raises:
         SettingError: there is no such database, a key is unknown, or a value is invalid.
     """
-    if number == 0:
-        raise SettingError("--db 0: database 0 has the cluster's settings, so leave out --db")
     if not 0 < number < DATABASES:
-        raise SettingError(f"--db {number}: use a database from 1 to {DATABASES - 1}")
+        raise SettingError(f"--db {number}: use a database from 0 to {DATABASES - 1}")
     return SetDatabase(number, **_with_reset(_values(words, _DATABASE)))
+
+
+def parse_database_0_request(words: Sequence[str]) -> SetPolicy:
+    """Parse the arguments of `ringleader cluster set --db 0`, which has only `redeliver`.
+
+    Raises:
+        SettingError: a key is unknown or belongs to the cluster, or a value is invalid.
+    """
+    values = _values(words, _DATABASE)
+    if "memory_bytes" in values:
+        raise SettingError(
+            "memory: database 0 has the limit of the nodes, so set limits.memory_bytes_max in the "
+            "cluster file"
+        )
+    if values.keys() != {"redeliver"}:
+        raise SettingError(
+            "--db 0: database 0 has the cluster's replicas and leaders, so leave out --db for those"
+        )
+    return SetPolicy(redeliver=bool(values["redeliver"]))
 
 
 def _with_reset(values: dict[str, Any]) -> dict[str, Any]:

@@ -83,6 +83,12 @@ def create(
         f"{config.name} has {counted(count, 'node')}, and {counted(shards, 'shard')} with "
         f"{counted(replicas, 'replica')} each."
     )
+    if shards > 1:
+        out.print(
+            "With several shards, task queues such as BullMQ and Dramatiq fail in database 0. End "
+            "their URLs with /1, or give --shards 1.",
+            soft_wrap=True,
+        )
     for part in forecast.screen(expected):
         out.print(part, soft_wrap=isinstance(part, str))
     _warn(config.warnings())

@@ -23,7 +23,15 @@ from ringleader.runtime.membership.map.restored import RestoredGroups
 from ringleader.runtime.membership.planner import databases, goal, validate
 
 #: The fields of the cluster's policy that a cluster file cannot express, so the backup's are kept.
-_KEPT: Final = ("rate", "moves", "repair_after_s", "moved")
+_KEPT: Final = (
+    "rate",
+    "moves",
+    "repair_after_s",
+    "moved",
+    "redis_mode",
+    "redeliver",
+    "one_shard_use",
+)
 
 
 def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
@@ -41,6 +49,8 @@ def place(policies: Policies, config: ClusterConfig) -> RestoredGroups:
     _check(replace(policies, locks=locks), map, config.path)
     groups, of_file = list[GroupDescriptor](), map.policy
     policy = replace(of_file, **{key: getattr(policies.cluster or of_file, key) for key in _KEPT})
+    if not map.has_one_shard:  # database 0 was left out of the backup
+        policy = replace(policy, redeliver=False, one_shard_use="")
     if locks and config.locks:
         policy = replace(
             policy,

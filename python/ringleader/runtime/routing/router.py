@@ -217,6 +217,10 @@ class Router:
         if self._splits.draining:
             self._finish_splits()
 
+    def give_ids(self, shard: int) -> None:
+        """Give all writes of a shard request ids, as in a database, until the next `use_map`."""
+        self._once_shards.add(shard)
+
     def add(self, replica: Replica) -> None:
         """Route the commands of a shard to this local replica from now on, whenever it leads."""
         self.leaders.add(replica)
@@ -274,7 +278,7 @@ class Router:
         """Divide a held command among the shards into which its shard has been split, if it has."""
         command, args, number, waiter, old_count = held
         count = self.shard_count
-        if old_count == count or number in self._once_shards:
+        if old_count == count or number in self.shard_of_database.values():
             return [(command, args, number, waiter, count)]
         children = self._splits.children(number, old_count)
         writes = zip(args, waiter, strict=True) if command is None else [(args, waiter)]

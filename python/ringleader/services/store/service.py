@@ -21,7 +21,7 @@ from ringleader.runtime.datadir import level
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
-from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.requests import AdminReply, ClientChange
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, counter, gauge
@@ -120,6 +120,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             self.server.state.supervisor,
             self._piece_writes,
             self.server.state.presence.receivers,
+            self.server.state.policy.rely,
         )
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
@@ -241,11 +242,15 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         return self.runtime.config.protected_mode and is_new
 
     def use_map(self, map: ClusterMap) -> None:
-        """Update this node's datacenter, the addresses to which Redis clients are redirected, and
-        the shards that will not be split soon, after the cluster map has changed."""
-        self.server.state.stable_shards = stable_shards(map, self.name)
-        policies = {number: map.own_policy(it.number) for number, it in map.databases.items()}
-        self.server.state.redeliver_in(frozenset(it for it in policies if policies[it].redeliver))
+        """Update this node's datacenter, the addresses to which Redis clients are redirected, their
+        settings, and the shards that will not be split soon, after the cluster map has changed."""
+        state = self.server.state
+        state.stable_shards = stable_shards(map, self.name)
+        state.policy.use(map)
+        if state.policy.hides_failover:
+            self.runtime.router.give_ids(0)
+        own = [n for n, it in map.databases.items() if map.own_policy(it.number).redeliver]
+        state.redeliver_in(frozenset([0, *own] if map.policy.redeliver else own))
         self.dc = self.runtime.config.node(self.name).dc
         self.server.state.redirects.use(self.runtime.config, self.runtime.peers.client_host)
         self.databases.check()
@@ -319,16 +324,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def _return_overdue(self) -> None:
         """Return the elements that no node has confirmed, in the databases that this node leads."""
         router = self.runtime.router
-        for shard in router.shard_of_database.values():
-            replica = router.local_replicas[shard]
+        for replica in self.runtime.shards:
             if (
-                replica is not None
-                and isinstance(store := replica.machine, Store)
+                isinstance(store := replica.machine, Store)
                 and store.deliveries
                 and replica.leads
                 and store.deliveries.is_overdue(max(store.now, router.clock.wall_ms()))
             ):
-                self.server.state.blocking.redelivery.return_overdue(shard)
+                self.server.state.blocking.redelivery.return_overdue(replica.number)
 
     # --- other nodes ----------------------------------------------------------------------------
 
@@ -421,8 +424,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""
         return self.runtime.raise_level(to)
 
-    def change_users(
-        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
+    def change_map(
+        self, request: ClientChange, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
-        self.runtime.change_users(request, by, done)
+        """Change the map on all nodes for the user `by`, and pass the outcome to `done` later."""
+        self.runtime.change_map(request, by, done)

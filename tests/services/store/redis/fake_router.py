@@ -251,7 +251,7 @@ class FakeRouter:
                 for (_, waiter), reply in zip(queue, replies, strict=True):
                     waiter.resolve(reply)
 
-    def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
+    def change_map(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         done(AdminReply("refused", "this router has no cluster map"))
 
     leader_dcs: tuple[str, ...] = ()

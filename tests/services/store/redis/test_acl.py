@@ -56,7 +56,7 @@ class Server(FakeRouter):
         self.users.listeners.append(partial(follow_users, self.admin.state))
         self._changes: list[Callable[[], None]] = []
 
-    def change_users(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
+    def change_map(self, request: Any, by: str, done: Callable[[AdminReply], None]) -> None:
         def decide() -> None:
             try:
                 self.map, notes = decided(self.map, request)

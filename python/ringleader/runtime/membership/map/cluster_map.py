@@ -132,6 +132,10 @@ class Policy(Struct, frozen=True, omit_defaults=True):
         cell_leaders: the datacenters that should lead the lock service. None follows `leaders`.
         cell_follows: a lock service without `cell_replicas` stays in the datacenters that
             `replicas` names. Only a request sets this, so an upgrade never moves the lock service.
+        redis_mode: what the databases tell clients that they are. With "mixed", only database 0
+            calls itself a Redis Cluster. A cluster that is founded at level 9 begins with that.
+        redeliver: as in `DatabasePolicy`, for database 0 while that has one shard.
+        one_shard_use: what a program has done that works only while database 0 has one shard.
     """
 
     replicas: int | dict[str, int] = 3
@@ -145,6 +149,9 @@ class Policy(Struct, frozen=True, omit_defaults=True):
     shards: Count = 0
     cell_leaders: tuple[str, ...] | None = None
     cell_follows: bool = False
+    redis_mode: Literal["cluster", "mixed", "standalone"] = "cluster"
+    redeliver: bool = False
+    one_shard_use: str = ""
 
 
 class DatabasePolicy(Struct, frozen=True, omit_defaults=True):
@@ -445,6 +452,11 @@ class ClusterMap(Struct, frozen=True, omit_defaults=True):
     def slot_shards(self) -> list[GroupDescriptor]:
         """Return the shards of database 0, which share the hash slots, in the order of `shards`."""
         return [shard for shard in self.shards if shard.database is None]
+
+    @property
+    def has_one_shard(self) -> bool:
+        """Return whether database 0 has one shard, and no split has been asked for."""
+        return max(len(self.slot_shards), self.policy.shards) == 1
 
     @property
     def databases(self) -> dict[int, GroupDescriptor]:

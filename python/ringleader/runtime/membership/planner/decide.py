@@ -216,7 +216,7 @@ class _Draft:
             case requests.Cancel():
                 yield from self._cancel(request.job)
             case requests.Split():
-                self._split(request.shards)
+                self._split(request.shards, request.is_forced)
             case requests.RotateKey():
                 self.map, self.notes = admin_key.rotated(self.map, request.key, self.observed)
             case requests.SetUser() | requests.DeleteUsers():
@@ -661,7 +661,7 @@ class _Draft:
             goals = yield from goal.database_goals(map, {}, self.observed, only=[group.number])
             self.map = yield from jobs.assign_goals(map, goals, job, self.observed)
 
-    def _split(self, shards: int) -> None:
+    def _split(self, shards: int, is_forced: bool) -> None:
         """Start an admin job that splits shards until there are `shards` of them."""
         if not self.observed.can_split:
             raise AdminRequestRefused("the service of this cluster cannot split its shards")
@@ -679,8 +679,12 @@ class _Draft:
                     f"job {other.id} is splitting shards already: wait for it, or cancel it"
                 )
         if shards > current:
+            if not is_forced:
+                validate.check_split(self.map)
+            if self.map.policy.redeliver:
+                self.notes.append("this turns `redeliver` off in database 0")
             self.map = self.map.with_jobs(job)
-            self._set(shards=shards)
+            self._set(shards=shards, redeliver=False, one_shard_use="")
             self.notes.append(
                 f"each shard pauses for up to about {SPLIT_SECONDS} s; longer with distant, slow "
                 "or overloaded nodes"

@@ -108,6 +108,9 @@ class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
     moved: str | None = None
     cell_leaders: tuple[str, ...] | None = None
     reset: tuple[str, ...] = ()
+    redis_mode: str | None = None
+    redeliver: bool | None = None
+    one_shard_use: str | None = None
 
 
 class OpenDatabase(_AdminRequest, frozen=True, tag="OpenDatabase"):
@@ -201,9 +204,13 @@ class Cancel(_AdminRequest, frozen=True, tag="Cancel"):
 
 
 class Split(_AdminRequest, frozen=True, tag="Split"):
-    """An admin request to split shards in halves until the cluster has `shards` of them."""
+    """An admin request to split shards in halves until the cluster has `shards` of them.
+
+    It is refused if programs rely on the only shard of database 0, unless `is_forced` is set.
+    """
 
     shards: int
+    is_forced: bool = False
 
 
 class RotateKey(_AdminRequest, frozen=True, tag="RotateKey"):
@@ -243,6 +250,8 @@ AdminRequest = (
     | Rebalance | Pause | Resume | Cancel | Split | RotateKey | OpenDatabase | SetDatabase
     | SetUser | DeleteUsers | Recover
 )  # fmt: skip
+#: The requests that a node makes for its clients.
+ClientChange = SetUser | DeleteUsers | SetPolicy
 
 
 class AdminEnvelope(Struct, frozen=True):

@@ -289,6 +289,40 @@ def check_policy(map: ClusterMap, request: SetPolicy) -> None:
     check_time("repair-after", request.repair_after_s)
     if request.moved not in (None, *(ways := ("auto", "always", "never"))):
         raise AdminRequestRefused(f"moved: use auto, always or never{nearest(request.moved, ways)}")
+    _check_store_policy(map, request)
+
+
+def _check_store_policy(map: ClusterMap, request: SetPolicy) -> None:
+    """Refuse invalid values for the settings that concern only Redis clients."""
+    for key, value in (
+        ("redis-mode", request.redis_mode),
+        ("redeliver in database 0", request.redeliver),
+        ("the use of one shard", request.one_shard_use),
+    ):
+        if value is not None:
+            if service_of(map.head.name):
+                raise AdminRequestRefused(f"{key}: only the store has this setting")
+            check_level(map, key, features.STORE_POLICY)
+    if request.redis_mode not in (None, *(modes := ("cluster", "mixed", "standalone"))):
+        hint = nearest(request.redis_mode, modes)
+        raise AdminRequestRefused(f"redis-mode: use cluster, mixed or standalone{hint}")
+    check_range("the length of the use", len(request.one_shard_use or ""), 0, 200)
+    if (request.redeliver or request.one_shard_use) and not map.has_one_shard:
+        raise AdminRequestRefused(
+            "database 0 has several shards or is being split, but this needs a database with one "
+            "shard: move the queue to a database from 1 to 15, and name that with --db"
+        )
+
+
+def check_split(map: ClusterMap) -> None:
+    """Refuse to split the only shard of database 0 if programs rely on it."""
+    uses = [map.policy.one_shard_use, "it has `redeliver on`" * map.policy.redeliver]
+    if any(uses):
+        raise AdminRequestRefused(
+            f"programs rely on the only shard of database 0: {', and '.join(filter(None, uses))}. "
+            "That stops working with a split, which cannot be undone. Move those programs to a "
+            "database from 1 to 15, and then repeat the command with --force"
+        )
 
 
 def check_enough_nodes(map: ClusterMap) -> None:

@@ -564,7 +564,7 @@ def divided(
         CommandError: the command must be atomic, but its keys are now in several shards.
     """
     name = command.name
-    if name.startswith(ONCE) or name in internal.TWO_PHASE:
+    if name.startswith(ONCE) or name in internal.TWO_PHASE or name == deliveries.SETTLE:
         numbers = [children[0]]  # its records stay with the shard that was split
     elif name == b"SCAN":
         numbers = [children[0]]  # the others follow it in the scan
@@ -572,6 +572,9 @@ def divided(
         numbers = [shard_of_slot[int(args[1])]]
     elif name == scripts.RUN and not scripts.declared_keys(args):
         numbers = [children[0]]
+    elif name == deliveries.DELIVER:
+        keys = keys_of(_ALL[args[2].upper()], args[2:])
+        numbers = [shard_of_slot[hashing.redis_slot(key)] for key in keys]
     elif command.first_key or name in (b"EXEC", scripts.EXEC):
         keys = keys_of(command, args) or _keys_inside(args)
         numbers = [shard_of_slot[hashing.redis_slot(key)] for key in keys]

@@ -48,6 +48,7 @@ from ringleader.services.store.machine.commands import (
     has_arity,
     keys_of,
 )
+from ringleader.services.store.machine.cross_shard import DIVISIBLE
 from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.missing import missing_error
 from ringleader.services.store.machine.scripts import stopped, undone, whole
@@ -65,6 +66,8 @@ Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes], "ScriptCal
 Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
 #: Returns how many subscriptions in the cluster match a channel, which is the reply of PUBLISH.
 Receivers: TypeAlias = Callable[[bytes], int]
+#: Returns whether database 0 has one shard, and records that use of it (`StorePolicy.rely`).
+Rely: TypeAlias = Callable[[str], bool]
 #: Records a call that a user may not make (`runtime.users.DenialLog.add`).
 OnDenied: TypeAlias = Callable[[str, str, str, bytes, str], None]
 
@@ -152,6 +155,7 @@ class ScriptCalls:
         "_piece_writes",
         "_receivers",
         "_refusal_of",
+        "_rely",
         "_rights",
         "_size_max",
         "_slots",
@@ -172,6 +176,7 @@ class ScriptCalls:
         on_denied: OnDenied | None = None,
         piece_writes: int = 0,
         receivers: Receivers = lambda channel: 0,
+        rely: Rely = lambda use: False,
     ) -> None:
         self._begin_call = begin or store.begin
         self._store = store
@@ -190,6 +195,7 @@ class ScriptCalls:
         self._size_max = 0
         self._piece_writes = piece_writes
         self._receivers = receivers
+        self._rely = rely
         self.pieces: list[bytes] = []
         self.stop_error: CommandError | None = None
         self.writes: list[list[bytes]] = []
@@ -291,10 +297,7 @@ class ScriptCalls:
             if size > STORE_KEY_BYTES_MAX:
                 check_sizes(command, args)
             if self._slots is not None:
-                if not command.first_key:
-                    raise OwnLimitError(_ALL_KEYS)
-                if not self._slots.issuperset(map(hashing.redis_slot, keys_of(command, args))):
-                    raise OwnLimitError(_UNDECLARED)
+                self._check_slots(self._slots, command, args)
         except CommandError as error:
             return error.reply
         if command in _REWRITTEN:
@@ -311,6 +314,19 @@ class ScriptCalls:
             if self.refusal is None:
                 self.refusal = self._refusal_of(command, args)
         return self._begin_call(args)
+
+    def _check_slots(self, declared: set[int], command: DataCommand, args: list[bytes]) -> None:
+        """Refuse a call outside the declared slots, unless database 0 has only this shard."""
+        slots = set(map(hashing.redis_slot, keys_of(command, args)))
+        is_declared = bool(command.first_key) and slots <= declared
+        if is_declared and (len(slots) <= 1 or command.name in DIVISIBLE):
+            return
+        keys = "keys without a common hash tag" if is_declared else "keys that it did not declare"
+        use = f"a script has called {command.name.decode()} on {keys}"
+        if not self._store.generation and self._rely(use):
+            self._slots = None
+        elif not is_declared:
+            raise OwnLimitError(_UNDECLARED if command.first_key else _ALL_KEYS)
 
     def _check_rights(self, command: DataCommand | None, args: list[bytes]) -> None:
         """Raise Redis's `CommandError` for a call that the script's user may not make."""

@@ -74,7 +74,7 @@ from ringleader.services.store.machine.batches import (
     encode_batch,
 )
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
-from ringleader.services.store.machine.deliveries import Deliveries
+from ringleader.services.store.machine.deliveries import SETTLE, Deliveries, settle
 from ringleader.services.store.machine.drafts import Draft
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION, Steps
@@ -423,9 +423,12 @@ class Store(ReplicaMachine):
             return
         if entry[:2] == split_entries.RELEASE:
             self.child_state, self.released = None, self.applied
-        elif self.locked:
             return
-        elif state := (
+        if self.locked:
+            return
+        if self.deliveries:  # afterwards, their keys may be in the other shard
+            yield from settle(self, [SETTLE, b"", b"".join(self.deliveries)])
+        if state := (
             yield from split_entries.splitting(self.keys, self.applied, entry, self.prepared_split)
         ):
             self.transactions.pauses.clear()

@@ -41,6 +41,7 @@ from ringleader.services.store.machine.script_calls import (
     OnDenied,
     Receivers,
     Refusal,
+    Rely,
     Runner,
     ScriptCalls,
 )
@@ -115,6 +116,7 @@ class Trial:
         supervisor: Supervisor | None = None,
         piece_writes: int = SCRIPT_PIECE_WRITES,
         receivers: Receivers = lambda channel: 0,
+        rely: Rely = lambda use: False,
     ) -> None:
         self._store = store
         self._on_denied = on_denied
@@ -124,6 +126,7 @@ class Trial:
         self._supervisor = supervisor or Supervisor()
         self._piece_writes = piece_writes
         self._receivers = receivers
+        self._rely = rely
         self._copy: Store | None = None
         self._copied_s = 0.0
         #: The error of a write in the current script or transaction for which there is no room.
@@ -305,7 +308,7 @@ class Trial:
         """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
         piece_writes = 0 if pieces is None else self._piece_writes
         calls = ScriptCalls(
-            copy, self._refusal_of, None, self._on_denied, piece_writes, self._receivers
+            copy, self._refusal_of, None, self._on_denied, piece_writes, self._receivers, self._rely
         )
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()

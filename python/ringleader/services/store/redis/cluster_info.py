@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
-from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.requests import AdminReply, ClientChange
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +149,7 @@ class ClusterInfo(Protocol):
     def raise_level(self, to: int) -> list[str]:
         """Raise the cluster's feature level. Return the reasons against it, or [] on success."""
 
-    def change_users(
-        self, request: SetUser | DeleteUsers, by: str, done: Callable[[AdminReply], None]
+    def change_map(
+        self, request: ClientChange, by: str, done: Callable[[AdminReply], None]
     ) -> None:
-        """Change users on all nodes for the user `by`, and pass the outcome to `done` later."""
+        """Change the map on all nodes for the user `by`, and pass the outcome to `done` later."""

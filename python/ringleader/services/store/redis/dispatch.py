@@ -241,12 +241,18 @@ class Subcommands(Generic[S]):
         name: the command's name.
         table: subcommand in upper case -> (arity including the command's name, function).
         lines: the text of HELP.
+        check: may raise `CommandError` before any subcommand runs.
     """
 
     def __init__(
-        self, name: str, table: dict[str, tuple[int, Run[S]]], lines: Iterable[str]
+        self,
+        name: str,
+        table: dict[str, tuple[int, Run[S]]],
+        lines: Iterable[str],
+        check: Callable[[S, list[bytes]], None] = lambda session, args: None,
     ) -> None:
         self.name = name
+        self._check = check
         self.table: Final = {key.encode(): value for key, value in table.items()}
         self._help = [
             f"{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -261,6 +267,7 @@ class Subcommands(Generic[S]):
         Raises:
             CommandError: the subcommand is unknown, or its number of arguments is wrong.
         """
+        self._check(session, args)
         name = args[1].upper()
         if name == b"HELP" and len(args) == 2:
             return list(self._help)

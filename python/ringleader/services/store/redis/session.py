@@ -825,7 +825,7 @@ class RedisSession:
         if kind is bytes and self._encode_short(reply):
             self._out_bytes += len(reply)
             return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES
-        if kind is ReplyError and self.database:
+        if kind is ReplyError and (self.database or self.state.policy.hides_failover):
             reply = or_disconnect(reply)
         if type(reply) is Disconnect:
             self.state.count_unanswered(self.address, reply.text)
@@ -1224,7 +1224,7 @@ class RedisSession:
             check_sizes(command, args)
         if shard == NO_SHARD:
             return read_empty(args)
-        if self.database and command.name in POPS and type(waiter) is ReplySlot:
+        if command.name in POPS and type(waiter) is ReplySlot:
             redelivery = self.state.blocking.redelivery
             if self.database in redelivery.databases:
                 position = self.answered_count + len(self._pending) + 1

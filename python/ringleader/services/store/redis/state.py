@@ -29,6 +29,7 @@ from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.policy import StorePolicy
 from ringleader.services.store.redis.presence import Presence
 from ringleader.services.store.redis.pubsub import PubSub
 from ringleader.services.store.redis.redirects import Redirects
@@ -98,6 +99,7 @@ class ServerState(Generic[S]):
         stopwatch_s: the clock that times commands.
 
     Attributes:
+        policy: the settings of the cluster map that concern clients.
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
         blocking: the blocking commands of all connections.
@@ -140,6 +142,7 @@ class ServerState(Generic[S]):
     ) -> None:
         self.router = router
         self.cluster = cluster
+        self.policy = StorePolicy(cluster)
         self.users = users or Users()
         self.limits = limits if limits is not None else RequestLimits()
         self.lag_max_s = lag_max_s

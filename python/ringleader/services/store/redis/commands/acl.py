@@ -94,7 +94,7 @@ def _submit(
             waiter.resolve(ReplyError(f"ERR the change may or may not take effect: {reply.reason}"))
 
     session.pause_commands()
-    session.state.cluster.change_users(request, session.user, done)
+    session.state.cluster.change_map(request, session.user, done)
     return PENDING
 
 

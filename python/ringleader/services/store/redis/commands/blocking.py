@@ -57,6 +57,7 @@ def _xread(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Rep
     command = commands.COMMANDS[args[0].upper()]
     check_level(command, session.state.cluster.level.active)
     read = streams.parse_read(args)
+    session.state.policy.note_keys(session.database, command.name, read.keys)
     if read.block_ms is None:
         return session.route(command, args, waiter)
     _check_keys(command, args, read.keys)

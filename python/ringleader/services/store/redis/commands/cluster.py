@@ -29,7 +29,7 @@ from ringleader.runtime.config.slots import SLOTS, slot_of
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.machine.commands import INTERNAL
 from ringleader.services.store.redis.cluster_info import NodeView, ShardView, Topology, has_majority
-from ringleader.services.store.redis.commands.connection import integer
+from ringleader.services.store.redis.commands.connection import integer, is_cluster
 from ringleader.services.store.redis.dispatch import FanOut, LocalCommand, Subcommands, wrong_arity
 from ringleader.services.store.redis.session import RedisSession
 
@@ -291,8 +291,20 @@ def _slot(text: bytes) -> int:
     return slot
 
 
+def _check_mode(session: RedisSession, args: list[bytes]) -> None:
+    """Refuse a subcommand as a single Redis does, if the connection's database answers as one.
+
+    Database 0 still describes its shards, for the clients that were told to use a cluster.
+    """
+    name = args[1].upper()
+    is_hidden = name not in (b"BACKUP", b"LEVEL") if session.database else name == b"INFO"
+    if is_hidden and not is_cluster(session):
+        raise CommandError("ERR This instance has cluster support disabled")
+
+
 def _plan(session: RedisSession, args: list[bytes]) -> FanOut | None:
     """Return the shard request for COUNTKEYSINSLOT or GETKEYSINSLOT, and None for any other."""
+    _check_mode(session, args)
     names = {(b"COUNTKEYSINSLOT", 3): b"SLOT.COUNT", (b"GETKEYSINSLOT", 4): b"SLOT.KEYS"}
     name = names.get((args[1].upper(), len(args)))
     if name is None:
@@ -392,6 +404,7 @@ _CLUSTER: Final = Subcommands(
         "SLOTS",
         "    Return ranges of slots, with the nodes that have them.",
     ),
+    _check_mode,
 )
 
 COMMANDS: Final = (LocalCommand("CLUSTER", -2, _CLUSTER.run, "alone", plan=_plan),)

@@ -46,6 +46,11 @@ def text_of(value: bytes) -> str:
     return value.decode(errors="surrogateescape")
 
 
+def is_cluster(session: RedisSession) -> bool:
+    """Return whether a client is told that it talks to a Redis Cluster."""
+    return session.state.policy.is_cluster(session.database, session.is_on_second_port)
+
+
 def ping(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run PING: return PONG, or the argument if there is one."""
     if len(args) > 2:
@@ -196,7 +201,7 @@ def hello(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
         b"version": state.version.encode(),
         b"proto": protocol,
         b"id": session.id,
-        b"mode": b"cluster",
+        b"mode": b"cluster" if is_cluster(session) else b"standalone",
         b"role": b"master",
         b"modules": [],
         b"availability_zone": state.cluster.dc.encode(),

@@ -2,7 +2,8 @@
 
 The session's fast path does neither. So such a command starts as a `LocalCommand`. A level never
 falls, so after the first call that it allows, the node's table gets the command's ordinary row,
-if that is all it needs. A pop needs more while a database has `redeliver on`.
+if that is all it needs. A pop needs more while a database has `redeliver on`, and a command with
+several keys may rely on the only shard of database 0 (`policy.py`).
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from ringleader.services.store.machine.commands import (
     DataCommand,
     as_logged,
     check_level,
+    keys_of,
 )
 from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.redis.dispatch import LocalCommand, fast_count
@@ -27,13 +29,16 @@ def _gate(command: DataCommand) -> LocalCommand[RedisSession]:
     """Build the local command that checks the level for a data command, and prepares it."""
     is_ordinary = "random" not in command.flags and command not in SUCCESSORS
     is_ordinary &= command.first_key < abs(command.arity)  # XGROUP HELP has no key
+    has_several_keys = command.first_key != command.last_key
 
     def run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
         """Run the command on the shard of its keys, if the feature level allows it."""
         check_level(command, level := session.state.cluster.level.active)
         if len(args) <= command.first_key:
             return command.run(None, args)
-        if is_ordinary and not (
+        if has_several_keys:
+            session.state.policy.note_keys(session.database, command.name, keys_of(command, args))
+        elif is_ordinary and not (
             command.name in POPS and session.state.blocking.redelivery.databases
         ):
             table, name = session.state.table, command.name

@@ -27,7 +27,7 @@ from ringleader.services.store.machine.commands import (
 )
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.numbers import parse_int
-from ringleader.services.store.redis.commands.connection import text_of
+from ringleader.services.store.redis.commands.connection import is_cluster, text_of
 from ringleader.services.store.redis.commands.known_scripts import eval_keys
 from ringleader.services.store.redis.commands.scripts import EVALS
 from ringleader.services.store.redis.dispatch import LocalCommand, Subcommands, wrong_arity
@@ -169,15 +169,16 @@ _EVERYTHING: Final = {"all", "everything", "default"}
 _EVICTION_POLICY: Final = "noeviction"
 
 
-def _sections(state: ServerState[RedisSession], database: int) -> dict[str, dict[str, Any]]:
+def _sections(session: RedisSession) -> dict[str, dict[str, Any]]:
     """Return the sections of INFO, with the node's own fields merged into those of Redis."""
+    state, database = session.state, session.database
     now_s = state.clock_s()
     uptime_s = int(now_s - state.started_s)
     cluster = state.cluster
     sections: dict[str, dict[str, Any]] = {
         "server": {
             "redis_version": state.version,
-            "redis_mode": "cluster",
+            "redis_mode": "cluster" if is_cluster(session) else "standalone",
             "server_name": "ringleader",
             "os": f"{platform.system()} {platform.release()} {platform.machine()}",
             "arch_bits": 64,
@@ -229,7 +230,7 @@ def _sections(state: ServerState[RedisSession], database: int) -> dict[str, dict
             "role": "slave" if cluster.why_unready(database) else "master",  # as in ROLE
             "connected_slaves": 0,
         },
-        "cluster": {"cluster_enabled": 1},
+        "cluster": {"cluster_enabled": is_cluster(session)},
         "keyspace": {},
     }
     own: Mapping[str, Mapping[str, Any]] = cluster.info()
@@ -240,7 +241,7 @@ def _sections(state: ServerState[RedisSession], database: int) -> dict[str, dict
 
 def info(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run INFO: return the requested sections of the server's status and counters as text."""
-    sections = _sections(session.state, session.database)
+    sections = _sections(session)
     wanted = {text_of(arg).lower() for arg in args[1:]}
     if wanted & {"commandstats", "all", "everything"}:
         sections["commandstats"] = session.state.stats.section()
@@ -266,13 +267,14 @@ def _shown(value: Any) -> str:
 # --- CONFIG ------------------------------------------------------------------------------------
 
 
-def _settings(state: ServerState[RedisSession]) -> dict[bytes, bytes]:
+def _settings(session: RedisSession) -> dict[bytes, bytes]:
     """Return the settings for CONFIG GET, under Redis's names."""
+    state = session.state
     settings = {
         "appendfsync": "always",
         "appendonly": "yes",
         "bind": "",
-        "cluster-enabled": "yes",
+        "cluster-enabled": "yes" if is_cluster(session) else "no",
         "databases": DATABASES if state.cluster.level.active >= features.DATABASES else 1,
         "maxclients": state.clients_max,
         "maxmemory": state.cluster.info().get("Memory", {}).get("maxmemory", 0),
@@ -293,7 +295,7 @@ def config_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) ->
     matches = [matcher(arg.lower()) for arg in args[2:]]
     return {
         key: value
-        for key, value in _settings(session.state).items()
+        for key, value in _settings(session).items()
         if any(match(key) for match in matches)
     }
 

@@ -213,9 +213,13 @@ class Transaction:
         if not atomic.may_span_shards(session):
             if len(_shards_of(session, [*slots, *islice(self._slots, 1)])) > 1:
                 raise CommandError(CROSSSLOT)
-        elif (
-            len(slots) > 1 and command.name not in DIVISIBLE and len(_shards_of(session, slots)) > 1
-        ):
+        elif len(slots) > 1 and command.name not in DIVISIBLE:
+            if len(_shards_of(session, slots)) == 1:
+                name = self._asked[-1][0].decode().upper()
+                session.state.policy.rely(
+                    f"{name} has used keys without a common hash tag in MULTI"
+                )
+                return
             if command.name not in conditional.ACROSS_SHARDS:
                 raise CommandError(CROSSSLOT)
             raise CommandError(

@@ -1,0 +1,70 @@
+"""Follows the cluster's settings for Redis clients, and lets database 0 act as a single Redis.
+
+While database 0 has one shard, any command or script may use any keys there. A split would end that
+for good. So the first such use is recorded in the cluster map, and the coordinator then refuses to
+split. The command does not wait for that record. If a failure loses it, the next use makes it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import final
+
+from ringleader._internal import features
+from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.membership.map.cluster_map import ClusterMap, Policy
+from ringleader.runtime.membership.planner.requests import AdminReply, SetPolicy
+from ringleader.services.store.redis.cluster_info import ClusterInfo
+
+
+@final
+class StorePolicy:
+    """What the newest cluster map says about the behaviour of the databases.
+
+    Attributes:
+        settings: the policy of that map.
+        has_one_shard: whether programs may rely on the only shard of database 0.
+        hides_failover: whether database 0 handles a failed leader as the others do. All its writes
+            then have request ids, and a connection closes in place of an error such as UNCERTAIN.
+    """
+
+    def __init__(self, cluster: ClusterInfo) -> None:
+        self._cluster = cluster
+        self.settings = Policy()
+        self.has_one_shard = self.hides_failover = False
+        self._has_map = self._is_recording = False
+
+    def use(self, map: ClusterMap) -> None:
+        """Follow a newer cluster map."""
+        settings = self.settings = map.policy
+        self._has_map = map.epoch > 0
+        self.has_one_shard = map.has_one_shard and map.head.level >= features.STORE_POLICY
+        is_wanted = settings.redeliver or settings.redis_mode == "standalone"
+        self.hides_failover = self.has_one_shard and is_wanted
+
+    def is_cluster(self, database: int, is_on_second_port: bool) -> bool:
+        """Return whether a database tells its clients that it is a Redis Cluster."""
+        if not database:
+            return is_on_second_port or self.settings.redis_mode != "standalone"
+        if not self._has_map:  # a program may start together with its new cluster
+            return self._cluster.level.lacks(features.STORE_POLICY)
+        return self.settings.redis_mode == "cluster"
+
+    def rely(self, use: str) -> bool:
+        """Return whether database 0 allows a use that needs one shard, and record it if so."""
+        if self.has_one_shard and not (self.settings.one_shard_use or self._is_recording):
+            self._is_recording = True
+
+            def done(reply: AdminReply) -> None:
+                self._is_recording = False
+                if reply.outcome == "later":
+                    self.rely(use)
+
+            self._cluster.change_map(SetPolicy(one_shard_use=use), "", done)
+        return self.has_one_shard
+
+    def note_keys(self, database: int, name: bytes, keys: Iterable[bytes]) -> None:
+        """Record the use of one shard if a command that cannot span shards has several slots."""
+        is_open = not database and self.has_one_shard and not self.settings.one_shard_use
+        if is_open and len(set(map(slot_of, keys))) > 1:
+            self.rely(f"{name.decode()} has used keys without a common hash tag")
