@@ -26,10 +26,12 @@ def _ones(names: str) -> dict[str, Any]:
 
 def _status() -> LocalNodeStatus:
     """A status in which nothing is absent, so that every metric has a sample."""
+    server = NonCallableMock(sessions=[], misfits=NonCallableMock(handshakes={}))
     status = {
         **_ones("disk_low disk_free_bytes disk_size_bytes refuses_writes"),
         **_ones("certificate_left_s access_denied scripts_stopped"),
         "name": "a",
+        "refused_commands": {"other": 1},
         "refused": {"reason": 1},
         "shards": [
             _ones("id term commit applied keys bytes") | {"role": "leader", "lag": {"b": 1}}
@@ -39,8 +41,7 @@ def _status() -> LocalNodeStatus:
             | {"replicas": {"a": ("eu", "")}, "leader": "a"}
         ],
         "peers": {"b": asdict(PeerCounters()) | _ones("rtt_ms level queued_bytes waiting_calls")},
-        "clients": dict.fromkeys(views.clients(NonCallableMock(sessions=[])), 1)
-        | {"refused": {"reason": 1}},
+        "clients": dict.fromkeys(views.clients(server), 1) | {"refused": {"reason": 1}},
         "wal": _ones("batches bytes syncs sync_seconds"),
         "transactions": dict.fromkeys(TransactionsStatus.__annotations__, 0),
         "backups": _ones("interval_s age_s bytes failed"),

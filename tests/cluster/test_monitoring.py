@@ -47,6 +47,7 @@ ALERTS = [
     ("BackupFails", "ringleader_backup_failed", "1+0x30"),
     ("AlarmsOverdue", "ringleader_object_alarms_overdue", "1+0x30"),
     ("AlarmsFailed", "ringleader_object_alarms_failed", "1+0x30"),
+    ("UnsupportedCommands", "ringleader_commands_unsupported_total", "0+5x30"),
     ("LeadersChange", "ringleader_shard_term", "1+1x30"),
     ("Timing", "ringleader_timing_unsuitable", "1+0x30"),
     ("Stalls", "ringleader_slow_turns_seconds_total", "0+20x30"),

@@ -272,6 +272,13 @@ RECOVERY_TURN_COMMANDS: Final = 2**9
 #: A transaction that stays prepared for this long is a problem of the cluster's health.
 RECOVERY_OVERDUE_MS: Final = 5_000
 
+# --- refused commands -----------------------------------------------------------------------
+#: A refused command is logged at most once in this time, and named in the status for this time.
+MISFIT_LOG_S: Final = 60.0
+MISFIT_WARNING_S: Final = 600.0
+#: So many commands of modules get a label of their own. The commands of Redis always do.
+MISFIT_MODULE_NAMES_MAX: Final = 32
+
 # --- pub/sub --------------------------------------------------------------------------------
 #: A channel's name and a pattern. Matching takes time in proportion to their product.
 PUBSUB_CHANNEL_BYTES_MAX: Final = 2**10

@@ -242,20 +242,17 @@ def samples(page: bytes) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]
 def test_what_is_counted_is_on_the_page() -> None:
     peers = status()["peers"] | {"us-2": {}}
     peers = {name: peer | {"dc": name[:2]} for name, peer in peers.items()}
-    metrics = Metrics(lambda: status(peers=peers))
+    metrics = Metrics(lambda: status(peers=peers, error_replies=1))
     metrics.commands("write", "ok", 37, 0.003)
     metrics.commands("write", "ok", 3, 0.003)
-    metrics.commands("read", "error", 1)
-    metrics.refused("wrong arity")
     metrics.syncs.add(0.0001)
     page = samples(metrics.page())
     for name, labels, value in (
         ("ringleader_commands_total", {"kind": "write", "outcome": "ok"}, 40),
-        ("ringleader_commands_total", {"kind": "read", "outcome": "error"}, 1),
+        ("ringleader_commands_total", {"kind": "other", "outcome": "error"}, 1),
         ("ringleader_command_seconds_count", {"kind": "write"}, 40),
         ("ringleader_command_seconds_bucket", {"kind": "write", "le": "0.002048"}, 0),
         ("ringleader_command_seconds_bucket", {"kind": "write", "le": "0.004096"}, 40),
-        ("ringleader_refused_total", {"reason": "wrong arity"}, 1),
         ("ringleader_refused_total", {"reason": "peer: other cluster"}, 5),
         ("ringleader_shards", {}, 2),
         ("ringleader_shards_led", {}, 1),
@@ -291,11 +288,9 @@ def test_a_page_is_made_twice_a_second_at_most() -> None:
 
 
 def test_reasons_do_not_grow_without_bound() -> None:
-    metrics = Metrics(status)
-    for number in range(1000):
-        metrics.refused(f"reason {number}")
-    assert len(metrics._refused) <= REASONS_MAX + 1
-    assert metrics._refused["other"] == 1000 - REASONS_MAX
+    reasons = {f"reason {number}": 1 for number in range(1000)}
+    page = samples(Metrics(lambda: status(refused=reasons)).page())
+    assert sum(name == "ringleader_refused_total" for name, _ in page) == REASONS_MAX
 
 
 @given(st.lists(st.floats(0, 200), max_size=30))

@@ -241,6 +241,8 @@ class LocalNodeStatus(TypedDict, total=False):
         service_problems, service_warnings: as in `state.NodeState`.
         settings_problem, settings_warnings, password_marks: likewise.
         scripts_stopped: the number of scripts that a limit or SCRIPT KILL has stopped here.
+        error_replies: the number of commands of Redis clients that have ended with an error.
+        refused_commands: the commands that the store lacks or refuses unlike Redis, by name.
         access_denied: the number of logins and requests that were refused to users.
         peers: by name: "connected", "answers", "rtt_ms" (or None), the "relays" of a detour, the
             groups that are "barred" from it, and counters such as "messages_dropped", "connects",
@@ -304,6 +306,8 @@ class LocalNodeStatus(TypedDict, total=False):
     password_marks: dict[str, list[str]]
     access_denied: int
     scripts_stopped: int
+    error_replies: int
+    refused_commands: dict[str, int]
     peers: dict[str, dict[str, Any]]
     clients: dict[str, Any]
     wal: dict[str, Any]

@@ -4,7 +4,6 @@ The hot path adds to plain integers, once per batch of commands. All other metri
 `Node.status()` when a page is requested, and a page is built at most twice per second.
 
     metrics.commands("write", "ok", 37, seconds)      37 writes, with this latency each
-    metrics.refused("wrong arity")                    invalid input
 """
 
 from __future__ import annotations
@@ -33,10 +32,12 @@ from ringleader.runtime.monitor.leaders import group_label
 from ringleader.runtime.monitor.tolerance import tolerance
 from ringleader.runtime.monitor.verdict import Severity
 
-#: Kinds of commands: writes; linearizable reads; READONLY reads; about the connection or cluster.
-KINDS = ("write", "read", "stale_read", "other")
-#: Results of commands.
-OUTCOMES = ("ok", "error", "refused", "unknown")
+#: The outcomes that replicas count for writes, for linearizable reads and for READONLY reads.
+OUTCOMES = {
+    "write": ("ok", "refused", "unknown"),
+    "read": ("ok", "refused"),
+    "stale_read": ("ok", "refused"),
+}
 
 #: Fields of a peer's status that can decrease, and fields that are not metrics.
 _PEER_GAUGES = {"level", "queued_bytes", "waiting_calls"}
@@ -143,11 +144,10 @@ class Metrics:
         self.registry = CollectorRegistry(auto_describe=False)
         self._status = status
         self._of_services = of_services
-        self._latencies = {kind: Latencies() for kind in KINDS}
+        self._latencies = Latencies()
         # Prometheus misses the first increase of a counter that does not start at 0.
-        self._outcomes = Counter({(kind, outcome): 0 for kind in KINDS for outcome in OUTCOMES})
-        self._refused: Counter[str] = Counter()
-        self.write_counts = self._latencies["write"].counts
+        self._outcomes = Counter({(kind, it): 0 for kind in OUTCOMES for it in OUTCOMES[kind]})
+        self.write_counts = self._latencies.counts
         #: How long each fsync of the write-ahead log took.
         self.syncs = Latencies()
         self._page = b""
@@ -159,19 +159,11 @@ class Metrics:
     # --- the hot path ---------------------------------------------------------------------------
 
     def commands(self, kind: str, outcome: str, count: int, seconds: float | None = None) -> None:
-        """Count `count` client commands of one of `KINDS` with one of `OUTCOMES`. If `seconds` is
-        given, record it as the latency of each."""
+        """Count `count` client commands of a kind with one of its `OUTCOMES`. Writes that have
+        taken effect come with `seconds`, which is the latency of each."""
         self._outcomes[kind, outcome] += count
         if seconds is not None:
-            self._latencies[kind].add(seconds, count)
-
-    def refused(self, reason: str, count: int = 1) -> None:
-        """Count invalid input from a client or peer. `reason` becomes a label, so it must not vary
-        with the input."""
-        refused = self._refused
-        if reason not in refused and len(refused) >= REASONS_MAX:
-            reason = "other"
-        refused[reason] += count
+            self._latencies.add(seconds, count)
 
     # --- the page -------------------------------------------------------------------------------
 
@@ -281,8 +273,12 @@ class Metrics:
     def _commands(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the counts and latencies of client commands, and the counts of invalid input."""
         outcomes = [(*labels, count) for labels, count in sorted(self._outcomes.items())]
-        words = f"Commands of clients by kind ({', '.join(KINDS)}) and by outcome "
-        words += f"({', '.join(OUTCOMES)})."
+        outcomes.append(("other", "error", status.get("error_replies", 0)))
+        words = (
+            "Commands that replicas have executed (ok), refused or left unknown, by kind (write, "
+            "read, stale_read). The kind other with the outcome error counts all error replies to "
+            "the store's clients on this node."
+        )
         yield counters("commands", words, ["kind", "outcome"], outcomes)
         seconds = HistogramMetricFamily(
             "ringleader_command_seconds",
@@ -290,10 +286,9 @@ class Metrics:
             "batch to its replies.",
             labels=["kind"],
         )
-        for kind, each in self._latencies.items():
-            seconds.add_metric([kind], each.buckets(), each.seconds)
+        seconds.add_metric(["write"], self._latencies.buckets(), self._latencies.seconds)
         yield seconds
-        reasons = self._refused + Counter(status.get("refused", {}))
+        reasons = +Counter(status.get("refused", {}))
         most = sorted(reasons.most_common(REASONS_MAX))
         yield counters("refused", "Refusals of input, and of or by peers.", ["reason"], most)
 

@@ -13,6 +13,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
 
+#: How OpenSSL reports bytes that are no TLS record.
+_PLAIN_TEXT = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 #: The list to which the current task's handshake appends its error.
 _failures: ContextVar[list[ssl.SSLError] | None] = ContextVar("failures", default=None)
 
@@ -104,6 +106,13 @@ def describe_failure(error: BaseException | None, *, is_embedded: bool = False) 
     if "certificate" in alert or alert == "unknown ca":
         return "by peer: certificate", f"it does not accept this node's certificate: {alert}"
     return "by peer: format", f"it ends the TLS handshake: {alert}"
+
+
+def describe_client_failure(error: BaseException) -> str:
+    """Return the label for a client's failed handshake, or "" if the cause was not TLS."""
+    if isinstance(error, ssl.SSLError) and error.reason in _PLAIN_TEXT:
+        return "no TLS"
+    return "failed TLS handshake" if describe_failure(error)[0] else ""
 
 
 class CertificateNames(frozenset[str]):

@@ -24,7 +24,7 @@ from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, sk
 from ringleader.runtime.membership.planner.requests import AdminReply, ClientChange
 from ringleader.runtime.membership.splitter import Reports
 from ringleader.runtime.monitor.health import LocalNodeStatus
-from ringleader.runtime.monitor.metrics import Metric, counter, gauge
+from ringleader.runtime.monitor.metrics import Metric, counter, counters, gauge
 from ringleader.runtime.service import ClusterListener, ServiceContext, ShardOwner, Worker
 from ringleader.runtime.start import listen
 from ringleader.services.store import views
@@ -121,6 +121,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             self._piece_writes,
             self.server.state.presence.receivers,
             self.server.state.policy.rely,
+            self.server.state.misfits.note_error,
         )
         if self._split_logs.pop(replica.number, None):
             skip_lease_wait(replica.driver)
@@ -357,6 +358,9 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         return LocalNodeStatus(
             clients=views.clients(state),
             transactions=views.transactions(state.transactions),
+            error_replies=state.errors_count,
+            refused_commands=dict(state.misfits.commands),
+            service_warnings=state.misfits.warnings(),
             scripts_stopped=state.supervisor.stopped_count,
             refused={"client: no RESP": state.protocol_errors},
         )
@@ -366,6 +370,10 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         if "scripts_stopped" in status:
             words = "Scripts that a limit or SCRIPT KILL has stopped on this node."
             yield counter("scripts_stopped", words, status["scripts_stopped"])
+        if "refused_commands" in status:
+            words = "Commands and calls of scripts that the store lacks, or refuses unlike Redis."
+            rows = sorted(status["refused_commands"].items())
+            yield counters("commands_unsupported", words, ["command"], rows)
         if "access_denied" in status:
             words = "Logins and requests that were refused to users."
             yield counter("access_denied", words, status["access_denied"])

@@ -192,5 +192,6 @@ def clients(state: ServerState[Any]) -> dict[str, Any]:
             "not authenticated": state.displaced_connections,
             "web page": state.web_page_connections,
             "protected mode": state.denied_connections,
+            **state.misfits.handshakes,
         },
     }

@@ -271,7 +271,10 @@ class TestEnds:
     )
     def test_a_web_page_writes_nothing(self, request_text: str, password: str | None) -> None:
         told: list[str] = []
-        talk = Talk(password=password, warn=lambda event, **fields: told.append(fields["address"]))
+        talk = Talk(
+            password=password,
+            warn=lambda event, **fields: told.extend(filter(None, [fields.get("address")])),
+        )
         body = "AUTH secret\r\nSET stolen 1\r\n"
         talk.session.receive((request_text + "\r\n" + body).encode())
         assert all(isinstance(reply, Error) for reply in talk.read())

@@ -181,6 +181,16 @@ groups:
         annotations:
           summary: "Alarms of shard {{ $labels.shard }} have failed, and will not run. See ringleader status."
 
+      # A command has no series before its first refusal, which increase() alone would miss.
+      - alert: RingleaderUnsupportedCommands
+        expr: >-
+          increase(ringleader_commands_unsupported_total[15m]) > 0
+          or (ringleader_commands_unsupported_total > 0 unless ringleader_commands_unsupported_total offset 15m)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $labels.command }}. See 'command refused' in its log."
+
       - alert: RingleaderLeadersChange
         expr: max without (shard) (changes(ringleader_shard_term[10m])) > 5
         for: 15m

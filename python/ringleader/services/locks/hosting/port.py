@@ -17,6 +17,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.connection import ENDING, ClientConnection
@@ -82,9 +83,14 @@ class LockListener:
                 context,
                 seconds=CLIENT_TLS_SECONDS,
                 admits=lambda count: count < min(CELL_UNAUTHENTICATED_MAX, self.clients_max),
+                failed=self._note_handshake,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
             self._listener = listener
+
+    def _note_handshake(self, address: object, error: Exception) -> None:
+        if reason := describe_client_failure(error):
+            self.refused[reason] += 1
 
     async def drain(self) -> None:
         """Close the port, and each connection once its started requests are answered.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 _BY_HAND: Final = "read the value, and write it with another command"
@@ -53,6 +54,14 @@ MISSING: Final = {
         "MEMORY|PURGE SCRIPT|DEBUG"
     ),
 }
+#: The commands on keys that came after Redis 7.0.
+OF_LATER_VERSIONS: Final = frozenset(
+    b"DELEX DELIFEQ DIGEST HEXPIRE HEXPIREAT HEXPIRETIME HGETDEL HGETEX HPERSIST HPEXPIRE "
+    b"HPEXPIREAT HPEXPIRETIME HPTTL HSETEX HTTL MSETEX VADD VCARD VDIM VEMB VGETATTR VINFO "
+    b"VISMEMBER VLINKS VRANDMEMBER VREM VSETATTR VSIM WAITAOF XACKDEL XDELEX".split()
+)
+#: Matches the name of a command of a module, such as JSON.SET.
+is_of_module = re.compile(rb"[A-Za-z]{1,10}\.[A-Za-z_]{1,20}").fullmatch
 _ADVICE: Final = {
     name.encode(): advice for advice, names in MISSING.items() for name in names.split()
 }

@@ -50,7 +50,7 @@ from ringleader.services.store.machine.commands import (
 )
 from ringleader.services.store.machine.cross_shard import DIVISIBLE
 from ringleader.services.store.machine.internal import Steps
-from ringleader.services.store.machine.missing import missing_error
+from ringleader.services.store.machine.missing import OF_LATER_VERSIONS, missing_error
 from ringleader.services.store.machine.scripts import stopped, undone, whole
 from ringleader.services.store.machine.stepwise import resumed
 
@@ -68,6 +68,8 @@ Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
 Receivers: TypeAlias = Callable[[bytes], int]
 #: Returns whether database 0 has one shard, and records that use of it (`StorePolicy.rely`).
 Rely: TypeAlias = Callable[[str], bool]
+#: Is told of each call that has got an error (`Misfits.note_error`).
+OnError: TypeAlias = Callable[[list[bytes], ReplyError], None]
 #: Records a call that a user may not make (`runtime.users.DenialLog.add`).
 OnDenied: TypeAlias = Callable[[str, str, str, bytes, str], None]
 
@@ -98,12 +100,6 @@ _FORBIDDEN: Final = frozenset(
 _ONLY_FOR_CLIENTS: Final = frozenset(
     b"ASKING CLUSTER COMMAND FLUSHALL FLUSHDB INFO PUBSUB READONLY READWRITE SELECT SLOWLOG "
     b"WAIT".split()
-)
-#: The commands on keys that came after Redis 7.0. Those of modules have a dot in their names.
-_OF_LATER_VERSIONS: Final = frozenset(
-    b"DELEX DELIFEQ DIGEST HEXPIRE HEXPIREAT HEXPIRETIME HGETDEL HGETEX HPERSIST HPEXPIRE "
-    b"HPEXPIREAT HPEXPIRETIME HPTTL HSETEX HTTL MSETEX VADD VCARD VDIM VEMB VGETATTR VINFO "
-    b"VISMEMBER VLINKS VRANDMEMBER VREM VSETATTR VSIM WAITAOF XACKDEL XDELEX".split()
 )
 _READ_ONLY: Final = ReplyError("ERR Write commands are not allowed from read-only scripts.")
 _ELSEWHERE: Final = "or use a database from 1 to 15, which has no such limit"
@@ -152,6 +148,7 @@ class ScriptCalls:
         "_is_read_only",
         "_message_bytes",
         "_messages",
+        "_on_error",
         "_piece_writes",
         "_receivers",
         "_refusal_of",
@@ -177,6 +174,7 @@ class ScriptCalls:
         piece_writes: int = 0,
         receivers: Receivers = lambda channel: 0,
         rely: Rely = lambda use: False,
+        on_error: OnError = lambda args, error: None,
     ) -> None:
         self._begin_call = begin or store.begin
         self._store = store
@@ -196,6 +194,7 @@ class ScriptCalls:
         self._piece_writes = piece_writes
         self._receivers = receivers
         self._rely = rely
+        self._on_error = on_error
         self.pieces: list[bytes] = []
         self.stop_error: CommandError | None = None
         self.writes: list[list[bytes]] = []
@@ -243,15 +242,15 @@ class ScriptCalls:
         """
         store, command = self._store, _DATA.get(args[0]) or _DATA.get(args[0].upper())
         if command is None:
-            return self._finishing(self._local(args))
+            return self._finishing(args, self._local(args))
         reply = self._begin(command, args)
         kind = type(reply)
         is_whole = kind in _WHOLE or (kind is list and not scripts.has_streams_inside(reply))
         if not is_whole or (command.is_write and store.keys.size > self._size_max):
-            return self._finishing(reply)
+            return self._finishing(args, reply)
         return reply if store.has_time() else _after_pause(reply)
 
-    def _finishing(self, reply: Reply) -> Steps:
+    def _finishing(self, args: list[bytes], reply: Reply) -> Steps:
         """Run the remaining steps of a call, and return its whole reply."""
         store = self._store
         if reply.__class__ is GeneratorType:
@@ -259,15 +258,16 @@ class ScriptCalls:
         if isinstance(reply, ReplyStream) or scripts.has_streams_inside(reply):
             reply = yield from whole(reply)
         elif reply.__class__ is ReplyError:
-            self.note_error(reply)
+            self.note_error(reply, args)
         if store.keys.size > self._size_max:
             raise stopped(f"it added more than {SCRIPT_BYTES_MAX >> 20} MiB of data")
         if not store.has_time():
             yield
         return reply
 
-    def note_error(self, error: ReplyError) -> None:
+    def note_error(self, error: ReplyError, call: list[bytes] | None = None) -> None:
         """Stop the script at a limit of ours, or remember that it needs something of Redis."""
+        self._on_error(call or [b"EVAL"], error)
         if error.cause is OwnLimitError:
             raise undone(error)
         if error.cause is not None and issubclass(error.cause, UnsupportedError):
@@ -396,6 +396,6 @@ def _not_callable(name: bytes) -> ReplyError:
         return ReplyError(NOT_ALLOWED.text, UnsupportedError)
     if name in _FORBIDDEN or name in COMMANDS:
         return NOT_ALLOWED
-    if name in _OF_LATER_VERSIONS or (b"." in name and name not in INTERNAL):
+    if name in OF_LATER_VERSIONS or (b"." in name and name not in INTERNAL):
         return ReplyError(UNKNOWN_COMMAND.text, UnsupportedError)
     return UNKNOWN_COMMAND

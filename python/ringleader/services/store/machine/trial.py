@@ -39,6 +39,7 @@ from ringleader.services.store.machine.script_calls import (
     ARGUMENT_BYTES,
     TOO_LARGE,
     OnDenied,
+    OnError,
     Receivers,
     Refusal,
     Rely,
@@ -117,6 +118,7 @@ class Trial:
         piece_writes: int = SCRIPT_PIECE_WRITES,
         receivers: Receivers = lambda channel: 0,
         rely: Rely = lambda use: False,
+        on_error: OnError = lambda args, error: None,
     ) -> None:
         self._store = store
         self._on_denied = on_denied
@@ -127,6 +129,7 @@ class Trial:
         self._piece_writes = piece_writes
         self._receivers = receivers
         self._rely = rely
+        self._on_error = on_error
         self._copy: Store | None = None
         self._copied_s = 0.0
         #: The error of a write in the current script or transaction for which there is no room.
@@ -308,7 +311,14 @@ class Trial:
         """Run a script, and undo it if a limit stops it or it needs more than `room` log bytes."""
         piece_writes = 0 if pieces is None else self._piece_writes
         calls = ScriptCalls(
-            copy, self._refusal_of, None, self._on_denied, piece_writes, self._receivers, self._rely
+            copy,
+            self._refusal_of,
+            None,
+            self._on_denied,
+            piece_writes,
+            self._receivers,
+            self._rely,
+            self._on_error,
         )
         own, shown = copy.keys.counts, self._store.keys.counts
         own.reset()

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar, final
 
-from ringleader.runtime.base.replies import CommandError, Reply, ReplyError
+from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, UnsupportedError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.arguments import shown
 from ringleader.services.store.machine.commands import COMMANDS, DataCommand, keys_of
@@ -203,7 +203,7 @@ def check_while_subscribed(args: list[bytes]) -> None:
 def unknown_subcommand(args: list[bytes]) -> CommandError:
     """Return Redis's error for a command whose second argument is no known subcommand."""
     if error := missing_error(*args[:2]):
-        return CommandError(error)
+        return UnsupportedError(error)
     name = args[0].decode(errors="surrogateescape").upper()
     given = shown(args[1])
     return CommandError(f"ERR unknown subcommand '{given}'. Try {name} HELP.")

@@ -301,6 +301,7 @@ class RedisServer:
                 tls,
                 seconds=CLIENT_TLS_SECONDS,
                 admits=self._admits,
+                failed=self.state.misfits.note_handshake,
                 accept=self._accept_tls,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)

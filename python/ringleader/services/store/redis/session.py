@@ -825,8 +825,10 @@ class RedisSession:
         if kind is bytes and self._encode_short(reply):
             self._out_bytes += len(reply)
             return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES
-        if kind is ReplyError and (self.database or self.state.policy.hides_failover):
-            reply = or_disconnect(reply)
+        if kind is ReplyError:
+            self.state.errors_count += 1
+            if self.database or self.state.policy.hides_failover:
+                reply = or_disconnect(reply)
         if type(reply) is Disconnect:
             self.state.count_unanswered(self.address, reply.text)
             self._drop_replies()
@@ -1053,7 +1055,8 @@ class RedisSession:
             if entry is None:
                 if self.transaction is not None:
                     self.transaction.failed = True
-                self.state.errors_count += 1
+                if self.is_authenticated:
+                    self.state.misfits.note_unknown(args, self.address)
                 if self.replying and not self.skips_next:
                     return unknown_command(args)
                 self.skips_next = False
@@ -1126,7 +1129,6 @@ class RedisSession:
             assert command is not None
             return self.route(command, args, waiter)
         except CommandError as error:
-            self.state.errors_count += 1
             if transaction is not None and not (local is not None and local.is_immediate):
                 transaction.failed = True
             elif transaction is None and len(args) > 1 and args[0].upper() == b"WATCH":
@@ -1134,6 +1136,7 @@ class RedisSession:
             needs_level = isinstance(error, LevelError) or error.args[0] == CROSSSLOT
             if needs_level and not self.state.cluster.level.is_known:
                 return _NO_LEVEL
+            self.state.misfits.note_error(args, error.reply, self.address)
             return error.reply
 
     def check_rights(

@@ -29,6 +29,7 @@ from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.misfits import Misfits
 from ringleader.services.store.redis.policy import StorePolicy
 from ringleader.services.store.redis.presence import Presence
 from ringleader.services.store.redis.pubsub import PubSub
@@ -99,6 +100,7 @@ class ServerState(Generic[S]):
         stopwatch_s: the clock that times commands.
 
     Attributes:
+        misfits: counts the commands that are refused only because this is not Redis.
         policy: the settings of the cluster map that concern clients.
         sessions: the open connections, by id.
         unauthenticated: the sessions that have not authenticated; oldest first.
@@ -142,6 +144,7 @@ class ServerState(Generic[S]):
     ) -> None:
         self.router = router
         self.cluster = cluster
+        self.misfits = Misfits(warn, clock_s)
         self.policy = StorePolicy(cluster)
         self.users = users or Users()
         self.limits = limits if limits is not None else RequestLimits()

@@ -79,7 +79,6 @@ def answering(session: RedisSession, steps: Steps[Reply], waiter: ReplyWaiter) -
     try:
         reply = yield from steps
     except CommandError as error:
-        session.state.errors_count += 1
         reply = error.reply
     except Exception:
         waiter.resolve(ReplyError("UNCERTAIN internal error"))

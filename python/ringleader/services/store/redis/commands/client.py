@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ringleader.limits import CLIENT_NAME_BYTES_MAX
-from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.runtime.base.replies import OK, CommandError, Reply, UnsupportedError
 from ringleader.runtime.base.scheduler import Job, Steps, yield_point
 from ringleader.runtime.groups.routing import ReplyWaiter
 from ringleader.services.store.redis.commands.atomic import in_steps
@@ -248,7 +248,7 @@ def client_tracking(session: RedisSession, args: list[bytes], waiter: ReplyWaite
     """Run CLIENT TRACKING: accept only OFF, because client-side caching is not supported."""
     if len(args) == 3 and args[2].upper() == b"OFF":
         return OK
-    raise CommandError("ERR client-side caching is not supported: CLIENT TRACKING stays off")
+    raise UnsupportedError("ERR client-side caching is not supported: CLIENT TRACKING stays off")
 
 
 def client_trackinginfo(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:

@@ -54,7 +54,6 @@ def _long(
     try:
         reply = yield from _long_reply(session, command, args)
     except CommandError as error:
-        session.state.errors_count += 1
         reply = error.reply
     except Exception:
         waiter.resolve(reply)

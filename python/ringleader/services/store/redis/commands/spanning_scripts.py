@@ -144,6 +144,7 @@ class _Attempt:
             self._calling,
             state.users.denials.add,
             receivers=state.presence.receivers,
+            on_error=state.misfits.note_error,
         )
         self.writes = calls.writes
         steps = calls.running(state.scripts.sandbox.run, run, run[-2])

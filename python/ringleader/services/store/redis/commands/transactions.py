@@ -322,6 +322,7 @@ class Transaction:
         try:
             return run(self._session, args, waiter)
         except CommandError as error:
+            self._session.state.misfits.note_error(args, error.reply, self._session.address)
             return error.reply
 
     def _steps(self, watched: dict[bytes, int], slots: set[int]) -> Steps[Reply]:
