@@ -26,7 +26,7 @@ FAMILIES = {
     "connection": "Connections",
 }
 #: The subcommands that exist only to answer with an error.
-REFUSED = {"config|rewrite", "config|set", "object|freq", "object|idletime"}
+REFUSED = {"config|rewrite", "object|freq", "object|idletime"}
 
 
 def _names(names: Iterable[str]) -> str:

@@ -288,6 +288,9 @@ PUBSUB_PATTERNS_MAX: Final = 2**10
 #: The subscriptions of one connection. A command with more names than a step's runs in steps.
 PUBSUB_SUBSCRIPTIONS_MAX: Final = 2**18
 PUBSUB_STEP_NAMES: Final = 8
+#: The keyspace events that travel between nodes as one message, and the bytes of their keys.
+KEYSPACE_BATCH_EVENTS: Final = 2**9
+KEYSPACE_BATCH_BYTES: Final = 2**15
 #: A subscriber with more unread messages than this is closed at the next one.
 PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
 #: One that has sent more commands than this may have as many bytes of unread replies too.

@@ -141,6 +141,8 @@ def set_() -> None:
                       Cluster clients), always or never
       redis-mode      which databases call themselves a Redis Cluster: mixed (only
                       database 0), standalone (none) or cluster (all)
+      notify-keyspace-events
+                      Redis's letters for the events to publish, such as KEA, or off
 
     \b
     Settings of a database, as in `set --db 2 replicas eu=3 memory 2GB`:

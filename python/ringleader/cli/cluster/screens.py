@@ -54,6 +54,7 @@ def policy_line(policy: Policy) -> str:
         "repair-after": duration(policy.repair_after_s) if policy.repair_after_s else "never",
         "moved": policy.moved != "auto" and policy.moved,
         "redis-mode": policy.redis_mode == "standalone" and policy.redis_mode,
+        "notify-keyspace-events": policy.keyspace_events,
     }
     return _settings(values)
 

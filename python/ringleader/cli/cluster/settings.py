@@ -10,6 +10,7 @@ from typing import Any, Final
 from ringleader.cli.rings.amounts import parse_bytes, parse_rate
 from ringleader.errors import SettingError, nearest
 from ringleader.limits import DATABASES
+from ringleader.runtime.base import event_flags
 from ringleader.runtime.config.tables import listed
 from ringleader.runtime.membership.map.cluster_map import PORTS
 from ringleader.runtime.membership.planner.requests import SetDatabase, SetNode, SetPolicy
@@ -104,6 +105,10 @@ _POLICY: Final[_Keys] = {
     "repair-after": ("repair_after_s", _repair_after),
     "moved": ("moved", lambda _, text: text),
     "redis-mode": ("redis_mode", lambda _, text: text),
+    "notify-keyspace-events": (
+        "keyspace_events",
+        lambda _, text: "" if text == "off" else event_flags.normalized(text),
+    ),
 }
 _DATABASE: Final[_Keys] = {
     "replicas": ("replicas", _or_default(_replicas)),

@@ -31,6 +31,7 @@ _KEPT: Final = (
     "redis_mode",
     "redeliver",
     "one_shard_use",
+    "keyspace_events",
 )
 
 

@@ -341,6 +341,11 @@ class Replica:
         """Return the index of the last entry that the state machine has applied."""
         return int(self.core.last_applied)
 
+    @property
+    def term_start(self) -> int:
+        """Return, on a leader, the index after which all entries are its own."""
+        return int(self.core.term_start)
+
     def leased_index(self) -> int:
         """Return the commit index if this replica leads with a lease now, or else 0.
 

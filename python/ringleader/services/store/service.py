@@ -35,6 +35,7 @@ from ringleader.services.store.machine.keys import sweeping
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
+from ringleader.services.store.notifier import Notifier
 from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
 from ringleader.services.store.redis.cut_off import CutOffClients
@@ -111,6 +112,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         )
         assert isinstance(store, Store)
         store.keys.counts = self.server.state.key_counts
+        self._notifier.attach(replica)
         store.trial = Trial(
             store,
             self._sandbox.run,
@@ -200,6 +202,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
                 ),
             ),
         )
+        self._notifier = Notifier(self.server.state.pubsub)
         self._peering = Peering(self.server.state, self.server.connections, runtime.peers)
         self._cut_off_clients = CutOffClients(
             runtime.reachability.is_cut_off,
@@ -248,6 +251,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         state = self.server.state
         state.stable_shards = stable_shards(map, self.name)
         state.policy.use(map)
+        self._notifier.use_map(map, self.runtime.shards)
         if state.policy.hides_failover:
             self.runtime.router.give_ids(0)
         own = [n for n, it in map.databases.items() if map.own_policy(it.number).redeliver]
@@ -314,6 +318,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         old transactions, and move clients to a node that serves."""
         runtime = self.runtime
         self._peering.poll()
+        self._notifier.poll(runtime.shards)
         self._cut_off_clients.poll((0, *runtime.router.shard_of_database))
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()

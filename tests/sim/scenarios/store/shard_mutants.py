@@ -406,8 +406,8 @@ MUTANTS = (
         "a transaction takes effect though a watched key has expired",
         (
             STORE,
-            "keys.remove_all(self.transactions.spare_locked(",
-            "self.data.remove_all(self.transactions.spare_locked(",
+            'keys.remove_all(free, None, b"expired")',
+            "self.data.remove_all(free)",
         ),
     ),
     _mutant(

@@ -136,6 +136,7 @@ class Policy(Struct, frozen=True, omit_defaults=True):
             calls itself a Redis Cluster. A cluster that is founded at level 9 begins with that.
         redeliver: as in `DatabasePolicy`, for database 0 while that has one shard.
         one_shard_use: what a program has done that works only while database 0 has one shard.
+        keyspace_events: the letters of Redis's `notify-keyspace-events`, in their normal form.
     """
 
     replicas: int | dict[str, int] = 3
@@ -152,6 +153,7 @@ class Policy(Struct, frozen=True, omit_defaults=True):
     redis_mode: Literal["cluster", "mixed", "standalone"] = "cluster"
     redeliver: bool = False
     one_shard_use: str = ""
+    keyspace_events: str = ""
 
 
 class DatabasePolicy(Struct, frozen=True, omit_defaults=True):

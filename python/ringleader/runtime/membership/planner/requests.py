@@ -111,6 +111,7 @@ class SetPolicy(_AdminRequest, frozen=True, tag="SetPolicy"):
     redis_mode: str | None = None
     redeliver: bool | None = None
     one_shard_use: str | None = None
+    keyspace_events: str | None = None
 
 
 class OpenDatabase(_AdminRequest, frozen=True, tag="OpenDatabase"):

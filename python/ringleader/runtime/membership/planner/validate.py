@@ -8,6 +8,7 @@ from typing import Final
 from ringleader import limits
 from ringleader._internal import features
 from ringleader.errors import RingleaderError, nearest
+from ringleader.runtime.base import event_flags
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.base.scheduler import Steps, yield_point
 from ringleader.runtime.config import names
@@ -297,6 +298,7 @@ def _check_store_policy(map: ClusterMap, request: SetPolicy) -> None:
     for key, value in (
         ("redis-mode", request.redis_mode),
         ("redeliver in database 0", request.redeliver),
+        ("notify-keyspace-events", request.keyspace_events),
         ("the use of one shard", request.one_shard_use),
     ):
         if value is not None:
@@ -306,6 +308,8 @@ def _check_store_policy(map: ClusterMap, request: SetPolicy) -> None:
     if request.redis_mode not in (None, *(modes := ("cluster", "mixed", "standalone"))):
         hint = nearest(request.redis_mode, modes)
         raise AdminRequestRefused(f"redis-mode: use cluster, mixed or standalone{hint}")
+    if not event_flags.is_normal(request.keyspace_events or ""):
+        raise AdminRequestRefused("notify-keyspace-events: give the letters as CONFIG GET does")
     check_range("the length of the use", len(request.one_shard_use or ""), 0, 200)
     if (request.redeliver or request.one_shard_use) and not map.has_one_shard:
         raise AdminRequestRefused(

@@ -13,6 +13,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, CommandError, OwnLimitError
 from ringleader.runtime.base.scheduler import Steps
+from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.strings import integer
 
@@ -66,14 +67,18 @@ def parts(args: list[bytes], first: int) -> Iterator[list[bytes]]:
         yield part
 
 
-def changing(change: Callable[[bytes, list[bytes]], int], args: list[bytes]) -> Steps[int]:
+def changing(
+    store: Keys, change: Callable[[bytes, list[bytes]], int], args: list[bytes]
+) -> Steps[int]:
     """Call `change` with a command's key and each part of its other arguments, in steps. Return the
-    sum of the results."""
+    sum of the results. The event has the command's name."""
     count = 0
     for number, part in enumerate(parts(args, 2)):
         if number:
             yield None
         count += change(args[1], part)
+    if store.events and count:
+        store.events.add(args[0].lower(), args[1], args[1] not in store.data)
     return count
 
 

@@ -82,6 +82,8 @@ def setbit(store: Keys, args: list[bytes]) -> Reply:
         byte = _read(value, 8 * at, 8) ^ (old ^ bit) << 7 - offset % 8
         zeros = memoryview(_padding(value, offset + 1))[:-1]
         store.put(args[1], b"".join((view[:at], zeros, bytes([byte]), view[at + 1 :])))
+        if store.events:
+            store.events.add(b"setbit", args[1])
     return old
 
 
@@ -186,7 +188,7 @@ def bitfield_ro(store: Keys, args: list[bytes]) -> Reply:
 
 def bitfield(store: Keys, args: list[bytes]) -> Steps[Reply]:
     """Run BITFIELD: get, set and increment integers within a string, and return their values."""
-    bits = 0
+    bits, has_written = 0, False
     for number, operation in enumerate(_operations(args), 1):
         if operation is not None and operation.name != b"GET":
             bits = max(bits, operation.offset + operation.width)
@@ -197,8 +199,11 @@ def bitfield(store: Keys, args: list[bytes]) -> Steps[Reply]:
     for number, operation in enumerate(_operations(args), 1):
         if operation is not None:
             replies.append(operation.run(value))
+            has_written |= operation.name != b"GET" and replies[-1] is not None
         if number % _STEP_OPERATIONS == 0:
             yield None
     if value != old:
         store.put(args[1], bytes(value))
+        if store.events and has_written:
+            store.events.add(b"setbit", args[1])
     return replies

@@ -118,6 +118,8 @@ def list_unpop(store: Keys, args: list[bytes]) -> Reply:
     Unlike LPUSH and RPUSH, it is not refused when memory is full.
     """
     store.push(args[1], args[3:], lists.is_left(args[2]))
+    if store.events:
+        store.events.add(b"lpush" if lists.is_left(args[2]) else b"rpush", args[1])
     return OK
 
 

@@ -14,6 +14,8 @@ from ringleader.runtime.base.replies import OwnLimitError
 RESERVED: Final = b"\xff\x00ring\x00"
 #: Precedes the name of a channel of SPUBLISH.
 SHARD: Final = RESERVED + b"s"
+#: Precedes the number of a database, and names the channel for its batches of keyspace events.
+EVENTS: Final = RESERVED + b"k"
 NAME_BYTES_MAX: Final = len(SHARD) + PUBSUB_CHANNEL_BYTES_MAX
 _SHARD_COMMANDS: Final = frozenset((b"SPUBLISH", b"SSUBSCRIBE", b"SUNSUBSCRIBE"))
 

@@ -209,7 +209,7 @@ def _storing(store: Keys, args: list[bytes], operation: _Operation, *allowed: by
     result = Keys(keyspace.Keyspace(), 0)
     yield from _building(_parse(store, args, 2, *allowed), operation, result)
     scores = result.sorted_set_at(b"")
-    store.put_value(args[1], scores)
+    store.put_value(args[1], scores, args[0].lower())
     return len(scores or ())
 
 

@@ -45,12 +45,14 @@ class Draft:
         bodies: the batch, and the pieces that have arrived.
         store: the copy on which they run, once that has begun.
         replies: the batch's replies, once it has run to its end.
+        events: its batches of keyspace events, which are sent only if it takes effect.
     """
 
     def __init__(self, bodies: list[Joined]) -> None:
         self.bodies = bodies
         self.store: Executor | None = None
         self.replies: list[Reply] | None = None
+        self.events: list[bytes] = []
         self._steps: Steps | None = None
         #: The position in `bodies` of the piece that runs now, or for which the batch waits.
         self._at = 0

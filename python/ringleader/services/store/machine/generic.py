@@ -24,7 +24,7 @@ NO_SUCH_KEY: Final = "ERR no such key"
 
 def delete(store: Keys, args: list[bytes]) -> Reply:
     """Run DEL or UNLINK: remove the keys, and return how many of them existed."""
-    return store.remove_all(args[1:])
+    return store.remove_all(args[1:], None, b"del")
 
 
 def exists(store: Keys, args: list[bytes]) -> Reply:
@@ -43,6 +43,9 @@ def rename(store: Keys, args: list[bytes]) -> Reply:
         raise CommandError(NO_SUCH_KEY)
     if args[1] != args[2]:
         store.rename(args[1], args[2])
+        if store.events:
+            store.events.add(b"rename_from", args[1])
+            store.events.add(b"rename_to", args[2])
     return OK
 
 

@@ -402,6 +402,8 @@ def _create(store: Keys, args: list[bytes]) -> Reply:
     if Group.of(stream, args[3]):
         raise CommandError("BUSYGROUP Consumer Group name already exists")
     LiveGroup(store, args[2], _name(args[3])).set_last_id(last_id)
+    if store.events:
+        store.events.add(b"xgroup-create", args[2])
     return OK
 
 
@@ -412,6 +414,8 @@ def _set_id(store: Keys, args: list[bytes]) -> Reply:
         raise _bad_options(args)
     named = {b"$": streams.last_id(group.stream()), b"-": 0, b"+": ID_MAX}
     group.set_last_id(named[args[4]] if args[4] in named else parse_id(args[4]))
+    if store.events:
+        store.events.add(b"xgroup-setid", args[2])
     return OK
 
 
@@ -421,6 +425,8 @@ def _destroy(store: Keys, args: list[bytes]) -> Steps[Reply]:
     if (group := LiveGroup.at(store, args[2], args[3])) is None:
         return 0
     yield from group.removing()
+    if store.events:
+        store.events.add(b"xgroup-destroy", args[2])
     return 1
 
 
@@ -438,6 +444,8 @@ def _delete_consumer(store: Keys, args: list[bytes]) -> Steps[Reply]:
         return 0
     count = len(group.pending_range(args[4]))
     yield from group.removing_consumer(args[4])
+    if store.events:
+        store.events.add(b"xgroup-delconsumer", args[2])
     return count
 
 

@@ -187,7 +187,9 @@ class LiveGroup(Group):
     def see(self, consumer: bytes) -> None:
         """Note that a consumer is active now, which creates it if it is missing."""
         name = self._prefix + _CONSUMER + consumer
-        self._store.set_meta(self._key, name, self._store.now.to_bytes(8))
+        old = self._store.set_meta(self._key, name, self._store.now.to_bytes(8))
+        if self._store.events and old is None:
+            self._store.events.add(b"xgroup-createconsumer", self._key)
 
     def set_pending(self, entry_id: int, new: Pending | None) -> bool:
         """Set the state of a pending entry, or remove it. Return whether it was pending."""

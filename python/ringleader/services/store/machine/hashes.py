@@ -26,7 +26,10 @@ def _set_pairs(store: Keys, args: list[bytes]) -> int:
     """Set the fields of HSET and HMSET, and return the number of new ones."""
     if len(args) % 2:
         raise wrong_arity(args)
-    return store.put_fields(args[1], args[2:])
+    count = store.put_fields(args[1], args[2:])
+    if store.events:
+        store.events.add(b"hset", args[1])
+    return count
 
 
 def _field(store: Keys, args: list[bytes]) -> bytes | None:
@@ -54,7 +57,7 @@ def hmset(store: Keys, args: list[bytes]) -> Reply:
 
 def hsetnx(store: Keys, args: list[bytes]) -> Reply:
     """Run HSETNX: set a field of a hash unless it exists, and return 1 if it was set."""
-    return 0 if hexists(store, args) else store.put_fields(args[1], args[2:])
+    return 0 if hexists(store, args) else _set_pairs(store, args)
 
 
 def hget(store: Keys, args: list[bytes]) -> Reply:
@@ -75,6 +78,8 @@ def hdel(store: Keys, args: list[bytes]) -> Reply:
     removed = store.data.remove_fields(args[1], args[2:])
     if removed:
         store.touched(args[1])
+        if store.events:
+            store.events.add(b"hdel", args[1], args[1] not in store.data)
     return removed
 
 
@@ -145,6 +150,8 @@ def hincrby(store: Keys, args: list[bytes]) -> Reply:
     if not INT64_MIN <= total <= INT64_MAX:
         raise CommandError(OVERFLOW)
     store.put_fields(args[1], [args[2], b"%d" % total])
+    if store.events:
+        store.events.add(b"hincrby", args[1])
     return total
 
 
@@ -156,4 +163,6 @@ def hincrbyfloat(store: Keys, args: list[bytes]) -> Reply:
     old = _field(store, args)
     total = sum_of_floats(long_double(old, NOT_FLOAT) if old is not None else (0, 0), amount)
     store.put_fields(args[1], [args[2], total])
+    if store.events:
+        store.events.add(b"hincrbyfloat", args[1])
     return total

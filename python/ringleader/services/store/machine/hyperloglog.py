@@ -161,6 +161,8 @@ def pfadd(store: Keys, args: list[bytes], reads_sparse: bool = True) -> Steps[Re
             yield None
     if has_changed:
         store.put(args[1], _packed(registers))
+        if store.events:
+            store.events.add(b"pfadd", args[1])
     return int(has_changed)
 
 
@@ -174,6 +176,8 @@ def pfmerge(store: Keys, args: list[bytes], reads_sparse: bool = True) -> Steps[
     """Run PFMERGE: add to the first key all elements that were added to the others."""
     registers = yield from _merging(store.data, _existing(store, args[1:], reads_sparse))
     store.put(args[1], _packed(registers))
+    if store.events:
+        store.events.add(b"pfadd", args[1])
     return OK
 
 

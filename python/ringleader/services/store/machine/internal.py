@@ -187,7 +187,7 @@ def lock_release(store: Keys, args: list[bytes]) -> Reply:
     """Run LOCK.RELEASE: delete a lock's key if it holds the token, and return 1 if so."""
     if not _owns(store, args):
         return 0
-    store.remove(args[1])
+    store.remove(args[1], b"del")
     return 1
 
 

@@ -14,6 +14,7 @@ from typing import Final, Protocol, TypeVar, final
 from ringleader.kernels import keyspace
 from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
 from ringleader.runtime.base.replies import INT64_MAX, CommandError
+from ringleader.services.store.machine.events import Events
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SLOTS: Final = 2**14
@@ -140,6 +141,7 @@ class Keys:
         awaited: the keys for which blocking commands wait at this replica, each with its waiters.
             This is not part of the replicated state.
         counts: where hits, misses and expired keys are counted.
+        events: collects keyspace events, or is None. A method adds an event only if it says so.
     """
 
     __slots__ = (
@@ -147,6 +149,7 @@ class Keys:
         "clock",
         "counts",
         "data",
+        "events",
         "expires",
         "hide_ms",
         "now",
@@ -166,6 +169,7 @@ class Keys:
         due = data.next_due
         self.hide_ms = HIDE_NONE if due is None or due > now else now
         self.awaited: dict[bytes, Waiters] = {}
+        self.events: Events | None = None
 
     # --- all keys --------------------------------------------------------------------------------
 
@@ -240,13 +244,16 @@ class Keys:
         return result
 
     def pop(self, key: bytes, count: int, left: bool, size: int = INT64_MAX) -> list[bytes]:
-        """Remove and return `count` elements, or `size` bytes, from a list's head or tail."""
+        """Remove and return `count` elements, or `size` bytes, from a list's head or tail, and add
+        the event."""
         try:
             result = self.data.pop(key, count, left, size)
         except keyspace.WrongTypeError:
             raise CommandError(WRONG_TYPE) from None
         if result:
             self.touched(key)
+            if self.events:
+                self.events.add(b"lpop" if left else b"rpop", key, key not in self.data)
         return result
 
     def insert(self, key: bytes, position: int, element: bytes) -> None:
@@ -372,32 +379,41 @@ class Keys:
             self.touched(key)
 
     def set_all(self, pairs: list[bytes]) -> None:
-        """Set the keys in [key, value, ...] to strings that do not expire."""
+        """Set the keys in [key, value, ...] to strings that do not expire, with their events."""
         self.data.set_all(pairs)
+        if self.events:
+            self.events.add_all(b"set", pairs[::2])
         if self.watched:
             self._touched_all(pairs[::2])
 
-    def remove(self, key: bytes) -> bool:
-        """Remove a key, and return whether it existed."""
-        return self.remove_all([key]) == 1
+    def remove(self, key: bytes, event: bytes = b"") -> bool:
+        """Remove a key with an optional event, and return whether it existed."""
+        return self.remove_all([key], None, event) == 1
 
-    def remove_all(self, keys: list[bytes], due_ms: int | None = None) -> int:
-        """Remove these keys, or only those that expire by `due_ms`, and return how many."""
+    def remove_all(self, keys: list[bytes], due_ms: int | None = None, event: bytes = b"") -> int:
+        """Remove these keys, or only those that expire by `due_ms`, and return how many. Each gets
+        the given event, or with `due_ms` the event "expired"."""
         removed = self.data.remove_all(keys, due_ms)
+        if self.events:
+            self.events.add_all(event if due_ms is None else b"expired", removed)
         if due_ms is not None:
             self.counts.expired += len(removed)
         if self.watched:
             self._touched_all(removed)
         return len(removed)
 
-    def put_value(self, key: bytes, value: bytes | keyspace.Collection | None) -> None:
-        """Set a key to any value, without an expiry. A collection is not copied. None removes the
-        key."""
+    def put_value(
+        self, key: bytes, value: bytes | keyspace.Collection | None, event: bytes
+    ) -> None:
+        """Set a key to any value, without an expiry, and add an event. A collection is not copied.
+        None removes the key, whose event is then "del"."""
         if value is None:
-            self.remove(key)
+            self.remove(key, b"del")
         else:
             self.data.put_value(key, value)
             self.touched(key)
+            if self.events:
+                self.events.add(event, key)
 
     def rename(self, key: bytes, new_key: bytes) -> bool:
         """Move a value and its expiry to another key, and return whether `key` existed."""
@@ -408,23 +424,28 @@ class Keys:
         return exists
 
     def expire_at(self, key: bytes, moment: int) -> None:
-        """Set the expiry of an existing key, in ms. If `moment` <= `now`, remove the key.
+        """Set the expiry of an existing key, in ms. If `moment` <= `now`, remove the key. The
+        event is "expire" or "del".
 
         `moment` is clamped to `INT64_MAX`: commands refuse more, and a snapshot cannot hold more.
         """
         moment = min(moment, INT64_MAX)
         if moment <= self.now:
-            self.remove(key)
+            self.remove(key, b"del")
             return
         self.data.expire(key, moment)
+        if self.events:
+            self.events.add(b"expire", key)
         if key in self.watched:
             self.touched(key)
 
     def persist(self, key: bytes) -> bool:
-        """Remove a key's expiry, and return whether it had one."""
+        """Remove a key's expiry with the event, and return whether it had one."""
         if self.data.expiry(key) is None:
             return False
         self.data.expire(key, None)
+        if self.events:
+            self.events.add(b"persist", key)
         if key in self.watched:
             self.touched(key)
         return True

@@ -56,6 +56,8 @@ def _pushing(store: Keys, args: list[bytes], left: bool) -> Steps[Reply]:
         if length:
             yield None
         length = store.push(args[1], part, left)
+    if store.events:
+        store.events.add(b"lpush" if left else b"rpush", args[1])
     return length
 
 
@@ -63,14 +65,20 @@ def lpush(store: Keys, args: list[bytes]) -> Reply:
     """Run LPUSH: add elements to the head of a list, and return its new length."""
     if len(args) > STORE_FEW_ARGS:
         return _pushing(store, args, True)
-    return store.push(args[1], args[2:], True)
+    length = store.push(args[1], args[2:], True)
+    if store.events:
+        store.events.add(b"lpush", args[1])
+    return length
 
 
 def rpush(store: Keys, args: list[bytes]) -> Reply:
     """Run RPUSH: add elements to the tail of a list, and return its new length."""
     if len(args) > STORE_FEW_ARGS:
         return _pushing(store, args, False)
-    return store.push(args[1], args[2:], False)
+    length = store.push(args[1], args[2:], False)
+    if store.events:
+        store.events.add(b"rpush", args[1])
+    return length
 
 
 def lpushx(store: Keys, args: list[bytes]) -> Reply:
@@ -103,6 +111,8 @@ def _popping(store: Keys, key: bytes, count: int, left: bool) -> Steps[Reply]:
         store.remove(key)
     else:
         yield from removing(store, key, 0 if left else len(elements) - count, count)
+    if store.events and count:
+        store.events.add(b"lpop" if left else b"rpop", key, count == len(elements))
     return listing(partial(listed, elements, range(count), not left), count)
 
 
@@ -132,6 +142,8 @@ def _move(store: Keys, source: bytes, destination: bytes, from_left: bool, to_le
     del elements
     # The push comes first: it may be refused, and a list that is rotated must keep its expiry.
     store.push(destination, [element], to_left)
+    if store.events:
+        store.events.add(b"lpush" if to_left else b"rpush", destination)
     store.pop(source, 1, from_left)
     return element
 
@@ -172,6 +184,8 @@ def lset(store: Keys, args: list[bytes]) -> Reply:
     if not -length <= at < length:
         raise CommandError("ERR index out of range")
     store.replace(args[1], at % length, args[3])
+    if store.events:
+        store.events.add(b"lset", args[1])
     return OK
 
 
@@ -195,6 +209,8 @@ def ltrim(store: Keys, args: list[bytes]) -> Steps[Reply]:
         store.touched(key)  # as in Redis, even if nothing was removed
     else:
         store.remove(key)
+    if store.events and length:
+        store.events.add(b"ltrim", key, not kept)
     return OK
 
 
@@ -264,6 +280,8 @@ def linsert(store: Keys, args: list[bytes]) -> Steps[Reply]:
     if at is None:
         return -1
     store.insert(key, at + (side == b"AFTER"), args[4])
+    if store.events:
+        store.events.add(b"linsert", key)
     return len(elements) + 1
 
 
@@ -284,4 +302,6 @@ def lrem(store: Keys, args: list[bytes]) -> Steps[Reply]:
         removed += store.remove_equal(key, element, start, step, most - removed, count < 0)
         if removed == most:
             break
+    if store.events and removed:
+        store.events.add(b"lrem", key, removed == length)
     return removed

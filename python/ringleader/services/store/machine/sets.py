@@ -52,15 +52,21 @@ def _listed(members: Set) -> Iterator[list[bytes]]:
 def sadd(store: Keys, args: list[bytes]) -> Reply:
     """Run SADD: add members to a set, and return how many are new."""
     if len(args) > STORE_FEW_ARGS:
-        return changing(store.add_members, args)
-    return store.add_members(args[1], args[2:])
+        return changing(store, store.add_members, args)
+    count = store.add_members(args[1], args[2:])
+    if store.events and count:
+        store.events.add(b"sadd", args[1])
+    return count
 
 
 def srem(store: Keys, args: list[bytes]) -> Reply:
     """Run SREM: remove members from a set, and return how many of them existed."""
     if len(args) > STORE_FEW_ARGS:
-        return changing(store.remove_members, args)
-    return store.remove_members(args[1], args[2:])
+        return changing(store, store.remove_members, args)
+    count = store.remove_members(args[1], args[2:])
+    if store.events and count:
+        store.events.add(b"srem", args[1], args[1] not in store.data)
+    return count
 
 
 def smove(store: Keys, args: list[bytes]) -> Reply:
@@ -73,8 +79,8 @@ def smove(store: Keys, args: list[bytes]) -> Reply:
     if source != destination:
         store.set_at(destination)
         if is_member:
-            store.remove_members(source, [member])
-            store.add_members(destination, [member])
+            srem(store, [b"SREM", source, member])
+            sadd(store, [b"SADD", destination, member])
     return int(is_member)
 
 
@@ -176,6 +182,8 @@ def spop(store: Keys, args: list[bytes]) -> Steps[Reply]:
         return None if count is None else Members()
     if count is not None and count >= len(members):
         store.remove(key)
+        if store.events:
+            store.events.add(b"spop", key, True)
         return listing(partial(_listed, members), len(members), Members.kind)
     chosen = partial(_chosen, members, args[-1], 1 if count is None else count)
     part: list[bytes] = []
@@ -183,6 +191,8 @@ def spop(store: Keys, args: list[bytes]) -> Steps[Reply]:
         if number:
             yield None
         store.remove_members(key, part)
+    if store.events and count != 0:
+        store.events.add(b"spop", key, key not in store.data)
     return part[0] if count is None else listing(chosen, count, Members.kind)
 
 
@@ -257,7 +267,7 @@ def _storing(store: Keys, args: list[bytes], operation: Operation) -> Steps[Repl
             yield None
         if part:
             count += result.add_members(b"", part)
-    store.put_value(args[1], result.get(b""))
+    store.put_value(args[1], result.get(b""), args[0].lower())
     return count
 
 

@@ -40,7 +40,10 @@ _RANGE_KINDS: Final[dict[bytes, _Parse]] = {b"BYSCORE": by_score, b"BYLEX": by_m
 def zadd(store: Keys, args: list[bytes]) -> Reply:
     """Run `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member ...`."""
     if len(args) == 4 and (score := requests.plain_score(args[2])) is not None:
-        return 1 if store.set_score(args[1], args[3], score) is None else 0
+        old = store.set_score(args[1], args[3], score)
+        if store.events and old != score:
+            store.events.add(b"zadd", args[1])
+        return 1 if old is None else 0
     return _add(store, args, set())
 
 
@@ -64,10 +67,16 @@ def _add(store: Keys, args: list[bytes], options: set[bytes]) -> Reply:
     if b"INCR" in options:
         if len(args) > first + 2:
             raise CommandError("ERR INCR option supports a single increment-element pair")
-        return _add_one(store, args[1], args[-1], parse_score(args[-2]), options)[1]
+        old, new = _add_one(store, args[1], args[-1], parse_score(args[-2]), options)
+        if store.events and new not in (None, old):
+            store.events.add(b"zincr", args[1])
+        return new
     if len(args) > STORE_FEW_ARGS:
         return _adding(store, args, first, options)
-    return _add_all(store, args[1], args[first:], options)
+    added, changed = _add_all(store, args[1], args[first:], options)
+    if store.events and changed:
+        store.events.add(b"zadd", args[1])
+    return changed if b"CH" in options else added
 
 
 def _adding(
@@ -78,20 +87,25 @@ def _adding(
         for text in pairs[::2]:
             parse_score(text)
         yield
-    count = 0
+    added = changed = 0
     for pairs in parts(args, first):
-        count += _add_all(store, args[1], pairs, options)
+        counts = _add_all(store, args[1], pairs, options)
+        added, changed = added + counts[0], changed + counts[1]
         yield
-    return count
+    if store.events and changed:
+        store.events.add(b"zadd", args[1])
+    return changed if b"CH" in options else added
 
 
-def _add_all(store: Keys, key: bytes, pairs: list[bytes], options: set[bytes]) -> int:
-    """Add [score, member, ...], and count the new members, or with CH the changed ones too."""
-    count, counts_changes = 0, b"CH" in options
+def _add_all(store: Keys, key: bytes, pairs: list[bytes], options: set[bytes]) -> tuple[int, int]:
+    """Add [score, member, ...]. Count the new members, and those that are new or changed."""
+    added = changed = 0
     for score, member in zip([*map(parse_score, pairs[::2])], pairs[1::2], strict=True):
         old, new = _add_one(store, key, member, score, options)
-        count += new is not None and (old is None or (counts_changes and new != old))
-    return count
+        if new is not None and new != old:
+            added += old is None
+            changed += 1
+    return added, changed
 
 
 def _add_one(
@@ -152,8 +166,11 @@ def zrevrank(store: Keys, args: list[bytes]) -> Reply:
 def zrem(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREM: remove members, and return how many of them existed."""
     if len(args) > STORE_FEW_ARGS:
-        return changing(store.remove_scores, args)
-    return store.remove_scores(args[1], args[2:])
+        return changing(store, store.remove_scores, args)
+    count = store.remove_scores(args[1], args[2:])
+    if store.events and count:
+        store.events.add(b"zrem", args[1], args[1] not in store.data)
+    return count
 
 
 def zscan(store: Keys, args: list[bytes]) -> Reply:
@@ -259,7 +276,7 @@ def zrangestore(store: Keys, args: list[bytes]) -> Generator[None, None, int]:
         for member, score in zip(page[::2], page[1::2], strict=True):
             result.set_score(b"", member, score)
         count += len(page) // 2
-    store.put_value(args[1], result.get(b""))
+    store.put_value(args[1], result.get(b""), b"zrangestore")
     return count
 
 
@@ -308,8 +325,10 @@ def zlexcount(store: Keys, args: list[bytes]) -> Reply:
 # --- removing ranges ---------------------------------------------------------------------------
 
 
-def _remove(store: Keys, args: list[bytes], parse: _Parse) -> Reply:
+def _remove(store: Keys, args: list[bytes], parse: _Parse, event: bytes) -> Reply:
     ranks = _ranks(store, args, parse)
+    if store.events and ranks:
+        store.events.add(event, args[1], len(ranks) == zcard(store, args))
     if len(ranks) > STORE_FEW_ARGS and len(ranks) == zcard(store, args):
         store.remove(args[1])
         return len(ranks)
@@ -318,22 +337,22 @@ def _remove(store: Keys, args: list[bytes], parse: _Parse) -> Reply:
 
 def zremrangebyrank(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREMRANGEBYRANK: remove the members in a range of ranks, and return how many."""
-    return _remove(store, args, by_rank)
+    return _remove(store, args, by_rank, b"zremrangebyrank")
 
 
 def zremrangebyscore(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREMRANGEBYSCORE: remove the members in a range of scores, and return how many."""
-    return _remove(store, args, by_score)
+    return _remove(store, args, by_score, b"zremrangebyscore")
 
 
 def zremrangebylex(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREMRANGEBYLEX: remove the members in a range of members, and return how many."""
-    return _remove(store, args, by_member)
+    return _remove(store, args, by_member, b"zremrangebylex")
 
 
 def zremrangebylex_5(store: Keys, args: list[bytes]) -> Reply:
     """Run ZREMRANGEBYLEX as feature level 5 has logged it. That differs if the scores do."""
-    return _remove(store, args, by_member_of_lowest)
+    return _remove(store, args, by_member_of_lowest, b"zremrangebylex")
 
 
 def _pop(store: Keys, args: list[bytes], highest: bool) -> Reply:
@@ -347,6 +366,8 @@ def _pop(store: Keys, args: list[bytes], highest: bool) -> Reply:
     count = min(count, len(scores))
     reply = _listed(scores, range(count), reverse=highest, with_scores=True)
     start = len(scores) - count if highest else 0
+    if store.events and count:
+        store.events.add(b"zpopmax" if highest else b"zpopmin", args[1], count == len(scores))
     del scores  # or else the removal would copy nodes of the tree
     return remove_and_reply(
         store, args[1], range(start, start + count), reply if args[2:] else [*reply]

@@ -334,7 +334,7 @@ def _delete(store: Keys, args: list[bytes], run: Run) -> Steps:
     yield from _drop_due(store, args, 1)
     count = 0
     for part in parts(args, 1):
-        count += store.remove_all(part)
+        count += store.remove_all(part, None, b"del")
         yield
     return count
 
@@ -364,6 +364,8 @@ def _change_hash(store: Keys, args: list[bytes], run: Run) -> Steps:
         yield
     if sets or count:
         store.touched(key)
+        if store.events:
+            store.events.add(b"hset" if sets else b"hdel", key, key not in data)
     return OK if name == b"HMSET" else count
 
 

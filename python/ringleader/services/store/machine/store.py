@@ -76,6 +76,7 @@ from ringleader.services.store.machine.batches import (
 from ringleader.services.store.machine.commands import BUG_ERRORS, KNOWN, DataCommand, find, keys_of
 from ringleader.services.store.machine.deliveries import SETTLE, Deliveries, settle
 from ringleader.services.store.machine.drafts import Draft
+from ringleader.services.store.machine.events import Events
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION, Steps
 from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
@@ -182,6 +183,8 @@ class Store(ReplicaMachine):
         released: the index of the last entry applied here that released a `child_state`.
         on_split: is called when a split entry has made a `child_state`.
         trial: runs the scripts of this store's leader, or is None if the node has no Lua.
+        next_events: returns what collects the keyspace events of the entry that begins, if anything
+            does. It is None while those events are turned off.
         saved_as: a snapshot of exactly this state, which the next `restoring` need not read.
     """
 
@@ -201,6 +204,7 @@ class Store(ReplicaMachine):
         "last_batch",
         "level",
         "locked",
+        "next_events",
         "on_split",
         "on_unlock",
         "prepared_split",
@@ -245,6 +249,7 @@ class Store(ReplicaMachine):
         self.prepared_split: PreparedSplit | None = None
         self.released = 0
         self.trial: Rewriter | None = None
+        self.next_events: Callable[[], Events | None] | None = None
         self.on_split: Callable[[], None] = lambda: None
         self.saved_as: SnapshotSource | None = None
 
@@ -298,6 +303,8 @@ class Store(ReplicaMachine):
         self._begin_batch(now)
         replies = list(map(self._run_unless_locked, commands))
         self.keys.hide_ms = HIDE_NONE
+        if self.keys.events:
+            self.keys.events.flush()
         return replies if self.answering else None
 
     def applying(self, index: int, payload: bytes) -> Steps:
@@ -331,12 +338,16 @@ class Store(ReplicaMachine):
                 replies = yield from runner.all(commands, self._run_one, False, self.locked)
             finally:
                 self.keys.hide_ms = HIDE_NONE
+            if self.keys.events:
+                self.keys.events.flush()
         return replies if self.answering else None
 
     def _enter(self, entry: bytes) -> int | None:
         """Return where the batch of a log entry begins, and make it the last of the chain. Return
         None if the entry holds no batch, or one that is void."""
         self.extra_commands = 0
+        if self.next_events is not None:
+            self.keys.events = self.next_events()
         if len(entry) >= LINKED_HEAD_BYTES:
             head, link = _linked_head(entry)
             if head == _LINKED_HEADS[self.generation]:
@@ -383,6 +394,10 @@ class Store(ReplicaMachine):
                 return None
             if isinstance(draft.store, Store) and draft.replies is not None:
                 self._adopt_draft(draft.store)
+                for batch in draft.events:
+                    if self.keys.events:
+                        self.keys.events.send(batch)
+                    yield
                 return draft.replies if self.answering else None
         self.faults += 1
         self._set_draft(None)
@@ -400,6 +415,8 @@ class Store(ReplicaMachine):
         del state.parts[DRAFT_PART]
         copy = Store(self.level, self.reply_bytes_max, self.has_time)
         copy._set_state(state)
+        if self.keys.events and self.draft is not None:
+            copy.keys.events = Events(self.keys.events.letters, self.draft.events.append)
         return copy
 
     def _adopt_draft(self, copy: Store) -> None:
@@ -456,13 +473,13 @@ class Store(ReplicaMachine):
 
     def _set_batch(self, payload: bytes, until: int = CLOCK_MS_MAX) -> list[Reply] | None:
         """Apply a log entry of only `SET key value` commands in C, unless a key has expired by the
-        entry's time, or that time is after `until`.
+        entry's time, that time is after `until`, or events are collected.
 
         Return the replies, or None if nothing was done.
         """
         due = self.keys.data.next_due
         latest = until if due is None else min(due - 1, until)
-        if latest < self.keys.now:
+        if latest < self.keys.now or self.keys.events:
             return None
         done = self.keys.data.set_batch(payload, BATCH_COMMANDS_MAX, latest)
         if done is None:
@@ -790,7 +807,7 @@ class Store(ReplicaMachine):
         keys = view.keys = Keys(data, now, own.counts if data is own.data else None)
         if data is own.data:
             keys.watched, keys.watched_until = own.watched, own.watched_until
-            keys.awaited = own.awaited
+            keys.awaited, keys.events = own.awaited, own.events
         keys.watch_version, view.locked, view.faults = own.watch_version, {}, 0
         view.has_time, view.reply_bytes_max = self.has_time, self.reply_bytes_max
         view.answering, view._is_recording, view.draft_source = answering, False, None
@@ -819,7 +836,8 @@ class Store(ReplicaMachine):
             return False
         _, due = data.listed(0, min(count, most), INT64_MAX)
         before = len(data)
-        keys.remove_all(self.transactions.spare_locked(data, due) if self.locked else due)
+        free = self.transactions.spare_locked(data, due) if self.locked else due
+        keys.remove_all(free, None, b"expired")
         keys.counts.expired += before - len(data)
         return count > len(due)
 

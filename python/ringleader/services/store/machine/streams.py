@@ -28,6 +28,7 @@ from ringleader.runtime.base.replies import (
     Reply,
     Rows,
 )
+from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.streams import VALUES, Parts, ValueStream, listing
 from ringleader.services.store.machine.arguments import OPTIONS_MAX, check_key_count, parts
 from ringleader.services.store.machine.groups import ID_BYTES, ID_MAX, count_removals
@@ -227,6 +228,8 @@ def xadd(store: Keys, args: list[bytes]) -> Reply:
     if text != b"*" and (new != wanted if is_given else new >> 64 != wanted >> 64):
         raise CommandError(_ID_TOO_LOW)
     store.append(key, new.to_bytes(ID_BYTES), _pack(fields))
+    if store.events:
+        store.events.add(b"xadd", key)
     count = 0 if options is _NO_OPTIONS else _excess(store.stream_at(key), options)
     return _trim(store, key, count, format_id(new)) if count else format_id(new)
 
@@ -235,6 +238,8 @@ def _trim(store: Keys, key: bytes, count: int, reply: Reply) -> Reply:
     """Remove the oldest entries like `remove_and_reply`."""
     if count:
         count_removals(store, key, count)
+        if store.events:
+            store.events.add(b"xtrim", key)
     return remove_and_reply(store, key, range(count), reply)
 
 
@@ -272,9 +277,11 @@ def xdel(store: Keys, args: list[bytes]) -> Reply:
         for texts in parts(args, 2):
             count += sum(map(remove, map(parse_id, texts)))
             yield
+        if store.events and count:
+            store.events.add(b"xdel", args[1])
         return count
 
-    return steps() if len(args) > STORE_FEW_ARGS else sum(map(remove, [*map(parse_id, args[2:])]))
+    return steps() if len(args) > STORE_FEW_ARGS else finish(steps())
 
 
 # --- reading -----------------------------------------------------------------------------------

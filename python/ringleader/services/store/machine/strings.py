@@ -81,6 +81,10 @@ def set_plain(store: Keys, args: list[bytes]) -> Reply:
 
     It does what `Keys.set` does, and saves that call.
     """
+    if store.events:
+        if store.data.count_of(args[1:2], store.hide_ms) < (args[1] in store.data):
+            store.events.add(b"expired", args[1])
+        store.events.add(b"set", args[1])
     store.data.put(args[1], args[2], False)
     if store.watched:
         store.touched(args[1])
@@ -127,6 +131,8 @@ def set_(store: Keys, args: list[bytes]) -> Reply:
         store.put(key, value)
     else:
         store.set(key, value)
+    if store.events:
+        store.events.add(b"set", key)
     if moment:
         store.expire_at(key, moment)
     return old if gets else OK
@@ -137,6 +143,8 @@ def setnx(store: Keys, args: list[bytes]) -> Reply:
     if args[1] in store.data:
         return 0
     store.set(args[1], args[2])
+    if store.events:
+        store.events.add(b"set", args[1])
     return 1
 
 
@@ -144,6 +152,8 @@ def _set_for(store: Keys, args: list[bytes], unit_ms: int) -> Reply:
     """Set a key that expires after `args[2]` units of `unit_ms`."""
     moment = expiry(store, args, args[2], False, unit_ms)
     store.put(args[1], args[3])
+    if store.events:
+        store.events.add(b"set", args[1])
     store.expire_at(args[1], moment)
     return OK
 
@@ -162,6 +172,8 @@ def getset(store: Keys, args: list[bytes]) -> Reply:
     """Run GETSET: set a key, and return its old string or None."""
     old = store.string(args[1])
     store.set(args[1], args[2])
+    if store.events:
+        store.events.add(b"set", args[1])
     return old
 
 
@@ -169,7 +181,7 @@ def getdel(store: Keys, args: list[bytes]) -> Reply:
     """Run GETDEL: remove a key, and return its string or None."""
     old = store.string(args[1])
     if old is not None:
-        store.remove(args[1])
+        store.remove(args[1], b"del")
     return old
 
 
@@ -230,7 +242,7 @@ def delifeq(store: Keys, args: list[bytes]) -> Reply:
     """Run `DELIFEQ key value`: remove a key that holds this value, and return 1 if it did."""
     if store.string(args[1]) != args[2]:
         return 0
-    store.remove(args[1])
+    store.remove(args[1], b"del")
     return 1
 
 
@@ -251,6 +263,8 @@ def _add(store: Keys, key: bytes, amount: int) -> Reply:
     if not INT64_MIN <= total <= INT64_MAX:
         raise CommandError(OVERFLOW)
     store.put(key, b"%d" % total)
+    if store.events:
+        store.events.add(b"incrby", key)
     return total
 
 
@@ -283,6 +297,8 @@ def incrbyfloat(store: Keys, args: list[bytes]) -> Reply:
     start = long_double(old, NOT_FLOAT) if old is not None else (0, 0)
     total = sum_of_floats(start, long_double(args[2], NOT_FLOAT))
     store.put(args[1], total)
+    if store.events:
+        store.events.add(b"incrbyfloat", args[1])
     return total
 
 
@@ -311,6 +327,8 @@ def append(store: Keys, args: list[bytes]) -> Reply:
     if len(value) > STORE_VALUE_BYTES_MAX:
         raise OwnLimitError(TOO_LONG)
     store.put(args[1], value)
+    if store.events:
+        store.events.add(b"append", args[1])
     return len(value)
 
 
@@ -348,4 +366,6 @@ def setrange(store: Keys, args: list[bytes]) -> Reply:
     start = (old or b"")[:offset].ljust(offset, b"\0")
     value = start + part + (old or b"")[offset + len(part) :]
     store.put(args[1], value)
+    if store.events:
+        store.events.add(b"setrange", args[1])
     return len(value)

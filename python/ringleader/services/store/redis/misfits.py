@@ -62,6 +62,16 @@ class Misfits:
             )
             self._log(reason, event, reason=reason, host=host_of(address))
 
+    def note_idle_subscription(self, name: bytes, address: str) -> None:
+        """Log a subscription to keyspace events while those are turned off."""
+        self._log(
+            "events",
+            "a client has subscribed to keyspace events, but they are off: run `ringleader cluster "
+            "set notify-keyspace-events KEA`",
+            channel=name.partition(b":")[0][:32].decode(errors="replace"),
+            address=address,
+        )
+
     def warnings(self) -> list[str]:
         """Return a sentence for the node's status if it has refused commands lately."""
         since_s = self._clock_s() - MISFIT_WARNING_S

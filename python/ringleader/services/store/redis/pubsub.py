@@ -20,8 +20,9 @@ from ringleader.limits import (
     PUBSUB_WAKE_WORK,
 )
 from ringleader.runtime.base.replies import Push, encoded
-from ringleader.services.store.machine.channels import SHARD
+from ringleader.services.store.machine.channels import EVENTS, SHARD
 from ringleader.services.store.machine.rights import SENTINEL_EVENTS
+from ringleader.services.store.redis import keyspace_events
 from ringleader.services.store.redis.broadcast import Broadcast, Loss
 from ringleader.services.store.redis.links import Links
 from ringleader.services.store.redis.presence import (
@@ -230,6 +231,12 @@ class PubSub:
         if self.subscribers:
             self._add(self._delivering(channel, message, wants), 0)
 
+    def publish_batch(self, channel: bytes, batch: bytes) -> None:
+        """Send a batch of keyspace events to all nodes, on one of the channels `EVENTS`."""
+        if self.broadcast is not None:
+            self.broadcast.send(channel, batch)
+        self._deliver(channel, batch)
+
     def begin_commit(self, channels: list[bytes]) -> None:
         """Tell the other nodes, ahead of a transaction or a script, on which channels it publishes.
 
@@ -244,7 +251,7 @@ class PubSub:
     def end_commit(self, channels: list[bytes], is_uncertain: bool) -> None:
         """Note that its messages are sent, that it has not run, or that nobody knows."""
         if is_uncertain:
-            self._lose("the outcome of a write with a message is unknown", channels)
+            self.lose("the outcome of a write with a message is unknown", channels)
         for channel in channels:
             self._presence.add(COMMITTING, channel, -1)
 
@@ -263,11 +270,15 @@ class PubSub:
         self._add(calling(), 0)
 
     def _deliver(self, channel: bytes, message: bytes) -> None:
-        if not (self.patterns or channel in self.channels) or channel in SENTINEL_EVENTS:
+        is_batch = bool(self.subscribers) and channel.startswith(EVENTS)
+        if not (is_batch or self.patterns or channel in self.channels):
+            return
+        if channel in SENTINEL_EVENTS:
             return
         if self._backlog_bytes <= PUBSUB_BACKLOG_BYTES_MAX:
             size = len(channel) + len(message) + 4 * _OVERHEAD_BYTES
-            self._add(self._delivering(channel, message, None), size)
+            deliver = self._delivering_batch if is_batch else self._delivering
+            self._add(deliver(channel, message), size)
             return
         is_first = not self._dropped
         self._dropped[channel if len(self._dropped) < PUBSUB_SUMMARY_CHANNELS_MAX else None] = None
@@ -287,7 +298,13 @@ class PubSub:
         yield 1 + len(self.patterns) * (1 + len(channel) // 128)
         return self._presence.own.matching(channel)
 
-    def _delivering(self, channel: bytes, message: bytes, wants: _Filter) -> _Work:
+    def _delivering_batch(self, channel: bytes, batch: bytes) -> _Work:
+        """Pass each keyspace event of a batch to its subscribers."""
+        for each in keyspace_events.messages_in(channel, batch):
+            yield from self._delivering(*each)
+            yield 1
+
+    def _delivering(self, channel: bytes, message: bytes, wants: _Filter = None) -> _Work:
         """Pass a message to its subscribers."""
         if channel in self.channels:
             kind = b"smessage" if channel.startswith(SHARD) else b"message"
@@ -336,14 +353,35 @@ class PubSub:
                     self.interrupt(f"{name} was lost while messages queued there", [Loss(None)])
                 if channels := table.counts[COMMITTING]:
                     table.counts[COMMITTING] = {}
-                    self._lose(f"{name} was lost during a write with a message", channels)
+                    self.lose(f"{name} was lost during a write with a message", channels)
 
-    def _lose(self, why: str, channels: Iterable[bytes]) -> None:
+    def lose(self, why: str, channels: Iterable[bytes]) -> None:
         """Close the subscribers of these channels on all nodes."""
         lost = [None if it == ANY_CHANNEL else it for it in dict.fromkeys(channels)]
         self.interrupt(why, [Loss(channel) for channel in lost])
         if self.broadcast is not None:
             self.broadcast.lose(lost)
+
+    def _subscriptions(
+        self, channel: bytes
+    ) -> Generator[int, None, list[tuple[Subscriber, float | None]]]:
+        """Return who may get a message of a channel, each with the time of its subscription."""
+        if channel.startswith(EVENTS):
+            prefixes = keyspace_events.prefixes_of(channel)
+            names = []
+            for name in list(self.channels):
+                if name.startswith(prefixes):
+                    names.append(name)
+                yield 1
+            patterns = [it for it in self.patterns if keyspace_events.may_match(it, prefixes)]
+        else:
+            names = [channel]
+            patterns = yield from self._matching(channel)
+        found = [(it, it.patterns.get(name)) for name in patterns for it in self.patterns[name]]
+        for name in names:
+            found += ((it, it.channels.get(name)) for it in self.channels.get(name, ()))
+            yield 1
+        return found
 
     def _interrupting(self, why: str, losses: list[Loss]) -> _Work:
         count = 0
@@ -353,10 +391,7 @@ class PubSub:
                     it for it in self.subscribers if it.since_s <= at_s and not it.has_only_events
                 ]
             else:
-                patterns = yield from self._matching(channel)
-                found = [(it, it.channels.get(channel)) for it in self.channels.get(channel, ())]
-                for pattern in patterns:
-                    found += ((it, it.patterns.get(pattern)) for it in self.patterns[pattern])
+                found = yield from self._subscriptions(channel)
                 missed = [it for it, since_s in found if since_s is not None and since_s <= at_s]
             for subscriber in missed:
                 if subscriber.client is not None:

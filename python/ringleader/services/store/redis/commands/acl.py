@@ -15,7 +15,12 @@ from ringleader.runtime.base import users
 from ringleader.runtime.base.replies import OK, CommandError, Reply, ReplyError
 from ringleader.runtime.config.password import with_hashes
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
-from ringleader.runtime.membership.planner.requests import AdminReply, DeleteUsers, SetUser
+from ringleader.runtime.membership.planner.requests import (
+    AdminReply,
+    ClientChange,
+    DeleteUsers,
+    SetUser,
+)
 from ringleader.services.store.machine import categories
 from ringleader.services.store.machine.arguments import shown
 from ringleader.services.store.machine.channels import SHARD
@@ -77,9 +82,9 @@ def _may_go_on(session: RedisSession, rights: Rights) -> bool:
 # --- changes -----------------------------------------------------------------------------------
 
 
-def _submit(
+def submit_change(
     session: RedisSession,
-    request: SetUser | DeleteUsers,
+    request: ClientChange,
     waiter: ReplyWaiter,
     result: Callable[[AdminReply], Reply],
 ) -> Reply:
@@ -112,7 +117,7 @@ def setuser(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
     except SettingError as error:
         raise CommandError(f"ERR {error}") from None
     request = SetUser(name, rules, session.state.users.file_hashes.get(name))
-    return _submit(session, request, waiter, lambda reply: OK)
+    return submit_change(session, request, waiter, lambda reply: OK)
 
 
 def deluser(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
@@ -120,7 +125,7 @@ def deluser(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
     if len(args) - 2 > USERS_MAX:
         raise CommandError(f"ERR a cluster has at most {USERS_MAX} users")
     names = tuple(each[:80].decode(errors="replace") for each in args[2:])
-    return _submit(session, DeleteUsers(names), waiter, lambda reply: len(reply.plan.notes))
+    return submit_change(session, DeleteUsers(names), waiter, lambda reply: len(reply.plan.notes))
 
 
 # --- questions ---------------------------------------------------------------------------------

@@ -17,6 +17,7 @@ from ringleader.limits import (
     PUBSUB_SUBSCRIPTIONS_MAX,
     STORE_STEP_ITEMS,
 )
+from ringleader.runtime.base.event_flags import classes_in
 from ringleader.runtime.base.replies import CommandError, Push, Reply, encoded
 from ringleader.runtime.base.scheduler import Job, Steps, yield_point
 from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
@@ -119,6 +120,7 @@ def _subscribed(session: RedisSession, command: bytes) -> Steps[list[bytes]]:
 def _changing(session: RedisSession, command: bytes, names: list[bytes]) -> Job:
     """Subscribe to or unsubscribe from each name in turn, and confirm or refuse each."""
     pubsub, is_pattern = session.state.pubsub, command.startswith(b"p")
+    settings = session.state.policy.settings
     if not (names := names or (yield from _subscribed(session, command))):
         session.push(encoded(_confirmation(session, command, None), session.protocol))
     for given in names:
@@ -132,6 +134,8 @@ def _changing(session: RedisSession, command: bytes, names: list[bytes]) -> Job:
             else:
                 _check_limits(session, name, is_pattern)
                 pubsub.subscribe(session, name, is_pattern)
+                if name.startswith(b"__key") and not classes_in(settings.keyspace_events):
+                    session.state.misfits.note_idle_subscription(name, session.address)
             reply = _confirmation(session, command, given)
         except CommandError as error:
             session.state.errors_count += 1

@@ -1,7 +1,7 @@
 """The commands about the node: COMMAND, INFO, CONFIG, SLOWLOG, TIME, MEMORY and OBJECT.
 
 INFO has the sections and fields that Redis clients use, and the node's own. CONFIG GET has the
-settings that tools ask for at their start. Settings can be changed only in the cluster file.
+settings that tools ask for at their start. CONFIG SET changes only `notify-keyspace-events`.
 """
 
 from __future__ import annotations
@@ -13,20 +13,25 @@ from itertools import islice
 from typing import Any, Final
 
 from ringleader._internal import features
-from ringleader.limits import DATABASES, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
-from ringleader.runtime.base.replies import OK, CommandError, Reply
+from ringleader.errors import SettingError
+from ringleader.limits import DATABASES, PATTERN_BYTES_MAX, SLOWLOG_ENTRIES, SLOWLOG_SECONDS
+from ringleader.runtime.base import event_flags
+from ringleader.runtime.base.replies import OK, CommandError, Reply, UnsupportedError
 from ringleader.runtime.groups.routing import ReplyWaiter
+from ringleader.runtime.membership.planner.requests import SetPolicy
 from ringleader.services.store.machine.categories import CATEGORIES, NAMES
 from ringleader.services.store.machine.channels import prefix_for
 from ringleader.services.store.machine.commands import (
     HIDDEN_FLAGS,
     INTERNAL,
+    check_feature,
     check_level,
     has_arity,
     keys_of,
 )
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.numbers import parse_int
+from ringleader.services.store.redis.commands.acl import submit_change
 from ringleader.services.store.redis.commands.connection import is_cluster, text_of
 from ringleader.services.store.redis.commands.known_scripts import eval_keys
 from ringleader.services.store.redis.commands.scripts import EVALS
@@ -280,6 +285,7 @@ def _settings(session: RedisSession) -> dict[bytes, bytes]:
         "maxmemory": state.cluster.info().get("Memory", {}).get("maxmemory", 0),
         "maxmemory-clients": state.clients_bytes_max,
         "maxmemory-policy": _EVICTION_POLICY,
+        "notify-keyspace-events": state.policy.settings.keyspace_events,
         "port": state.port,
         "proto-max-bulk-len": state.limits.bulk_bytes_max,
         "save": "",
@@ -301,11 +307,26 @@ def config_get(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) ->
 
 
 def config_refused(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
-    """Refuse CONFIG SET and CONFIG REWRITE, because settings come from the cluster file."""
-    raise CommandError(
+    """Refuse CONFIG SET or CONFIG REWRITE for the settings that come from the cluster file."""
+    raise UnsupportedError(
         f"ERR CONFIG {text_of(args[1]).upper()} is not supported: "
         "settings are in the cluster file, and a node reads them when it starts"
     )
+
+
+def config_set(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run CONFIG SET notify-keyspace-events, and answer once the nodes that are up follow it."""
+    if len(args) != 4 or args[2].lower() != b"notify-keyspace-events":
+        return config_refused(session, args, waiter)
+    check_feature(b"CONFIG SET", features.STORE_POLICY, session.state.cluster.level.active)
+    try:
+        letters = event_flags.normalized(text_of(args[3][:PATTERN_BYTES_MAX]))
+    except SettingError as error:
+        raise UnsupportedError(
+            "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - "
+            f"{error}"
+        ) from None
+    return submit_change(session, SetPolicy(keyspace_events=letters), waiter, lambda reply: OK)
 
 
 def config_resetstat(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
@@ -320,13 +341,15 @@ _CONFIG: Final = Subcommands(
         "GET": (-3, config_get),
         "RESETSTAT": (2, config_resetstat),
         "REWRITE": (2, config_refused),
-        "SET": (-4, config_refused),
+        "SET": (-4, config_set),
     },
     (
         "GET <pattern> [<pattern> ...]",
         "    Return settings, by names that match.",
         "RESETSTAT",
         "    Reset the counts that INFO shows.",
+        "SET notify-keyspace-events <letters>",
+        "    Choose the keyspace events of the whole cluster.",
     ),
 )
 
@@ -405,7 +428,7 @@ _OBJECT: Final = Subcommands(
 COMMANDS: Final = (
     LocalCommand("COMMAND", -1, command, ""),
     LocalCommand("INFO", -1, info, ""),
-    LocalCommand("CONFIG", -2, _CONFIG.run, "admin"),
+    LocalCommand("CONFIG", -2, _CONFIG.run, "admin alone barrier"),
     LocalCommand("SLOWLOG", -2, _SLOWLOG.run, "admin"),
     LocalCommand("TIME", 1, time, "fast"),
     LocalCommand("HSCAN", -3, route_internal, "read", INTERNAL[b"HSCAN"]),
