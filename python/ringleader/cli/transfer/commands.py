@@ -58,7 +58,9 @@ def _options(url_flag: str) -> Callable[[Callable[..., None]], Callable[..., Non
             help="The file that records what was copied. By default, each pair of servers has one "
             "in $XDG_STATE_HOME/ringleader or ~/.local/state/ringleader.",
         ),
-        click.option("--check", "only_checks", is_flag=True, help="Compare, and change nothing."),
+        click.option(
+            "--check", "only_checks", is_flag=True, help="Examine and compare, but change nothing."
+        ),
         click.option(
             "--sequence-gap-max", type=click.IntRange(0, 2**31), metavar="N",
             default=TRANSFER_SEQUENCE_MAX, show_default=True,
@@ -111,8 +113,13 @@ def import_(url: str, **given: Any) -> None:
     cannot be copied is listed, and belongs to that user instead. Without a password, such a znode
     is open to everyone.
 
+    From the statistics and settings of a Redis, the command also names what will not work in the
+    store, such as missing commands and eviction. For that, --check needs no cluster. If it finds
+    one, it compares the data too.
+
     The source is only read. Exit codes: 0 both sides are the same; 1 the command lists what is
-    not, or has stopped early; 2 it was refused, and nothing has changed.
+    not, has stopped early, or --check has found something that will not work;
+    2 it was refused, and nothing has changed.
     """
     _transfer(url, "--to", **given)
 
@@ -149,12 +156,12 @@ def _transfer(
         raise click.UsageError("Give only one of --check and --resume.")
     import asyncio
 
-    from ringleader.cli.transfer import redis_copy, znode_copy
+    from ringleader.cli.transfer import redis_copy, redis_fit, znode_copy
     from ringleader.cli.transfer.journal import CONFLICTS
 
     began_s, stopped = time.monotonic(), ""
     with refusals(as_json=as_json), working("connecting") as bar:
-        source, target = _endpoints(url, url_flag, **given)
+        source, *targets = _endpoints(url, url_flag, only_checks, **given)
         job = Job(
             resumes,
             deletes,
@@ -166,10 +173,12 @@ def _transfer(
             journal or "",
         )
         try:
-            if source.protocol == "redis":
-                asyncio.run(redis_copy.transfer(source, target, job))
+            if not targets:
+                asyncio.run(redis_fit.check(source, job))
+            elif source.protocol == "redis":
+                asyncio.run(redis_copy.transfer(source, targets[0], job))
             else:
-                znode_copy.transfer(source, target, job)
+                znode_copy.transfer(source, targets[0], job)
         except (RingleaderError, OSError) as error:
             if not job.has_begun:
                 raise
@@ -182,16 +191,23 @@ def _transfer(
         )
     seconds = time.monotonic() - began_s
     if as_json:
-        print_json(_summary(job, stopped, seconds), indent=2)
+        summary = _summary(job, stopped, seconds)
+        print_json(summary if targets else summary | {"outcome": "not compared"}, indent=2)
+    elif not targets:
+        _print_advice(job)
+        if not job.misfits:
+            click.echo("The store has all commands that the source has run since its start.")
+        click.echo("No cluster was found, so no data was compared.")
     else:
         _print(job, "keys" if source.protocol == "redis" else "znodes", stopped, seconds)
-    if stopped or job.problems:
+    if stopped or job.problems or (only_checks and job.misfits):
         click.get_current_context().exit(EXIT_INCOMPLETE)
 
 
 def _endpoints(
     url: str,
     url_flag: str,
+    only_checks: bool,
     *,
     directory: str | None,
     file: str | None,
@@ -199,13 +215,17 @@ def _endpoints(
     database: int | None,
     **given: str | None,
 ) -> list[Endpoint]:
-    """Return the source and the target."""
+    """Return the source and the target. The check of an import from Redis needs no target."""
     from ringleader.cli.transfer.endpoints import from_cluster, from_url
 
     other = from_url(url)
     if other.protocol == "redis" and len(other.hosts) > 1:  # a scan cannot change the server
         raise click.UsageError("The URL of a Redis must name only one server.")
-    directory, file = find_cluster(directory, file, {url_flag: cluster_url})
+    may_be_alone = only_checks and (url_flag, other.protocol) == ("--to", "redis")
+    flags = {url_flag: cluster_url}
+    directory, file = find_cluster(directory, file, flags, required=not may_be_alone)
+    if (directory, file, cluster_url) == (None, None, None):
+        return _with_credentials([other], given)
     if cluster_url is None:
         cluster = from_cluster(other.protocol, directory, file)
     elif (cluster := from_url(cluster_url)).protocol != other.protocol:
@@ -219,8 +239,12 @@ def _endpoints(
             f"You name the cluster's database {cluster.database}, so name that of the other server "
             "too: end its URL with a number, such as /0."
         )
-    sides = [other, cluster] if url_flag == "--to" else [cluster, other]
-    for at, side in enumerate(("source", "target")):
+    return _with_credentials([other, cluster] if url_flag == "--to" else [cluster, other], given)
+
+
+def _with_credentials(sides: list[Endpoint], given: dict[str, str | None]) -> list[Endpoint]:
+    """Apply the options for passwords and TLS to the source, and to the target if there is one."""
+    for at, side in enumerate(("source", "target")[: len(sides)]):
         if (name := given[f"{side}_password_env"]) is not None:
             if name not in os.environ:
                 raise click.UsageError(f"--{side}-password-env {name}: this variable is not set.")
@@ -247,7 +271,17 @@ def _summary(job: Job, stopped: str, seconds: float) -> dict[str, Any]:
         "problems": [problem._asdict() for problem in job.problems],
         "journal": job.journal,
         "warnings": job.warnings,
+        "misfits": job.misfits,
     }
+
+
+def _print_advice(job: Job) -> None:
+    if job.misfits:
+        click.echo("The source's programs use things that will not work in the store:")
+    for misfit in job.misfits:
+        click.echo(f"  {misfit}")
+    for warning in job.warnings:
+        click.echo(warning, err=True)
 
 
 def _print(job: Job, things: str, stopped: str, seconds: float) -> None:
@@ -262,8 +296,7 @@ def _print(job: Job, things: str, stopped: str, seconds: float) -> None:
     click.echo(f"{things.capitalize()}: {', '.join(counts)}, in {seconds:.1f} s.")
     if job.journal:
         click.echo(f"The journal is {job.journal}.", err=True)
-    for warning in job.warnings:
-        click.echo(warning, err=True)
+    _print_advice(job)
     if stopped:
         again = "" if job.only_checks else " To go on, repeat the command with --resume."
         click.echo(f"Stopped: {stopped.rstrip('.')}.{again}", err=True)

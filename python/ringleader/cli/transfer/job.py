@@ -36,6 +36,7 @@ class Job:
         journal: the path of the journal. `journal_file` sets it if the user has named none.
         has_begun: the checks have passed, so an error is no longer a refusal.
         verified: the keys or znodes that were found to be the same on both sides.
+        misfits: a sentence for each thing that the programs of a Redis would miss in the store.
     """
 
     resumes: bool
@@ -52,6 +53,7 @@ class Job:
     verified: int = 0
     problems: list[Problem] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
+    misfits: list[str] = field(default_factory=list)
 
     @property
     def deleting(self) -> str:

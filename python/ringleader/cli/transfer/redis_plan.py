@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from ringleader.cli.transfer import redis_values
+from ringleader.cli.transfer import redis_fit, redis_values
 from ringleader.cli.transfer.job import Job, Problem
 from ringleader.cli.transfer.redis_client import Client, has_error
 from ringleader.errors import RefusedError
@@ -49,6 +49,8 @@ async def plan(sides: Sides, named: list[int], job: Job) -> list[Pair]:
     pairs = [await _named_pair(sides, named)] if named else await _all_pairs(sides, job)
     await _list_functions(sides.source, job)
     await _compare_clocks(sides, job)
+    if sides.target.server.is_ours and not sides.source.server.is_ours:
+        await redis_fit.examine(sides.source, job)
     full = [f"database {it.target} has {it.target_keys:,} keys" for it in pairs if it.target_keys]
     job.check_target(not any(it.source_keys for it in pairs), ", ".join(full), _ELSEWHERE)
     return pairs
