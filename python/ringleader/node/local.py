@@ -47,6 +47,9 @@ SHARDS = 1
 SHARDS_OF_LARGER = 6
 REPLICAS = 3
 BASE_PORT = 7000
+#: The ports from which free ones are chosen. They are below those that the system gives out.
+FREE_PORTS = range(21_000, 32_000)
+_PORTS_OF_NODE = 5
 #: The unit of a new cluster's memory limit.
 MEMORY_UNIT_BYTES = 100_000_000
 #: Round trips in ms that `--wan` simulates between these datacenters, and between all others.
@@ -70,7 +73,7 @@ class Options:
         shards, consensus: as in the cluster file.
         leaders: preferred datacenters for leaders.
         base_port: port of the first node. The other nodes follow; peer ports are 100 higher, HTTP
-            ports 200 higher, those of the lock service 300 higher.
+            ports 200 higher, those of the lock service 300 higher. 0 chooses free ports.
         wan: "default", or round trips such as "eu-us=80,us-ap=150,eu-ap=180".
     """
 
@@ -98,7 +101,7 @@ def prepare(directory: Path, options: Options) -> ClusterConfig:
         config = load_config(path)
         _check_same(config, options, directory)
         return config
-    config = plan_config(directory, options)
+    config = parse_config(tomllib.loads(text), path=str(path))
     durable.make_directory(directory)
     durable.replace(path, text.encode())
     return config
@@ -111,6 +114,33 @@ def plan_config(directory: Path, options: Options) -> ClusterConfig:
         LocalClusterError, ClusterFileError: the options are invalid.
     """
     return parse_config(tomllib.loads(cluster_file_text(options)), path=str(directory / FILE_NAME))
+
+
+def _port_step(node_count: int) -> int:
+    """Return the distance between the ports of one node."""
+    return 100 * -(-node_count // 100)
+
+
+def free_base_port(node_count: int) -> int:
+    """Return a base port from which a local cluster of this many nodes finds all its ports free.
+
+    Raises:
+        LocalClusterError: there is none.
+    """
+    step = _port_step(node_count)
+    offsets = [kind * step + at for kind in range(_PORTS_OF_NODE) for at in range(node_count)]
+    blocks = FREE_PORTS[: -offsets[-1] : _PORTS_OF_NODE * step]
+    bases = [it + at for at in range(0, step - node_count + 1, node_count) for it in blocks]
+    first = os.getpid() % (len(bases) or 1)  # clusters that start together must choose differently
+    for base in bases[first:] + bases[:first]:
+        with contextlib.suppress(OSError):
+            for offset in offsets:
+                with socket.socket() as probe:
+                    probe.bind((HOST, base + offset))
+            return base
+    raise LocalClusterError(
+        f"there are too few free ports on {HOST} from {FREE_PORTS.start} to {FREE_PORTS.stop}"
+    )
 
 
 def log_path(directory: Path, name: str) -> Path:
@@ -142,10 +172,11 @@ def cluster_file_text(options: Options) -> str:
     """
     dcs = list(options.dcs or DCS)
     per_dc = options.nodes_per_dc or 1
-    base = options.base_port or BASE_PORT
+    base = BASE_PORT if options.base_port is None else options.base_port
+    base = base or free_base_port(len(dcs) * per_dc)
     replicas = Replicas.parse(options.replicas or str(min(REPLICAS, len(dcs) * per_dc)))
     count = replicas.total if replicas.by_dc is None else dict(replicas.by_dc)
-    port_step = 100 * -(-len(dcs) * per_dc // 100)
+    port_step = _port_step(len(dcs) * per_dc)
     copies = count if isinstance(count, int) else sum(count.values())
     shards = SHARDS if len(dcs) * per_dc <= copies else SHARDS_OF_LARGER
     lines = [
@@ -232,7 +263,7 @@ def _check_same(config: ClusterConfig, options: Options, directory: Path) -> Non
         "shards": _text(options.shards),
         "consensus": options.consensus,
         "leaders": None if options.leaders is None else ",".join(options.leaders),
-        "base-port": _text(options.base_port),
+        "base-port": _text(options.base_port or None),
         "wan": options.wan and _wan_text(parse_wan(options.wan, config.dcs)),
     }
     may_change = {"leaders", "base-port", "wan"}

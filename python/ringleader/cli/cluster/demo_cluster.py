@@ -11,7 +11,6 @@ import asyncio
 import itertools
 import os
 import signal
-import socket
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -54,8 +53,6 @@ OUTAGE_SECONDS = 2.0
 #: How long the store may take to start, to elect leaders, or to catch up.
 WAIT_SECONDS = 60.0
 POLL_SECONDS = 0.2
-#: The base ports to choose from. They are below those that the system gives out.
-BASE_PORTS = range(21_000, 32_000, 500)
 
 
 @dataclass
@@ -121,7 +118,7 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
         shards=SHARDS,
         leaders=(HOME, "us"),
         wan="default",
-        base_port=free_base_port(len(DCS) * nodes_per_dc + 1),
+        base_port=local.free_base_port(len(DCS) * nodes_per_dc + 1),
     )
     outcome = DemoOutcome()
     with signals_unwind(), tempfile.TemporaryDirectory(prefix="ringleader-demo-") as temporary:
@@ -159,21 +156,6 @@ def run(out: Console, paths: Sequence[bytes], nodes_per_dc: int) -> DemoOutcome:
 def _heading(out: Console, text: str) -> None:
     out.print()
     out.print(text, style="bold cyan")
-
-
-def free_base_port(nodes: int) -> int:
-    """Return a base port from which a local cluster of this many nodes finds all its ports free."""
-    bases = list(BASE_PORTS)
-    first = os.getpid() % len(bases)  # two demos at once should not choose the same
-    for base in bases[first:] + bases[:first]:
-        with suppress(OSError):
-            for offset, at in itertools.product(range(0, 500, 100), range(nodes)):
-                with socket.socket() as probe:
-                    probe.bind((local.HOST, base + offset + at))
-            return base
-    raise LocalClusterError(
-        f"the demo finds no free ports on {local.HOST} from {BASE_PORTS.start} to {BASE_PORTS.stop}"
-    )
 
 
 def _address(config: ClusterConfig, dc: str) -> Address:

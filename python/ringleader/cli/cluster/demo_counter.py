@@ -18,11 +18,10 @@ from typing import Any
 
 from rich.console import Console
 
-from ringleader.cli.cluster.demo_cluster import free_base_port
 from ringleader.cli.files.atomic import signals_unwind
 from ringleader.cli.progress import working
 from ringleader.errors import LocalClusterError
-from ringleader.node.local import HOST
+from ringleader.node.local import HOST, free_base_port
 from ringleader.runtime.config.cluster_secret import new_secret
 
 NAMES = ("a", "b", "c")

@@ -97,9 +97,10 @@ class _Names(click.ParamType[tuple[str, ...]]):
 )
 @click.option(
     "--base-port",
-    type=click.IntRange(1, 65_000),
+    type=click.IntRange(0, 65_000),
     metavar="PORT",
-    help="Port of the first node; the other nodes use the next ports.  [default: 7000]",
+    help="Port of the first node; the other nodes use the next ports. 0 chooses free ports "
+    "for a new cluster.  [default: 7000]",
 )
 @click.option(
     "--wan",

@@ -1,0 +1,21 @@
+"""The manual's fixture for pytest works, also for several runs at once."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from cluster.processes import ROOT
+
+
+def test_two_runs_of_the_fixture_get_their_own_ports(tmp_path: Path) -> None:
+    page = (ROOT / "docs/howto/testing.md").read_text("utf-8")
+    (tmp_path / "test_app.py").write_text(page.split("```")[1].removeprefix("python"), "utf-8")
+    command = [sys.executable, "-m", "pytest", "-q", "test_app.py", "--basetemp"]
+    with (
+        subprocess.Popen([*command, "one"], cwd=tmp_path) as one,
+        subprocess.Popen([*command, "other"], cwd=tmp_path) as other,
+    ):
+        assert (one.wait(), other.wait()) == (0, 0)
+    assert len({it.read_text("utf-8") for it in tmp_path.glob("*/*0/cluster.toml")}) == 2
