@@ -97,6 +97,15 @@ def use_level_8(cluster: Cluster) -> None:
     assert cluster.call("eu-1", "LINDEX", "jobs", 0, db=1) == b"a"
 
 
+def use_level_9(cluster: Cluster) -> None:
+    """The new commands work, and database 1 still calls itself a cluster."""
+    wait_until(
+        lambda: cluster.call("eu-1", "CONFIG", "SET", "notify-keyspace-events", "Ez"), "it is set"
+    )
+    assert cluster.call("eu-2", "ZUNIONSTORE", "{z}1", 1, "{z}2") == 0
+    assert b"cluster_enabled:1" in cluster.call("eu-1", "INFO", "cluster", db=1)
+
+
 def grow(cluster: Cluster) -> None:
     """A fourth node gets its share."""
     at_once = ["cluster", "plan", "--dir", str(cluster.nodes["eu-1"].directory)]
@@ -161,6 +170,7 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             code, said = upgrade(cluster, "--finish")
             assert code == 0, said
             assert levels(cluster) == {NEWEST}
+            use_level_9(cluster)
             if commit == SEVENTH:
                 use_level_8(cluster)
             if commit != FIRST:  # the next test grows those of the first release

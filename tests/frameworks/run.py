@@ -1,11 +1,11 @@
 """Run the quick starts of 23 frameworks against a cluster of three nodes, or against Redis.
 
-    .ci/frameworks [--db 0|1] [--all] [--redis] [NAME ...]
+    .ci/frameworks [--db 0|1] [--shards N] [--all] [--redis] [NAME ...]
 
 Each script in quickstarts/ uses one framework as its documentation shows, with real workers. The
 frameworks live in an environment of their own, which `.ci/frameworks` sets up. Without `--all` or
 a name, the scripts that are known to fail are left out. With them, such a script must fail.
-Database 0 has three shards, because one shard would hide most of its limits.
+By default, all run in database 0 with one shard, as after `ringleader up`, and then with three.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from importlib.metadata import distributions
 from pathlib import Path
 
@@ -35,11 +36,8 @@ ENVIRONMENT = Path(os.environ.get("RINGLEADER_FRAMEWORKS", ROOT / "build/venv-fr
 NODE_MODULES = ROOT / "build/bullmq/node_modules"
 #: These are in the dependency group frameworks-old-redis.
 WITH_OLD_REDIS = {"arq", "limits", "saq"}
-#: The quick starts that fail, by database. docs/howto/store.md gives the reasons.
-FAILING = {
-    0: {"channels_redis", "dramatiq", "limits", "python_redis_lock", "rq"},
-    1: set(),
-}
+#: The quick starts that fail in database 0 with several shards. docs/howto/store.md says why.
+FAILING = {"channels_redis", "dramatiq", "limits", "python_redis_lock", "rq"}
 SECONDS_MAX = 60
 LINES_SHOWN = 40
 
@@ -57,9 +55,9 @@ def call(port: int, *command: object) -> object:
 
 
 @contextmanager
-def ringleader(directory: Path) -> Iterator[list[int]]:
-    """Yield the ports of three nodes, whose database 0 has three shards."""
-    with Cluster(directory, settings={"shards": 3}) as cluster:
+def ringleader(directory: Path, shards: int = 3) -> Iterator[list[int]]:
+    """Yield the ports of three nodes, whose database 0 has so many shards."""
+    with Cluster(directory, settings={"shards": shards}) as cluster:
         cluster.start()
         cluster.healthy("eu-1")
         yield [node.port for node in cluster.nodes.values()]
@@ -103,7 +101,8 @@ def passes(name: str, url: str, log: Path) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {', '.join(NAMES)}")
-    parser.add_argument("--db", type=int, choices=(0, 1), help="only this database")
+    parser.add_argument("--db", type=int, choices=(0, 1), default=0, help="the database")
+    parser.add_argument("--shards", type=int, help="only with so many shards in database 0")
     parser.add_argument("--all", action="store_true", help="also those that are known to fail")
     parser.add_argument("--redis", action="store_true", help="use redis-server, where all pass")
     options = parser.parse_args()
@@ -112,16 +111,17 @@ def main() -> int:
     logs = ROOT / "build/frameworks"
     logs.mkdir(parents=True, exist_ok=True)
     surprises = 0
-    server = redis if options.redis else ringleader
-    with tempfile.TemporaryDirectory() as directory, server(Path(directory)) as ports:
-        for db in (1, 0) if options.db is None else (options.db,):
-            failing = set() if options.redis else FAILING[db]
+    db = options.db
+    for shards in (options.shards or 1,) if options.shards or options.redis or db else (1, 3):
+        server = redis if options.redis else partial(ringleader, shards=shards)
+        with tempfile.TemporaryDirectory() as directory, server(Path(directory)) as ports:
+            failing = set() if options.redis or db or shards == 1 else FAILING
             names = options.names or [name for name in NAMES if options.all or name not in failing]
             passed = 0
             for name in names:
                 port = ports[NAMES.index(name) % len(ports)]  # so that most talk to a follower
                 assert call(port, "FLUSHALL") == b"OK"
-                log, began = logs / f"{name}-{db}.log", time.monotonic()
+                log, began = logs / f"{name}-{db}-{shards}.log", time.monotonic()
                 has_passed = passes(name, f"redis://127.0.0.1:{port}/{db}", log)
                 passed += has_passed
                 outcome = (
@@ -132,7 +132,7 @@ def main() -> int:
                     surprises += 1
                     lines = log.read_text("utf-8", "replace").splitlines()[-LINES_SHOWN:]
                     print(f"That is not what FAILING says. The end of {log}:", *lines, sep="\n    ")
-            print(f"In database {db}, {passed} of {len(names)} quick starts passed.\n")
+            print(f"With --shards {shards}, {passed} of {len(names)} quick starts passed.\n")
     return 1 if surprises else 0
 
 

@@ -66,8 +66,9 @@ def running(
                 os.killpg(process.pid, signal.SIGKILL)
 
 
+@pytest.mark.parametrize("db", [0, 1])
 @pytest.mark.parametrize("framework", FRAMEWORKS)
-def test_no_acknowledged_job_is_lost(tmp_path: Path, framework: str) -> None:
+def test_no_acknowledged_job_is_lost(tmp_path: Path, framework: str, db: int) -> None:
     install, keeps_fetched_jobs = FRAMEWORKS[framework]
     produce, work = install()
 
@@ -75,22 +76,25 @@ def test_no_acknowledged_job_is_lost(tmp_path: Path, framework: str) -> None:
         path = tmp_path / name
         return set(path.read_text("ascii").split()) if path.exists() else set()
 
+    def leader_for(name: str) -> str:
+        return database(cluster, name, db).get("leader", "") if db else cluster.leader("key", name)
+
     with Cluster(tmp_path / "cluster", settings=SETTINGS) as cluster, ExitStack() as stack:
         cluster.start()
         cluster.healthy("eu-1")
-        cluster.call("eu-1", "SET", "created", 1, db=1)
-        leader = wait_until(lambda: database(cluster, "eu-1", 1).get("leader"), "a node leads")
+        cluster.call("eu-1", "SET", "created", 1, db=db)
+        leader = wait_until(lambda: leader_for("eu-1"), "a node leads")
         one, other = (node.port for name, node in cluster.nodes.items() if name != leader)
         survivors = [
-            stack.enter_context(running(work, one, tmp_path)),
-            stack.enter_context(running(produce, other, tmp_path)),
+            stack.enter_context(running(work, one, tmp_path, db)),
+            stack.enter_context(running(produce, other, tmp_path, db)),
         ]
         if keeps_fetched_jobs:
-            stack.enter_context(running(work, cluster.nodes[leader].port, tmp_path))
+            stack.enter_context(running(work, cluster.nodes[leader].port, tmp_path, db))
         wait_until(lambda: len(numbers("ran")) > 150, "jobs run", 120)
 
         survivor = next(name for name in cluster.nodes if name != leader)
-        assert database(cluster, survivor, 1)["leader"] == leader
+        assert leader_for(survivor) == leader
         cluster.kill(leader)
         before = len(numbers("acknowledged"))
         wait_until(lambda: len(numbers("acknowledged")) > before + 150, "jobs are taken again", 120)
