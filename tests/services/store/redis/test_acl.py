@@ -104,6 +104,8 @@ def examples() -> dict[str, list[str]]:
         *("xgroup CREATECONSUMER k g c", "xgroup DELCONSUMER k g c", "xgroup DESTROY k g"),
         *("xgroup SETID k g 0", "xinfo CONSUMERS k g", "xinfo GROUPS k", "xinfo STREAM k"),
         *("command COUNT", "command DOCS", "command GETKEYS get k", "command INFO", "command LIST"),
+        *(f"{name} 1 k" for name in ("zdiff", "zinter", "zintercard", "zunion")),
+        *(f"{name}store k 1 k" for name in ("zdiff", "zinter", "zunion")),
         *(f"{name} x 1 k" for name in ("eval", "eval_ro", "evalsha", "evalsha_ro")),
     ):
         words = line.split()
