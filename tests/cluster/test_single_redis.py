@@ -56,12 +56,13 @@ def test_one_shard_is_one_redis_until_a_split_is_forced(tmp_path: Path) -> None:
         assert cluster.call("eu-1", "EVAL", "return redis.call('DBSIZE')", 0) == 2
         wait_until(lambda: policy(cluster)["one_shard_use"], "the use is recorded")
         cluster.admin("eu-1", "set", "--db", "0", "redeliver", "on")
-        cluster.call("eu-1", "RPUSH", "jobs", "a")
-        with cluster.connect("eu-1") as worker:
-            assert worker.call("BRPOP", "jobs", 0) == [b"jobs", b"a"]
+        cluster.call("eu-1", "RPUSH", "jobs", "a", "b")
+        with cluster.connect("eu-1") as worker, cluster.connect("eu-1") as mover:
+            assert worker.call("BRPOP", "jobs", 0) == [b"jobs", b"b"]
+            assert mover.call("RPOPLPUSH", "jobs", "taken") == b"a"
             cluster.kill()
         cluster.start()
-        wait_until(lambda: cluster.call("eu-1", "LLEN", "jobs"), "the job returns")
+        wait_until(lambda: cluster.call("eu-1", "LLEN", "jobs") == 2, "the jobs return")
         refusal = cluster.admin("eu-1", "split", "--shards", "2", codes=(2,))["message"]
         assert all(it in refusal for it in ("HSET", "redeliver on", "--force"))
 

@@ -205,3 +205,11 @@ def test_after_a_round_only_what_changed_is_left_to_do() -> None:
     assert store.child_state is not None
     assert store.data is lower
     assert len(written(layers.next_layer(store.child_state.data, store.child_state))) < 50
+
+
+def test_a_split_first_returns_the_unconfirmed_elements() -> None:
+    pops = (f"POP.DELIVER {key * 16} LPOP {key}" for key in "ab")
+    store = filled("RPUSH a 1", "RPUSH b 2", *pops)
+    assert (store.count, len(store.deliveries)) == (0, 2)
+    store.apply([(2, SPLIT)])
+    assert ([*store.data], [*child_of(store).data], store.deliveries) == ([b"b"], [b"a"], {})

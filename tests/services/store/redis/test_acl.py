@@ -531,7 +531,8 @@ def test_commands_need_the_access_to_keys_that_they_need_in_redis(real: redis.Re
         for name in sorted(known & EXAMPLES.keys()):
             args = EXAMPLES[name]
             if len(keys_in(args)) == 2:
-                args = [*args[:2], "j", *args[3:]]
+                at = args.index("k", 2)
+                args = [*args[:at], "j", *args[at + 1 :]]
             elif not keys_in(args):
                 continue
             theirs = real.execute_command("ACL", "DRYRUN", "ann", *args)

@@ -37,7 +37,7 @@ class QueueNemesis(BurstNemesis):
         """Split the shard of database 0 while its requests are repeated, or replace a node."""
         map = self.site.checker.map
         if len(map.slot_shards) == 1 and random.random() < 0.7:
-            self.operator.ask(requests.Split(2))
+            self.operator.ask(requests.Split(2, is_forced=True))
             self._load_queue(random, QUEUES[1:], SPLIT_US + self._burst_us)
             self.site.checker.on_split = partial(self._at_split, random)
         else:

@@ -124,7 +124,7 @@ class TransactionNemesis(BurstNemesis):
         """Split a shard while transactions use it, or replace a node."""
         count = len(self.site.checker.map.slot_shards)
         if count < SHARDS_MAX and random.random() < 0.7:
-            self.operator.ask(requests.Split(count + 1))
+            self.operator.ask(requests.Split(count + 1, is_forced=True))
             self.workers.burst(random, BURST_CLIENTS, SPLIT_US + self._burst_us)
             if random.randrange(2):
                 self._failover(

@@ -124,7 +124,8 @@ def _run(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
     command = commands.COMMANDS[args[0].upper()]
     check_level(command, session.state.cluster.level.active)
     slots = set(map(slot_of, keys_of(command, args))) if atomic.may_span_shards(session) else set()
-    if len(slots) <= 1:
+    # With `redeliver on`, there is only one shard, and the session must see the pop's own reply.
+    if len(slots) <= 1 or session.database in session.state.blocking.redelivery.databases:
         return session.route(command, args, waiter)
     check_sizes(command, args)
     if (shard := atomic.stable_shard(session, slots)) is not None:
