@@ -43,6 +43,8 @@ class CoreConfig:
         priorities, priority_ticks: a node of higher priority (default 0) takes over leadership
             once it was up to date for this long. Each time it soon loses leadership again, that
             time doubles, up to 16-fold.
+        is_up: returns False for a member that is known to be down or stopping. No leadership is
+            handed to such a member.
         quorum: makes the quorum system for a tuple of voters.
     """
 
@@ -63,6 +65,7 @@ class CoreConfig:
     eager_commit: bool = True
     priorities: Mapping[NodeId, int] = field(default_factory=lambda: MappingProxyType({}))
     priority_ticks: int = 30
+    is_up: Callable[[NodeId], bool] | None = None
     quorum: Callable[[tuple[NodeId, ...]], QuorumSystem] = Majority
 
     def __post_init__(self) -> None:

@@ -394,6 +394,8 @@ class CoreBase:
             for peer in self._peers:
                 peer.active = self.now - peer.heard < timeout
         failed = self.now >= self._transfer_deadline
+        if self.transferee is not None and config.is_up is not None:
+            failed = failed or not config.is_up(self.transferee)
         if failed:
             self._end_transfer()
         if self.transferee is None and self._disk_hangs() and self._is_dispensable():
@@ -929,12 +931,13 @@ class CoreBase:
     def _successor(self, above: int, is_heard: bool) -> CoreProgress | None:
         """The voter of highest priority over `above` that holds all committed entries. With
         `is_heard`, only recently active voters count."""
-        priorities = self.config.priorities
+        priorities, is_up = self.config.priorities, self.config.is_up
         best: CoreProgress | None = None
         for peer in self._peers:
             if (
                 priorities.get(peer.id, 0) > above
                 and (peer.active or not is_heard)
+                and (is_up is None or is_up(peer.id))
                 and peer.match >= self.commit
                 and self._follows(peer)
                 and self._may_lead(peer.id)

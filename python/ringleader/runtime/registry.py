@@ -20,7 +20,7 @@ from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.config.layout import ShardLayout
-from ringleader.runtime.datadir.replica_ids import member
+from ringleader.runtime.datadir.replica_ids import member, node_of
 from ringleader.runtime.groups import takeover
 from ringleader.runtime.groups.election_grace import ElectionGrace
 from ringleader.runtime.groups.factory import DivergenceFilter, ShardTransport, make_core
@@ -144,6 +144,7 @@ class ReplicaRegistry:
             self.spec(number),
             initial_members,
             eager_commit=owner is not None and owner.eager_commit,
+            is_up=lambda id: self.peers.is_up(node_of(str(id))),
         )
         core = core_of(found)
         if takeover_commands is not None and takeover.is_due(core):

@@ -118,6 +118,7 @@ def make_core(
     recovered: Recovered,
     *,
     eager_commit: bool = False,
+    is_up: Callable[[NodeId], bool] | None = None,
 ) -> Raft | MultiPaxos:
     """Return the Raft or Multi-Paxos core of a replica whose storage holds `recovered`.
 
@@ -126,6 +127,7 @@ def make_core(
         members: the members of the group, until its log says otherwise.
         eager_commit: whether the leader announces each commit at once. Otherwise followers learn of
             it from the next batch or heartbeat, which saves a message.
+        is_up: as in `CoreConfig`.
     """
     is_wan = len({node.dc for node in config.nodes}) > 1
     inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
@@ -141,6 +143,7 @@ def make_core(
         "max_uncommitted_bytes": config.limits.uncommitted_bytes_max,
         "snapshot_chunk_bytes": host.sizes.snapshot_chunk_bytes,
         "eager_commit": eager_commit,
+        "is_up": is_up,
     }
     state: dict[str, Any] = {
         "log": recovered.log,
