@@ -29,6 +29,8 @@ def _status() -> LocalNodeStatus:
     server = NonCallableMock(sessions=[], misfits=NonCallableMock(handshakes={}))
     status = {
         **_ones("disk_low disk_free_bytes disk_size_bytes refuses_writes"),
+        "overloaded": ["shard 0"],
+        "held_s": {"shard 0": 1},
         **_ones("certificate_left_s access_denied scripts_stopped"),
         "name": "a",
         "refused_commands": {"other": 1},

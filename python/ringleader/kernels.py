@@ -294,6 +294,7 @@ COMPILED = (
     "ringleader.runtime.routing.pending",
     "ringleader.runtime.routing.pipelines",
     "ringleader.runtime.routing.serving",
+    "ringleader.services.store.redis.flow",
     "ringleader.services.store.redis.requests",
     "ringleader.services.store.redis.stats",
     "ringleader.services.store.redis.turn",

@@ -22,6 +22,8 @@ ALERTS = [
     ("NodeDown", "up", "0+0x30"),
     ("Failed", "ringleader_failed", "1+0x30"),
     ("Failed", 'ringleader_replica_faults{kind="failed"}', "1+0x30"),
+    ("Overloaded", "ringleader_overloaded", "1+0x30"),
+    ("LongScript", "ringleader_script_running_seconds", "0+60x30"),
     ("DiskHangs", "ringleader_disk_silent_seconds", "0+60x30"),
     ("NoLeader", "ringleader_shards_leaderless", "1+0x30"),
     ("DatabaseNoLeader", "ringleader_database_leaderless", "1+0x30"),
@@ -134,7 +136,8 @@ def test_each_alert_fires_for_its_cause_alone(well: CellCluster, tmp_path: Path)
         for metric, labels, value in re.findall(r"^(\w+)(?:\{(.*)\})? (\S+)$", page, re.MULTILINE)
         if metric in rules
     ]
-    for metric in re.findall(r"ringleader_object_\w+", rules):  # only members have these
+    # Only members have the first, and only busy shards the others.
+    for metric in re.findall(r"ringleader_(?:object_|overloaded|script_running)\w*", rules):
         recorded.append((metric, "", f'{metric}{{job="ringleader",instance="a",shard="0"}}', "0"))
 
     def case(changes: dict[str, str], *alerts: str) -> dict[str, Any]:

@@ -72,7 +72,7 @@ class Respond(Responder):
         #: Whom to tell, by the numbers of requests.
         self.calls: dict[int, Callable[[PeerResponse], None]] = {}
 
-    def __call__(self, response: PeerResponse) -> None:
+    def __call__(self, response: PeerResponse, client: object = 0) -> None:
         self.calls.pop(response.id)(response)
 
 

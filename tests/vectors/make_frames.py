@@ -288,12 +288,22 @@ def main() -> None:
             # As releases up to level 4 send them, without a connection.
             **other(
                 *("requests", REQUESTS),
-                [[1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3, 0], [*ordered, 0]],
+                [
+                    [1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3, 0, False],
+                    [*ordered, 0, False],
+                ],
                 [write, ordered],
             ),
-            "again": sealed(REQUESTS, msgpack([[*write, 0], [*ordered, 0]])),
+            "again": sealed(REQUESTS, msgpack([[*write, 0, False], [*ordered, 0, False]])),
         },
-        other("request with a connection", REQUESTS, [[*ordered, 300]], [[*ordered, 300]]),
+        {
+            # As releases up to level 8 send it, without the flag that allows a refusal.
+            **other(
+                "request with a connection", REQUESTS, [[*ordered, 300, False]], [[*ordered, 300]]
+            ),
+            "again": sealed(REQUESTS, msgpack([[*ordered, 300, False]])),
+        },
+        other("refusable request", REQUESTS, [[*ordered, 300, True]], [[*ordered, 300, True]]),
         other(
             *("responses", RESPONSES),
             [[1, "done", "ok9L", ""], [2, "refused", "", "us-1"], [3, "unknown", "", ""]],

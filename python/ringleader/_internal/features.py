@@ -96,3 +96,7 @@ LONG_LISTINGS: Final = 8
 SHARD_CHANNELS: Final = 9
 #: The map's policy has the settings for Redis clients, and database 0 may act as a single Redis.
 STORE_POLICY: Final = 9
+#: A node tells a leader when the client of a forwarded command has given up.
+ABANDONING: Final = 9
+#: Nodes tell each other which databases their clients use, and when a command of theirs has failed.
+CLIENT_FAILURES: Final = 9

@@ -41,6 +41,9 @@ PEER_RESPONSE_BYTES_MAX: Final = 2**24
 #: Their outcome is then unknown.
 PEER_UNREAD_BYTES_MAX: Final = 2**26
 PEER_LONG_REPLY_BYTES: Final = 2**12
+#: Responses may wait for a link that works until they have this many times the bytes of the peer's
+#: queue. Only those beyond count towards the two limits above.
+PEER_RESPONSE_QUEUES: Final = 8
 #: Requests executed between two checks of PEER_RESPONSE_BYTES_MAX.
 PEER_STEP_REQUESTS: Final = 16
 #: Accepted connections that have not yet sent their HELLO.
@@ -127,6 +130,16 @@ COMMIT_DELAY_COMMANDS_MAX: Final = 256
 COMMIT_DELAY_SKIPS_MAX: Final = 255
 #: Commands that wait for a batch. Further commands are refused.
 SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
+#: A shard is overloaded if commands have waited for longer than the target during a whole interval,
+#: in which so many times more have arrived than were executed (`groups/overload.py`).
+OVERLOAD_TARGET_S: Final = 0.5
+OVERLOAD_INTERVAL_S: Final = 1.0
+OVERLOAD_RATIO: Final = 1.1
+#: The status names a shard for this long after an overload, and once a script has run this long.
+OVERLOAD_REPORT_S: Final = 5.0
+HELD_REPORT_S: Final = 1.0
+#: The connections that have given up, which a leader remembers while commands wait for locks.
+SHARD_GONE_CONNECTIONS_MAX: Final = 2**15
 #: Commands that wait for locked slots of one shard. Further ones that would wait are refused.
 SHARD_HELD_COMMANDS_MAX: Final = 2**15
 #: A leader checks the locks of this many commands between two looks at the clock.

@@ -37,13 +37,22 @@ CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
 #: If this many commands or bytes are unanswered, the node stops reading from the connection.
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
-#: Pending reads of one connection: at first, at most, at least. The limit grows by one with each
-#: short reply. Each of the first replies may have STREAM_VALUE_BYTES.
-CLIENT_READS_FIRST: Final = 2**5
-CLIENT_READS_MAX: Final = 2**11
-CLIENT_READS_MIN: Final = 2**3
-#: The limit of pending reads shrinks so that the replies to all of them stay below this size.
+#: The bytes that a command reserves for a reply of unknown size: at first, and at least.
+CLIENT_REPLY_BYTES_FIRST: Final = 2**18
+CLIENT_REPLY_BYTES_MIN: Final = 2**12
+#: The bytes that one connection may reserve in any case, and at most. What all connections reserve
+#: beyond their own part has a limit too.
+CLIENT_READS_OWN_BYTES: Final = 2**18
 CLIENT_READS_BYTES_TARGET: Final = 2**23
+CLIENTS_READS_BYTES_TARGET: Final = 2**25
+#: A pipeline of such commands keeps about this much work queued, beyond a round trip that counts
+#: for at most CLIENT_ROUND_SECONDS_MAX.
+CLIENT_QUEUE_SECONDS: Final = 0.2
+CLIENT_ROUND_SECONDS_MAX: Final = 0.6
+#: A client that closes its connection after it has waited this long for a reply has given up.
+CLIENT_GIVE_UP_SECONDS: Final = 0.1
+#: A client that waits for a reply is read until so many bytes are buffered, to notice its end.
+CLIENT_READ_AHEAD_BYTES: Final = 2**20
 #: Commands of one connection that are parsed and started at a time. Then other clients may get
 #: their turn.
 CLIENT_STEP_COMMANDS: Final = 2**6

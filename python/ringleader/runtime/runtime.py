@@ -480,6 +480,8 @@ class Runtime:
             replica.bound_log(self.host.sizes)
             if replica.failed is not None:
                 self.router.remove(replica)
+        if self.level.active >= features.LONG_SCRIPTS:
+            self.router.busy_notices.send_for_responses()
         self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
 
     def _watch_leaders(self) -> None:
@@ -698,7 +700,10 @@ class Runtime:
         for service in self.services.all:
             fields = service.status()
             refused |= fields.get("refused", {})
+            warnings = status.get("service_warnings", []) + fields.get("service_warnings", [])
             status |= fields
+            if warnings:
+                status["service_warnings"] = warnings
         refused |= {f"peer: {reason}": count for reason, count in self.peers.refused.items()}
         if len(self.config.layout.shards) > self.config.shards:
             found = database_statuses(self.config, self.registry.running, self.router)

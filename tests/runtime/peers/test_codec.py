@@ -534,7 +534,9 @@ def test_the_example_that_those_differ_from_is_good() -> None:
 def test_elements_of_a_later_version_are_passed_over() -> None:
     assert read(sealed(c.PING, pack(1, True, "more"))) == (c.PING, c.Ping(1, True))
     assert read(sealed(c.PING, pack(1))) == (c.PING, c.Ping(1))
-    data = sealed(c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5, 6, 7, "more"]]))
+    data = sealed(
+        c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5, 6, 7, False, "more"]])
+    )
     assert read(data) == (c.REQUESTS, [c.PeerRequest(1, 2, "read", [b"GET"], 5, 6, 7)])
     data = sealed(c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5]]))
     assert read(data) == (c.REQUESTS, [c.PeerRequest(1, 2, "read", [b"GET"], 5, 0)])

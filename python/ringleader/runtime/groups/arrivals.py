@@ -36,3 +36,7 @@ class ArrivalTimes:
     def of(self, number: int, latest_s: float) -> float:
         """Return a time, at most `latest_s`, by which the command with this number had arrived."""
         return next((min(at_s, latest_s) for last, at_s in self._marks if last >= number), latest_s)
+
+    def last_by(self, by_s: float) -> int:
+        """Return the number of the last command that is known to have arrived by a time, or 0."""
+        return max((last for last, at_s in self._marks if at_s <= by_s), default=0)

@@ -47,6 +47,7 @@ class Chain:
         "_has_rewritten",
         "_machine",
         "_next",
+        "_watchers",
         "last_id",
         "rewriting",
         "time_ms",
@@ -70,6 +71,7 @@ class Chain:
         self._has_rewritten = False
         self.rewriting: Rewriting | None = None
         self.time_ms = 0
+        self._watchers: list[Callable[[bool], None]] = []
 
     def in_flight(self) -> list[tuple[int, bytes]]:
         """Return the index and the payload of each batch that has no outcome yet, oldest first."""
@@ -113,6 +115,13 @@ class Chain:
         if rewriting is not None:
             rewriting.close()
         self._machine.drop_trial()
+        while self._watchers:
+            self._watchers.pop()(False)
+
+    def watch(self, done: Callable[[bool], None]) -> None:
+        """Tell `done` later whether the batch that is being rewritten has certainly applied."""
+        assert self.rewriting is not None
+        self._watchers.append(done)
 
     def rewritten(self, has_time: Callable[[], bool]) -> tuple[int, bytes] | None:
         """Continue `rewriting`. Return the batch's number of commands and the entry to `propose`,
@@ -146,6 +155,8 @@ class Chain:
         """Propose the entry that `encode` has just returned, and pass its outcome to `done`."""
         id = self.last_id = self._next
         self._entries[id] = entry
+        while self._watchers and self.rewriting is None:
+            done = partial(_watched, self._watchers.pop(), done)
         self._driver.propose((entry,), partial(self._ended, id, done))
 
     def _ended(self, id: bytes, done: Callable[[Outcome], None], outcome: Outcome) -> None:
@@ -156,3 +167,11 @@ class Chain:
             self._has_rewritten = False
             self._machine.drop_trial()
         done(outcome)
+
+
+def _watched(
+    watcher: Callable[[bool], None], done: Callable[[Outcome], None], outcome: Outcome
+) -> None:
+    """Pass a batch's outcome on, and tell a watcher whether the batch has taken effect."""
+    done(outcome)
+    watcher(outcome.kind == "applied" and outcome.results[0] is not None)

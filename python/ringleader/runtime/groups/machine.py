@@ -7,7 +7,7 @@ encode, apply and read, and its `CommandTable` whether a command writes.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Mapping, Sequence, Sized
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence, Sized
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
 
@@ -191,6 +191,11 @@ class ReplicaMachine(PacedMachine, ABC):
         """Return the approximate bytes of a snapshot, from which replica moves are planned."""
         return self.size
 
+    @property
+    def no_op(self) -> list[bytes] | None:
+        """Return a command without effect, or None if no command is withdrawn (`shedding.py`)."""
+        return None
+
     def make_holds(
         self, has_time: Callable[[], bool], on_unlock: Callable[[], None]
     ) -> Holds | None:
@@ -219,13 +224,14 @@ class ReplicaMachine(PacedMachine, ABC):
         raise MisuseError(f"{type(self).__name__} does not link its batches")
 
     def rewrite(
-        self, chain: ChainView, time_ms: int, commands: list[list[bytes]]
+        self, chain: ChainView, time_ms: int, commands: Iterable[list[bytes]]
     ) -> Rewriting | None:
         """Return the steps that turn a linked batch into the one to propose, or None to keep it.
 
         This is called only while a queued command has an attachment (`attachments.py`).
         The steps return one command for each of the first commands, and at least one. The others
         form the next batch. They must not change `commands`, which may be routed again.
+        A command counts as begun when they take it from `commands`.
         """
         return None
 

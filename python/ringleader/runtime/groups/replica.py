@@ -29,6 +29,7 @@ guarantees:
     meets a lock at the moment it would read goes through the log, and waits there.
 11. While a batch is being rewritten, as for a script, a read goes through the log only for an
     earlier or a later command of its own connection, for a lock, or for a key that has expired.
+12. A command that is withdrawn (`shedding.py`) is answered with an error, and never takes effect.
 
 Before a lease is trusted, `ReplicaClock.catch_up()` delivers all elapsed ticks to all drivers. So
 reads are safe however long the process was stopped.
@@ -43,8 +44,9 @@ from __future__ import annotations
 import contextlib
 import math
 from collections import deque
-from collections.abc import Callable, Hashable, Iterable, Sequence
-from operator import attrgetter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from itertools import islice
+from operator import attrgetter, length_hint
 from typing import Any, TypeAlias, cast
 
 from ringleader.consensus.constants import LEADER, NEVER
@@ -54,6 +56,7 @@ from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
     CLOCK_SLEW,
+    OVERLOAD_TARGET_S,
     POLL_PERIOD_S,
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
@@ -80,8 +83,10 @@ from ringleader.runtime.groups.interfaces import (
 )
 from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
+from ringleader.runtime.groups.overload import Sample
 from ringleader.runtime.groups.reads import ReadBudget
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
+from ringleader.runtime.groups.shedding import Shedder
 from ringleader.runtime.groups.stale_reads import StaleReads
 from ringleader.runtime.host import LogSizes
 from ringleader.runtime.monitor import logs
@@ -93,6 +98,7 @@ REPLY_LOST = ReplyError("UNCERTAIN internal error: this command took effect, its
 
 Args = list[bytes]
 _Read: TypeAlias = tuple[RoutedCommand, Args, ReplyWaiter, Origin | None]
+_WAITERS = attrgetter("waiters")
 
 
 class _Batch:
@@ -162,8 +168,10 @@ class _Batch:
                 refused_batches.append(batch)
         if kind == "applied":
             took_s = replica.clock.now_s() - self.begun_s
-            replica.meter.commands("write", "ok", count + replica.machine.extra_commands, took_s)
+            placeholder = replica.shedder.placeholder
+            count += replica.machine.extra_commands + placeholder.count
             replica.answer(self.waiters, outcome.results[0])
+            replica.meter.commands("write", "ok", count - placeholder.count, took_s)
         elif is_overloaded:
             replica.meter.commands("write", "refused", count)
             replica.answer(self.waiters, [BUSY] * count)
@@ -211,6 +219,7 @@ class Replica:
         reads: the number of linearizable reads answered outside the log since `report_reads`.
         chain: links the batches, if the machine asks for that.
         holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
+        shedder: withdraws the queued commands that should no longer begin.
         reader: answers GETs under the lease.
         stale: answers READONLY reads.
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
@@ -283,6 +292,12 @@ class Replica:
         self._last_attached = 0
         #: When the last rewriting began, and when `is_busy` was last found true.
         self._rewriting_since_s = self._busy_s = -math.inf
+        #: The id of the last entry before that rewriting.
+        self._rewriting_after = b""
+        #: The commands that the rewriting may take, and those of them that it has yet to take.
+        self._offered: list[Args] = []
+        self._untaken: Iterator[Args] = iter(())
+        self.shedder = Shedder(self, lambda: self.on_dirty(self))
         self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
         self.holds: Holds = machine.make_holds(has_time, self._on_unlock) or cast(Holds, NoHolds())
@@ -424,6 +439,11 @@ class Replica:
             self.chain.rewriting is not None
             and self.clock.now_s() > self._rewriting_since_s + POLL_PERIOD_S
         )
+
+    @property
+    def rewriting_s(self) -> float:
+        """Return for how long this leader has been rewriting its next batch, or 0."""
+        return self.clock.now_s() - self._rewriting_since_s if self.chain.rewriting else 0.0
 
     @property
     def queued(self) -> int:
@@ -621,7 +641,9 @@ class Replica:
         if self._reads:
             reads, self._reads = self._reads, []
             self.driver.read(lambda outcome: self._on_read_barrier(reads, outcome))
-        chain, holds = self.chain, self.holds
+        chain, holds, shedder = self.chain, self.holds, self.shedder
+        if shedder.gone or shedder.failed:
+            self._shed()
         if not proposes and chain.rewriting is None:
             return bool(self._commands) or holds.is_due
         now_s = self.clock.now_s()
@@ -639,6 +661,10 @@ class Replica:
                 self.inflight >= SHARD_BATCHES_MAX
                 or now_s < self._proposed_s + SHARD_GATHER_S
                 or self.core.term != self._proposed_term
+                or (
+                    shedder.detector.allowance
+                    and shedder.is_saturated(map(_WAITERS, self._batches))
+                )
             ):
                 return True
             if not is_chained:
@@ -669,6 +695,8 @@ class Replica:
     ) -> tuple[int, bytes]:
         """Return how many of the queued commands form the next batch, and its log entry."""
         commands = self._commands[:SHARD_BATCH_COMMANDS_MAX]
+        if self.shedder.detector.allowance:
+            del commands[self.shedder.batch_count(len(commands)) :]
         count, payload = len(commands), encode(time_ms, commands)
         while len(payload) > BATCH_BYTES and count > 1:
             count //= 2  # large values made the entry too long
@@ -684,21 +712,40 @@ class Replica:
                 self._admit(now_s)
                 if not self._commands or self._last_admitted != self.sequence:
                     return not (self._commands or self.holds.is_due)
-            time_ms = chain.time_ms = self.time_ms()
+            if self.shedder.gone:
+                self.shedder.drop_abandoned(SHARD_BATCH_COMMANDS_MAX)
+            chain.time_ms = self.time_ms()
             if self._last_attached > self.sequence - len(self._commands):
-                queued = self._commands[:SHARD_BATCH_COMMANDS_MAX]
-                chain.rewriting = self.machine.rewrite(chain, time_ms, queued)
-                self._rewriting_since_s = now_s
-                for reads in self._waiting:
-                    self._readers.update(connection_of(*read[2:]) for read in reads)
+                self._begin_rewriting(SHARD_BATCH_COMMANDS_MAX, now_s)
+        elif self.is_busy and (count := self._begun_count - 1) > 0 and self._may_restart:
+            # The commands before a long script would wait for it, and could not be withdrawn.
+            chain.abandon()
+            self._begin_rewriting(count, now_s)
         if chain.rewriting is None:
             count, payload = self._encoded(chain.encode, chain.time_ms)
         elif (rewritten := chain.rewritten(self._has_time)) is None:
             return False
         else:
             count, payload = rewritten
+            self._offered.clear()
         self._propose(now_s, count, payload, True)
         return True
+
+    def _begin_rewriting(self, count: int, now_s: float) -> None:
+        """Let the machine rewrite a batch of at most `count` queued commands."""
+        chain = self.chain
+        self._offered = self._commands[:count]
+        self._untaken = iter(self._offered)
+        chain.rewriting = self.machine.rewrite(chain, chain.time_ms, self._untaken)
+        self._rewriting_since_s, self._rewriting_after = now_s, chain.last_id
+        for reads in self._waiting:
+            self._readers.update(connection_of(*read[2:]) for read in reads)
+
+    @property
+    def _may_restart(self) -> bool:
+        """Return whether the rewriting is at a script, and has proposed no entry yet."""
+        is_at_script = self._offered[self._begun_count - 1][-1] is ATTACHED
+        return is_at_script and self.chain.last_id == self._rewriting_after
 
     def _propose(self, now_s: float, count: int, payload: bytes, is_linked: bool) -> None:
         """Take `count` commands from the queue, and propose `payload` as their log entry."""
@@ -788,6 +835,75 @@ class Replica:
             since_s = self.clock.now_s()
             self.answer([waiter], [machine.read(args, hide_due_ms=wall_ms)])
             self._budget.charge(self.clock.now_s() - since_s)
+
+    # --- withdrawing commands ------------------------------------------------------------------
+
+    def abandon(self, connection: Hashable) -> None:
+        """Let no more commands begin for a connection whose client has given up."""
+        if (self._commands or self.holds.count) and self.machine.no_op is not None:
+            self.shedder.note_gone(connection)
+
+    @property
+    def _begun_count(self) -> int:
+        """Return how many of the queued commands the rewriting has taken."""
+        return len(self._offered) - length_hint(self._untaken) if self.chain.rewriting else 0
+
+    @property
+    def running(self) -> Queued | None:
+        """Return the command that is being rewritten, or None."""
+        if not 0 <= (at := self._begun_count - 1) < len(self._commands):
+            return None
+        return self._commands[at], self._waiters[at], self._origins[at]
+
+    def begun(self) -> Iterator[tuple[ReplyWaiter, Origin | None]]:
+        """Yield the waiter and the origin of each command that has begun, and has no outcome."""
+        for batch in self._batches:
+            yield from zip(batch.waiters, batch.origins, strict=True)
+        yield from islice(zip(self._waiters, self._origins, strict=True), self._begun_count)
+
+    def unbegun(self, start: int = 0) -> Iterator[tuple[int, Queued]]:
+        """Yield the commands that have not begun, with their positions from `start` on."""
+        commands, waiters, origins = self._commands, self._waiters, self._origins
+        for at in range(max(start, self._begun_count), len(commands)):
+            yield at, (commands[at], waiters[at], origins[at])
+
+    def withdraw(self, at: int, waiter: ReplyWaiter) -> None:
+        """Replace a queued command by one without effect, whose reply goes to `waiter`."""
+        no_op = self.machine.no_op
+        assert no_op is not None
+        self._commands[at], self._waiters[at], self._origins[at] = no_op, waiter, None
+        if at < len(self._offered):
+            self._offered[at] = no_op
+
+    def _shed(self) -> None:
+        """Withdraw what a rewriting should not take next, and answer the withdrawn commands."""
+        shedder = self.shedder
+        if shedder.has_news:
+            shedder.drop_abandoned(SHARD_BATCH_COMMANDS_MAX)
+        if self.is_busy:
+            shedder.refuse_repeats()
+        if failed := shedder.failed:
+            shedder.failed = []
+            self.meter.commands("write", "refused", len(failed))
+            self.answer([waiter for waiter, _ in failed], [error for _, error in failed])
+
+    def _watch_load(self, now_s: float) -> None:
+        """Refuse the commands that have waited too long, if the shard is overloaded."""
+        shedder, arrivals, holds = self.shedder, self._arrivals, self.holds
+        if shedder.gone and not holds.count:
+            shedder.forget_gone()
+        if self.machine.no_op is None:
+            return
+        sample = Sample(now_s, self.sequence, self.settled - shedder.placeholder.count)
+        shedder.detector.note(sample, now_s - arrivals.of(self.settled + 1, now_s))
+        if shedder.detector.allowance:
+            proposed = self.sequence - len(self._commands)
+            if (late_count := arrivals.last_by(now_s - OVERLOAD_TARGET_S) - proposed) > 0:
+                shedder.refuse_late(
+                    late_count, lambda it: holds.count > 0 and holds.has_commands_of(it)
+                )
+        if shedder.failed:
+            self._shed()
 
     # --- replies -------------------------------------------------------------------------------
 
@@ -1107,6 +1223,8 @@ class Replica:
         if self.holds.count:
             self._time_out_held(now_s, timeout_s, may_be_late)
         self._arrivals.note(self.sequence, now_s, self.settled)
+        if timeout_s >= 0:  # otherwise the replica is being dropped
+            self._watch_load(now_s)
         while may_be_late and self._batches and self._arrivals.of(self.settled + 1, now_s) < old_s:
             next(each for each in self._batches if not each.ended).done(Outcome("unknown"))
         if may_be_late and self._arrivals.of(self.settled + 1, now_s) < old_s:

@@ -81,6 +81,11 @@ class Origin:
             (`requests.py`). It is None if later commands need not wait.
         number: names the connection in forwarded commands. It is 0 until the first of them.
         is_closed: whether the client has gone, so that nobody waits for replies.
+        has_given_up: whether the client has left because it waited too long. Its commands that have
+            not begun are then dropped.
+        is_refusable: whether an overloaded shard may refuse its commands. That holds for a client
+            unless a part of its pipeline has been executed, which it would send again.
+        proxies: the origins under which its latest shared request or its prepares travel.
         is_paused: whether it has a shared GET in flight, or a READONLY read that is queued on a
             replica that is recent enough. No further command may begin until that read is answered,
             or the read could see a later write.
@@ -94,14 +99,17 @@ class Origin:
 
     __slots__ = (
         "databases",
+        "has_given_up",
         "held",
         "is_closed",
         "is_paused",
+        "is_refusable",
         "lag_max_s",
         "number",
         "parked_count",
         "pending",
         "positions",
+        "proxies",
         "readonly",
         "remote",
     )
@@ -110,7 +118,8 @@ class Origin:
         self.readonly = False
         self.databases = self.number = 0
         self.held: list[HeldCommand] | None = None
-        self.is_closed = False
+        self.is_closed = self.has_given_up = self.is_refusable = False
+        self.proxies: Sequence[Origin] = ()
         self.is_paused = False
         self.lag_max_s = lag_max_s
         self.pending: dict[int, int] = {}
@@ -156,6 +165,17 @@ class CommandRouter(Protocol):
 
     def is_overdue(self, deadline_s: float) -> bool:
         """Return whether a command across shards with this deadline may begin no more attempts."""
+
+    def busy_s(self, number: int) -> float:
+        """Return when a shard's leader last said that its replies are late, but will come."""
+
+    def abandon(self, origin: Origin) -> None:
+        """Drop the commands of a client that has given up, unless they have begun."""
+
+    @property
+    def unpolled_s(self) -> float:
+        """Return for how long at most input may have waited in a socket, unseen."""
+        ...
 
     @property
     def leader_calls(self) -> LeaderCaller:

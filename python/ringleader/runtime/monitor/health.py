@@ -240,6 +240,8 @@ class LocalNodeStatus(TypedDict, total=False):
         backups: its scheduled backups, if its settings have a schedule.
         service_problems, service_warnings: as in `state.NodeState`.
         settings_problem, settings_warnings, password_marks: likewise.
+        overloaded: the titles of the shards that get more commands than they can execute.
+        held_s: for how long each long script has held its shard, by the shard's title.
         scripts_stopped: the number of scripts that a limit or SCRIPT KILL has stopped here.
         error_replies: the number of commands of Redis clients that have ended with an error.
         refused_commands: the commands that the store lacks or refuses unlike Redis, by name.
@@ -308,6 +310,8 @@ class LocalNodeStatus(TypedDict, total=False):
     scripts_stopped: int
     error_replies: int
     refused_commands: dict[str, int]
+    overloaded: list[str]
+    held_s: dict[str, float]
     peers: dict[str, dict[str, Any]]
     clients: dict[str, Any]
     wal: dict[str, Any]

@@ -33,4 +33,5 @@ cdef class Calls:
     @cython.locals(calls=dict, outcomes=list, call=tuple)
     cpdef on_responses(self, peer, list responses)
     @cython.locals(responses=list, queued=int64_t, size=int64_t)
-    cdef _respond(self, peer, response)
+    cdef _respond(self, peer, response, client)
+    cdef _unread_bytes(self, peer)

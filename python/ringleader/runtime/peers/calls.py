@@ -11,7 +11,7 @@ request's id are that group, so both nodes know it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Hashable, Iterator
 from typing import Any, Final
 
 from ringleader._internal import features
@@ -20,6 +20,7 @@ from ringleader.limits import (
     PEER_LONG_REPLY_BYTES,
     PEER_PING_SECONDS,
     PEER_RESPONSE_BYTES_MAX,
+    PEER_RESPONSE_QUEUES,
     PEER_STEP_REQUESTS,
     PEER_UNREAD_BYTES_MAX,
     SHARDS_MAX,
@@ -66,14 +67,15 @@ class Responder:
         self._peer = peer
         self._incarnation = incarnation
 
-    def __call__(self, response: PeerResponse) -> None:
+    def __call__(self, response: PeerResponse, client: Hashable = 0) -> None:
         """Queue the response to a peer's request, unless that peer has restarted.
 
+        On a busy link, the responses for one `client` keep their order, and clients take turns.
         While the peer has too many unread responses, a reply longer than
         `limits.PEER_LONG_REPLY_BYTES` is replaced by the status "unknown".
         """
         if self._peer.incarnation == self._incarnation:
-            self._calls._respond(self._peer, response)
+            self._calls._respond(self._peer, response, client)
         else:
             self._peer.counters.responses_dropped += 1
 
@@ -111,7 +113,7 @@ class Responder:
 
         Callers can check this to avoid encoding such a response.
         """
-        return self._peer.answer_bytes() > PEER_UNREAD_BYTES_MAX
+        return self._calls._unread_bytes(self._peer) > PEER_UNREAD_BYTES_MAX
 
 
 class Calls:
@@ -198,13 +200,15 @@ class Calls:
         self._on_call()
         return True
 
-    def _divert(self, peer: Peer, kind: int, value: PeerRequest | PeerResponse) -> bool:
+    def _divert(
+        self, peer: Peer, kind: int, value: PeerRequest | PeerResponse, client: Hashable = None
+    ) -> bool:
         """Put a request or response into the flow of its group. Return whether it found room."""
         flow = kind, value.id & _GROUP_MASK
         if not peer.outbox.has_room(flow, self._queue_bytes_max):
             return False
         if frames := self._encode(peer, kind, [value])[0]:
-            peer.outbox.put(flow, frames)
+            peer.outbox.put(flow, frames, client)
         return bool(frames)
 
     def _encode(self, peer: Peer, kind: int, values: list[Any]) -> tuple[list[bytes], list[Any]]:
@@ -324,11 +328,18 @@ class Calls:
             if (waited_s := self._now_s() - came_s) > PEER_PING_SECONDS:
                 for request in some:
                     request.budget_ms -= int(waited_s * 1000)
-            if peer.answer_bytes() > PEER_RESPONSE_BYTES_MAX:
+            if self._unread_bytes(peer) > PEER_RESPONSE_BYTES_MAX:
                 some = self._refuse_unread(peer, respond, some)
             if some:
                 self._on_requests(peer.name, some, respond)
             yield None
+
+    def _unread_bytes(self, peer: Peer) -> int:
+        """Return the bytes of the unsent responses to a peer, without those that may wait."""
+        size, waiting = peer.answer_bytes(), peer.outbox.answer_bytes
+        return (
+            size - min(waiting, PEER_RESPONSE_QUEUES * self._queue_bytes_max) if waiting else size
+        )
 
     def _refuse_unread(
         self, peer: Peer, respond: Responder, requests: list[PeerRequest]
@@ -344,7 +355,7 @@ class Calls:
                 rest.append(request)
         return rest
 
-    def _respond(self, peer: Peer, response: PeerResponse) -> None:
+    def _respond(self, peer: Peer, response: PeerResponse, client: Hashable) -> None:
         """Queue a response, unless the peer is unreachable or has a full queue."""
         responses, queued = peer.responses, peer.response_bytes
         if not responses or queued >= peer.response_room:
@@ -354,7 +365,7 @@ class Calls:
                 peer.counters.responses_dropped += 1
                 return
         size = len(response.reply)
-        if size > PEER_LONG_REPLY_BYTES and peer.answer_bytes() > PEER_UNREAD_BYTES_MAX:
+        if size > PEER_LONG_REPLY_BYTES and self._unread_bytes(peer) > PEER_UNREAD_BYTES_MAX:
             # Replies from the log come in bursts, long after `_serve` admitted their requests.
             peer.counters.responses_dropped += 1
             response, size = PeerResponse(response.id, "unknown"), 0
@@ -365,7 +376,7 @@ class Calls:
         ):
             responses.append(response)
             peer.response_bytes = size
-        elif self._divert(peer, codec.RESPONSES, response):
+        elif self._divert(peer, codec.RESPONSES, response, client):
             peer.counters.responses_out += 1
         else:
             peer.counters.responses_dropped += 1

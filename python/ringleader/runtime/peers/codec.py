@@ -244,6 +244,8 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
             refusal, the receiver refuses all requests with the same value, which keeps their order.
         connection: the caller's number for the client's connection, or 0. While a command waits for
             a lock, so do the later ones with the same number. Older versions ignore this field.
+        is_refusable: an overloaded leader may refuse the command, with the later ones of its
+            connection. Older versions ignore this field too.
     """
 
     id: _Natural
@@ -253,6 +255,7 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
     budget_ms: _Natural
     epoch: _Natural = 0
     connection: _Natural = 0
+    is_refusable: bool = False
 
 
 class PeerResponse(msgspec.Struct, array_like=True, gc=False):

@@ -4,7 +4,7 @@ While the window (`window.py`) has room, all groups share one frame of each kind
 sends. Whatever does not fit waits in its *flow*, such as the requests for one shard, or the
 consensus messages of one group. These rules hold:
 
-1. The frames of one flow arrive in order.
+1. The frames of one flow arrive in order. Responses do so for each client (`fair_order.py`).
 2. The flows take turns, and a long frame leaves in fragments. So a flow waits for at most one
    fragment of each other flow. A flow with only a few bytes may overdraw the window.
 3. A frame is kept until it is acknowledged. When the node switches to another connection
@@ -18,15 +18,17 @@ Below the feature level `LINKS`, every frame is written at once, and none is kep
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 from typing import Any, Final, NamedTuple, TypeAlias, final
 
 from ringleader.limits import (
     PEER_BULK_BYTES,
     PEER_FRAGMENT_BYTES_MAX,
     PEER_FRAGMENTED_MAX,
+    PEER_RESPONSE_QUEUES,
 )
 from ringleader.runtime.peers import codec as c
+from ringleader.runtime.peers.fair_order import FairOrder
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.window import Window
 
@@ -56,21 +58,32 @@ class _Queue:
 
     Attributes:
         lane: the number under which the first frames are leaving in fragments, or None.
+        order: has placed the last frames. Those from an earlier connection precede them.
         rest: the part of those frames that has not left yet.
     """
 
-    __slots__ = ("bytes", "frames", "lane", "rest")
+    __slots__ = ("bytes", "frames", "lane", "order", "rest")
 
     def __init__(self) -> None:
         self.frames: deque[_Frames] = deque()
         self.bytes = 0
         self.lane: int | None = None
+        self.order = FairOrder()
         self.rest: deque[memoryview] = deque()
 
-    def add(self, frames: _Frames) -> None:
-        """Append frames."""
-        self.frames.append(frames)
+    def add(self, frames: _Frames, client: Hashable = None) -> None:
+        """Append frames, or insert them at their client's turn."""
+        overtaken = 0 if client is None else self.order.add(client, frames.size)
+        self.frames.insert(len(self.frames) - overtaken, frames)
         self.bytes += frames.size
+
+    def pop(self) -> _Frames:
+        """Remove and return the first frames."""
+        frames = self.frames.popleft()
+        self.bytes -= frames.size
+        if len(self.order) > len(self.frames):
+            self.order.pop(frames.size)
+        return frames
 
     def cut(self, size: int) -> Iterator[memoryview]:
         """Yield up to `size` bytes of `rest`, and remove them there."""
@@ -176,10 +189,13 @@ class Outbox:
 
     def has_room(self, flow: Flow, bytes_max: int) -> bool:
         """Return whether a flow may take more. The flows that wait already get three quarters of
-        `bytes_max`, so that they cannot keep the others out."""
+        `bytes_max`, so that they cannot keep the others out. Responses have their own room."""
         if not self._may_carry(flow):
             return flow[0] == c.RESPONSES and self._parked.bytes < bytes_max // 4
-        return self.bytes < bytes_max - (flow in self.flows) * (bytes_max // 4)
+        room = bytes_max - (flow in self.flows) * (bytes_max // 4)
+        if flow[0] == c.RESPONSES:
+            return self.answer_bytes < room + PEER_RESPONSE_QUEUES * bytes_max
+        return self.bytes - self.answer_bytes < room
 
     def waiting_bytes(self, flow: Flow) -> int:
         """Return the size of the frames that wait in a flow."""
@@ -192,13 +208,13 @@ class Outbox:
             if kind == c.MESSAGES:
                 yield group
 
-    def put(self, flow: Flow, pieces: list[bytes]) -> None:
+    def put(self, flow: Flow, pieces: list[bytes], client: Hashable = None) -> None:
         """Append whole frames to a flow that has room. They leave with the next `drain` or later,
         which must follow the `write` of all shared frames that were begun before."""
-        self._add(_Frames(flow, pieces, sum(map(len, pieces))), None)
+        self._add(_Frames(flow, pieces, sum(map(len, pieces))), None, client)
         self.room = -1
 
-    def _add(self, frames: _Frames, queue: _Queue | None) -> None:
+    def _add(self, frames: _Frames, queue: _Queue | None, client: Hashable = None) -> None:
         """Append frames to `queue` or by default to their flow, if the connection may carry it."""
         if not self._may_carry(frames.flow):
             if frames.flow[0] in (c.REQUESTS, c.RESPONSES):
@@ -207,7 +223,7 @@ class Outbox:
         if queue is None and (queue := self.flows.get(frames.flow)) is None:
             queue = self.flows[frames.flow] = _Queue()
             self._fresh.append(frames.flow)
-        queue.add(frames)
+        queue.add(frames, client)
         self.bytes += frames.size
         if frames.flow[0] == c.RESPONSES:
             self.answer_bytes += frames.size
@@ -295,8 +311,7 @@ class Outbox:
 
     def _pop(self, queue: _Queue, window: Window) -> None:
         """Move the first frames of a queue to those that are on their way."""
-        frames = queue.frames.popleft()
-        queue.bytes -= frames.size
+        frames = queue.pop()
         self.bytes -= frames.size
         if frames.flow[0] == c.RESPONSES:
             self.answer_bytes -= frames.size

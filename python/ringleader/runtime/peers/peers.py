@@ -540,6 +540,15 @@ class Peers:
         """Return a number that is new at each start of a peer, or -1 before it has connected."""
         return self._peer(peer_name).incarnation
 
+    def waiting_responses(self) -> list[tuple[str, int]]:
+        """Return each peer and group for which responses wait until the link has room."""
+        return [
+            (peer.name, group)
+            for peer in self.dialer.peers.values()
+            for kind, group in peer.outbox.flows
+            if kind == c.RESPONSES
+        ]
+
     def draining(self, peer_name: str) -> bool:
         """Return whether the peer has said that it is stopping, and has not reconnected since."""
         return self._peer(peer_name).is_draining

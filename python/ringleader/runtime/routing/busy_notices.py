@@ -3,6 +3,8 @@
 The leader sends `SHARD.BUSY shard leader` to all nodes at each poll. The timeouts of their commands
 for that shard then begin again. If the leader fails, the notices end, and the commands have their
 whole timeout to find the next one.
+
+A node also gets these notices while its responses wait for a slow link.
 """
 
 from __future__ import annotations
@@ -39,10 +41,20 @@ class BusyNotices:
     def send(self, number: int) -> None:
         """Tell all nodes that this one is still working on a batch of a shard."""
         self._busy_s[number] = self._now_s()
-        args, peers = [REQUEST, b"%d" % number, self._name.encode()], self._peers
-        for name in peers.names:
-            if peers.carries(name, number):
-                peers.call(name, PeerRequest(0, NO_SHARD, "read", args, _BUDGET_MS), ignore, number)
+        for name in self._peers.names:
+            self._tell(name, number)
+
+    def send_for_responses(self) -> None:
+        """Tell the nodes whose responses wait for their link that these are still to come."""
+        for name, number in self._peers.waiting_responses():
+            self._tell(name, number)
+
+    def _tell(self, name: str, number: int) -> None:
+        if self._peers.carries(name, number):
+            args = [REQUEST, b"%d" % number, self._name.encode()]
+            self._peers.call(
+                name, PeerRequest(0, NO_SHARD, "read", args, _BUDGET_MS), ignore, number
+            )
 
     def serve(self, timeout_s: float, request: PeerRequest, respond: Responder) -> None:
         """Note another node's notice, and let the requests to it wait for `timeout_s` from now."""

@@ -90,8 +90,9 @@ class Forwarder:
             args = self._attachments.forwarded(args, leader, number, epoch)
         if not origin.number:
             origin.number = self._next_number()
+        is_refusable = not in_flight and origin.is_refusable
         request = PeerRequest(
-            0, number, "write", args, self._left_ms(pending), epoch, origin.number
+            0, number, "write", args, self._left_ms(pending), epoch, origin.number, is_refusable
         )
         if not pending.command.is_write:
             request.mode = "ordered" if in_flight else "read"
@@ -106,6 +107,7 @@ class Forwarder:
         remote[number] = remote.get(number, _NONE_IN_FLIGHT)[0] + 1, peer, IN_FLIGHT
         epoch = self._generations[number] << GENERATION_SHIFT
         request = PeerRequest(0, NO_SHARD, "read", args, self._left_ms(pending), epoch)
+        request.connection = pending.origin.number = pending.origin.number or self._next_number()
         self._call(pending, peer, request)
 
     def _left_ms(self, pending: PendingCommand) -> int:

@@ -136,7 +136,7 @@ class ServedPipeline:
             outcomes = _all_ok(count)
         else:
             outcomes = _encode((replies.pack(self.replies), self.failures))
-        self.respond(PeerResponse(self.request.id, "done", outcomes))
+        self.respond(PeerResponse(self.request.id, "done", outcomes), self.request.connection)
 
 
 class PipelineWaiter:
@@ -157,6 +157,11 @@ class PipelineWaiter:
     def respond(self) -> Responder:
         """Return the object that responds to the node which has sent the write."""
         return self._pipeline.respond
+
+    @property
+    def is_refusable(self) -> bool:
+        """Return whether the write is the first of those that its client waits for."""
+        return not self._at and self._pipeline.request.is_refusable
 
     def resolve(self, reply: Reply) -> None:
         """Record the write's reply."""

@@ -382,7 +382,7 @@ class StreamRelay:
                 reply = yield from (source.count if request.args[0] == _COUNT else source.piece)(
                     due_s
                 )
-                respond(PeerResponse(request.id, "done", replies.pack(reply)))
+                respond(PeerResponse(request.id, "done", replies.pack(reply)), id)
                 source.pulls.popleft()
         except CommandError:
             source.is_done = True

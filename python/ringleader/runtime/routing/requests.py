@@ -32,6 +32,7 @@ from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
 from ringleader.runtime.groups.request_ids import NONCE, REQUEST_ID, RequestRules
 from ringleader.runtime.groups.routing import CallbackWaiter, HeldCommand, Origin, ReplyWaiter
+from ringleader.runtime.groups.shedding import ABANDONED
 from ringleader.runtime.routing.pending import (
     UNCERTAIN,
     USERS_CHANGED,
@@ -192,12 +193,23 @@ class _Request:
         self.name = name
         self.body = body
         self.waiters = waiters
-        self.origin = members[0][0] if len(members) == 1 else Origin(0.0)
+        self.origin = members[0][0] if len(members) == 1 else _proxy_for(members)
         self.shard: int = members[0][1][0][2]
         self.number = self.generation = 0
         self.since_s = 0.0
         self.is_unknown = False
         self.on_overdue = waiters[0].on_overdue if type(waiters[0]) is PatientWaiter else None
+
+
+def _proxy_for(members: list[_Member]) -> Origin:
+    """Return the origin of a shared request. It gives up as soon as one of its members does."""
+    proxy = Origin(0.0)
+    proxies, proxy.is_refusable = (proxy,), True
+    for origin, _ in members:
+        origin.proxies = proxies
+        if not origin.is_refusable:
+            proxy.is_refusable = False
+    return proxy
 
 
 @final
@@ -296,6 +308,8 @@ class Requests:
 
     def _is_idle(self, origin: Origin, number: int) -> bool:
         """Return whether a connection has no earlier command that a request could overtake."""
+        if origin.has_given_up:
+            return False  # the others would be dropped with it
         if origin.parked_count or number in origin.remote:
             return False
         if not (after := origin.pending.get(number)):
@@ -502,13 +516,15 @@ class Requests:
         now_s = router.clock.now_s()
         is_overdue = now_s >= router.prolonged(request.since_s + router.timeout_s, (request.shard,))
         if request.on_overdue is None:
-            if is_overdue or all(origin.is_closed for origin, _ in request.members):
+            if is_overdue or all(it.is_closed or it.has_given_up for it, _ in request.members):
                 return False
         elif is_overdue:
             on_overdue, request.on_overdue, request.since_s = request.on_overdue, ignore, now_s
             on_overdue()
             self._retire(request.session, request.shard)
         self.repeats += 1
+        if request.origin.has_given_up:
+            request.origin = Origin(0.0)  # only a repeat finds out what has happened
         router.park(self._attempt(request))
         return True
 
@@ -527,6 +543,9 @@ class Requests:
             self._fail(request, UNCERTAIN)
         elif error == request_ids.NO_SESSION:
             self.reserve(request)
+        elif error == ABANDONED and len(request.members) > 1:
+            for member in request.members:  # those that still wait go on
+                self._begin([member])
         elif refusal_kind(error) is not RefusalKind.NO_SPACE:
             self._fail(request, error)
         elif len(request.waiters) == 1:

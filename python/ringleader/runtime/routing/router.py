@@ -53,10 +53,18 @@ from ringleader.runtime.groups.routing import (
     Origin,
     ReplyWaiter,
 )
+from ringleader.runtime.groups.shedding import ABANDONED, Placeholder
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.peers.peers import Peers
-from ringleader.runtime.routing import busy_notices, freshness, nearest, pipelines, shared_gets
+from ringleader.runtime.routing import (
+    abandoning,
+    busy_notices,
+    freshness,
+    nearest,
+    pipelines,
+    shared_gets,
+)
 from ringleader.runtime.routing.forwarding import Forwarder
 from ringleader.runtime.routing.leader_cache import LeaderCache
 from ringleader.runtime.routing.leader_calls import LeaderCalls
@@ -404,7 +412,7 @@ class Router:
         self, origin: Origin, commands: list[Args], number: int, waiters: Sequence[ReplyWaiter]
     ) -> bool:
         """Try to begin several writes like `begin_writes`, but without a request id."""
-        if number in self._parked:
+        if number in self._parked or origin.has_given_up:
             return False
         replica = self.local_replicas[number]
         if replica is None or replica.core.role_number != LEADER:
@@ -443,6 +451,9 @@ class Router:
         """
         if pending.deadline_s <= self._given_up_s:
             pending.waiter.resolve(USERS_CHANGED)
+            return
+        if pending.origin.has_given_up:
+            pending.waiter.resolve(ABANDONED)
             return
         number = pending.number
         replica = self.local_replicas[number]
@@ -514,9 +525,23 @@ class Router:
             return deadline_s
         return max(deadline_s, self.busy_notices.last_s(numbers) + self.timeout_s)
 
+    def busy_s(self, number: int) -> float:
+        """See `CommandRouter.busy_s`."""
+        return self.busy_notices.last_s((number,))
+
     def give_up_waiting(self) -> None:
         """Answer each command that has arrived by now with an error, if it is due to be sent."""
         self._given_up_s = self.clock.now_s() + self.timeout_s
+
+    def abandon(self, origin: Origin) -> None:
+        """See `CommandRouter.abandon`."""
+        abandoning.abandon(self.leaders, origin, self.relay.level.active)
+        self.requests.wake()
+
+    @property
+    def unpolled_s(self) -> float:
+        """See `CommandRouter.unpolled_s`. The event loop reads all sockets between two ticks."""
+        return self.clock.now_s() - self._ticked_s + self._tick_gap_s
 
     def expire_abandoned(self) -> None:
         """Let the parked commands of closed connections time out now, so that none is sent."""
@@ -646,6 +671,8 @@ class Router:
         self, number: int, hint: str, since_s: float, args: Args, waiter: Any, origin: Origin | None
     ) -> None:
         """Park one refused command, or return it to its sender with `hint` as the leader."""
+        if type(waiter) is Placeholder:
+            return
         if type(waiter) is RemoteWaiter:
             waiter.respond.refuse(waiter.request.id, number, waiter.request.epoch, hint)
             return
@@ -670,7 +697,10 @@ class Router:
         for args, waiter in zip(commands, waiters, strict=True):
             command = self.commands.find(args[0])
             if type(waiter) is RemoteWaiter:
-                waiter.respond(PeerResponse(waiter.request.id, "unknown", b"", ""))
+                request = waiter.request
+                waiter.respond(PeerResponse(request.id, "unknown", b"", ""), request.connection)
+            elif type(waiter) is Placeholder:
+                pass
             elif type(waiter) is PipelineWaiter:
                 waiter.give_up()
             elif command is None or command.is_write:
@@ -701,6 +731,8 @@ class Router:
             self._refresher.serve(request, respond)
         elif name == busy_notices.REQUEST:
             self.busy_notices.serve(self.timeout_s, request, respond)
+        elif name == abandoning.REQUEST:
+            abandoning.serve(self.leaders, request, respond)
         elif name in self.leader_calls.handlers:
             self.leader_calls.serve(request, respond)
         else:

@@ -41,11 +41,17 @@ class RemoteWaiter:
         """
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
-            self.respond(PeerResponse(self.request.id, "unknown"))  # the reply would be dropped
+            response = PeerResponse(self.request.id, "unknown")  # the reply would be dropped
         else:
             if is_long and len(reply) > STREAM_VALUE_BYTES:
                 reply = StringStream(reply)
-            self.respond(PeerResponse(self.request.id, "done", self._pack(reply), ""))
+            response = PeerResponse(self.request.id, "done", self._pack(reply), "")
+        self.respond(response, self.request.connection)
+
+    @property
+    def is_refusable(self) -> bool:
+        """Return whether the command is the first of those that its client waits for."""
+        return self.request.is_refusable
 
 
 class ServingRouter(Protocol):

@@ -27,7 +27,7 @@ from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, counter, counters, gauge
 from ringleader.runtime.service import ClusterListener, ServiceContext, ShardOwner, Worker
 from ringleader.runtime.start import listen
-from ringleader.services.store import views
+from ringleader.services.store import load, views
 from ringleader.services.store.catalog import DatabaseCatalog
 from ringleader.services.store.lua.sandbox import Sandbox
 from ringleader.services.store.machine import commands as store_commands
@@ -36,6 +36,7 @@ from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.supervisor import Supervisor
 from ringleader.services.store.machine.trial import Trial
 from ringleader.services.store.notifier import Notifier
+from ringleader.services.store.overdue import OverdueDeliveries
 from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
 from ringleader.services.store.redis.cut_off import CutOffClients
@@ -119,7 +120,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             refusal,
             replica.clock.now_s,
             self.runtime.users.denials.add,
-            self.server.state.supervisor,
+            self.server.state.supervisor.of(replica.number),
             self._piece_writes,
             self.server.state.presence.receivers,
             self.server.state.policy.rely,
@@ -211,6 +212,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             runtime.loop.call_soon,
             runtime.logger.warning,
         )
+        self._overdue = OverdueDeliveries()
         self._commits_due = Deadline(runtime.loop, self._send_commits)
         blocking, transactions = self.server.state.blocking, self.server.state.transactions
         self.inputs = blocking.waits.changed, transactions.sleeping, transactions.sender.deferred
@@ -323,21 +325,17 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.transactions.tick()
         self.server.state.redirects.poll()
         self.databases.check()
-        self.server.state.blocking.redelivery.poll()
-        self._return_overdue()
+        self._poll_deliveries()
         self.runtime.router.scheduler.add(sweeping())
 
-    def _return_overdue(self) -> None:
-        """Return the elements that no node has confirmed, in the databases that this node leads."""
-        router = self.runtime.router
-        for replica in self.runtime.shards:
-            if (
-                isinstance(store := replica.machine, Store)
-                and store.deliveries
-                and replica.leads
-                and store.deliveries.is_overdue(max(store.now, router.clock.wall_ms()))
-            ):
-                self.server.state.blocking.redelivery.return_overdue(replica.number)
+    def _poll_deliveries(self) -> None:
+        """Look for failures, and return the elements that no node has confirmed."""
+        state = self.server.state
+        redelivery = state.blocking.redelivery
+        redelivery.note_clients(session.database for session in state.sessions.values())
+        redelivery.poll()
+        for shard in self._overdue.poll(self.runtime.shards):
+            redelivery.return_overdue(shard)
 
     # --- other nodes ----------------------------------------------------------------------------
 
@@ -360,18 +358,22 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def status(self) -> LocalNodeStatus:
         """Return the counters of Redis clients and transactions, for the node's status."""
         state = self.server.state
+        overloaded, held_s = load.overloaded(self.runtime.router), load.held_s(self.runtime.router)
         return LocalNodeStatus(
+            overloaded=overloaded,
+            held_s=held_s,
             clients=views.clients(state),
             transactions=views.transactions(state.transactions),
             error_replies=state.errors_count,
             refused_commands=dict(state.misfits.commands),
-            service_warnings=state.misfits.warnings(),
+            service_warnings=[*load.warnings(overloaded, held_s), *state.misfits.warnings()],
             scripts_stopped=state.supervisor.stopped_count,
             refused={"client: no RESP": state.protocol_errors},
         )
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:
         """Yield the metrics of scripts, of users and of transactions across shards."""
+        yield from load.metrics(status)
         if "scripts_stopped" in status:
             words = "Scripts that a limit or SCRIPT KILL has stopped on this node."
             yield counter("scripts_stopped", words, status["scripts_stopped"])

@@ -36,3 +36,20 @@ def test_the_recorded_bytes_give_the_recorded_state(source: str) -> None:
     state = "POP.SETTLE  ", "LRANGE q 0 -1", "LLEN taken", "ZCOUNT z 1.5 1.5", "GET n"
     assert run(10_999, *state) == [0, [b"4", b"5"], 1, 0, b"2"]
     assert run(11_000, *state) == [3, [b"1", b"2", b"3", b"4", b"5"], 0, 1, b"2"]
+
+
+@pytest.mark.parametrize(
+    ("command", "kept"),
+    [
+        (b"\x93\xc4\x0bPOP.CONFIRM\xc4\x00\xc4\x00", 3),
+        (b"\x93\xc4\x0bPOP.CONFIRM\xc4\x10aaaaaaaaaaaaaaa3\xc4\x00", 2),
+        (b"\x91\xc4\x0aKEYS.CLEAR", 3),
+        (b"\x91\xc4\x0bSHARD.CLEAR", 0),
+    ],
+)
+def test_which_of_its_overdue_deliveries_later_commands_keep(command: bytes, kept: int) -> None:
+    store = Store(lambda: 9)
+    store.restore(BytesSource(bytes.fromhex(VECTORS["snapshot"])))
+    entry = b"\xc1C\0" + store.last_batch + bytes(range(16)) + b"\x92\xcd\xff\xff\x91" + command
+    assert finish(store.applying(store.applied + 1, entry)) in ([0], ["OK"])
+    assert len(store.deliveries) == kept

@@ -162,6 +162,16 @@ class FakeRouter:
         self.cluster_name, self.election_s = "demo", 0.5
         #: The databases from which this node is cut off.
         self.cut_off: set[int] = set()
+        self.unpolled_s = 0.0
+
+    def busy_s(self, number: int) -> float:
+        return float("-inf")
+
+    def known_leader(self, number: int) -> str | None:
+        return self.name
+
+    def abandon(self, origin: Origin) -> None:
+        origin.has_given_up = True
 
     def execute(
         self,

@@ -171,7 +171,7 @@ class ConnectionMachine(RuleBasedStateMachine):
     def paused_as_the_session_wants(self) -> None:
         session = self.connection.session
         if session is not None and not session.closing and not self.transport.closing:
-            assert self.transport.reading is not session.is_full
+            assert self.transport.reading is not session.must_pause()
 
     def teardown(self) -> None:
         """When all is committed and read, nothing is left unanswered."""

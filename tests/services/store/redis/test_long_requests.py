@@ -193,8 +193,7 @@ def test_a_full_queue_to_the_leader_only_delays_a_stream(paused: Client) -> None
 def test_the_streams_of_a_pipeline_share_round_trips_but_wait_for_their_reader() -> None:
     client = Client(group := cluster(), "b")
     client.ask(["HSET", "h", *range(2200)])
-    for _ in range(100):  # each short reply lets one more read begin at once
-        client.ask(["HLEN", "h"])
+    client.ask(*[["HLEN", "h"]] * 100)  # each short reply lets one more read begin at once
     client.session.receive(encoded("HKEYS", "h") * 100)
     group.tick(3)
     assert len(group["a"].router.relay.exported) == 100 - STREAM_PULLS_AHEAD

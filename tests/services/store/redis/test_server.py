@@ -471,7 +471,8 @@ class TestLimits:
                     return [
                         connection
                         for connection in server.connections.values()
-                        if connection.session is not None and connection.session.blocked_output
+                        if connection.session is not None
+                        and connection.session.flow.is_output_blocked
                     ]
 
                 await until(lambda: bool(stuck()))

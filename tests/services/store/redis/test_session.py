@@ -129,7 +129,7 @@ class TestOrder:
 
     def test_too_many_bytes_unanswered_ask_for_a_pause(self, monkeypatch: Any) -> None:
         monkeypatch.setattr(
-            "ringleader.services.store.redis.session.CLIENT_UNANSWERED_BYTES_MAX", 10_000
+            "ringleader.services.store.redis.flow.CLIENT_UNANSWERED_BYTES_MAX", 10_000
         )
         talk = Talk(FakeRouter(deferred=True))
         talk.send("SET", "k", "x" * 9_000)
@@ -1015,7 +1015,7 @@ class TestPace:
     """How many reads may be under way."""
 
     def test_it_grows_while_replies_are_short(self) -> None:
-        talk = Talk(FakeRouter(deferred=True, defers_reads=True))
+        talk = Talk(FakeRouter(deferred=True, defers_reads=True), clock_s=lambda: 0.0)
         talk.session.receive(encoded("GET", "a") * 5000)
         assert talk.session.is_full
         widths = []
@@ -1039,7 +1039,7 @@ class TestPace:
             talk.session.drain()
             count += len(replies_in(talk.session.take()))
         assert count == 301
-        assert widths[0] == 33  # one more since the SET was answered
+        assert widths[0] == 32
         assert max(widths[1:]) <= 20
         assert not talk.session.is_full
 

@@ -191,6 +191,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses {{ $labels.command }}. See 'command refused' in its log."
 
+      - alert: RingleaderOverloaded
+        expr: max_over_time(ringleader_overloaded[2m]) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "On {{ $labels.instance }}, {{ $labels.group }} is overloaded, and refuses commands."
+
+      - alert: RingleaderLongScript
+        expr: max_over_time(ringleader_script_running_seconds[2m]) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "On {{ $labels.instance }}, a script has kept the writes of {{ $labels.group }} waiting. SCRIPT KILL stops it."
+
       - alert: RingleaderLeadersChange
         expr: max without (shard) (changes(ringleader_shard_term[10m])) > 5
         for: 15m

@@ -322,6 +322,7 @@ INTERNAL: Final = _table(
     ("ONCE", -3, "write internal compound level5", 0, 0, 0, internal.request),
     ("ONCE.ALL", 3, "write internal compound level5", 0, 0, 0, internal.request),
     ("ONCE.OPEN", 2, "write internal compound level5", 0, 0, 0, internal.request),
+    ("POP.CONFIRM", 3, "write internal compound level9", 0, 0, 0, deliveries.settle),
     ("POP.DELIVER", -4, "write pop value internal compound level8", 3, 3, 1, deliveries.deliver),
     ("POP.SETTLE", 3, "write internal compound level8", 0, 0, 0, deliveries.settle),
     ("SCRIPT.DONE", -3, "write value internal compound level5", 0, 0, 0, scripts.done),
@@ -342,6 +343,7 @@ INTERNAL: Final = _table(
     ("SCRIPT.WATCH", -2, "write fast internal level6", 1, -1, 1, scripts.watch_keys),
     ("SLOT.COUNT", 2, "read internal", 0, 0, 0, internal.slot_count),
     ("SLOT.KEYS", 3, "read internal", 0, 0, 0, internal.slot_keys),
+    ("SHARD.CLEAR", 1, "write internal compound level9", 0, 0, 0, deliveries.clear_shard),
     ("STREAM.LAST", -2, "read internal level5", 1, -1, 1, blocking.stream_last),
     ("TXN.ABORT", 2, "write internal compound level5", 0, 0, 0, internal.two_phase),
     ("TXN.COMMIT", 3, "write internal compound level5", 0, 0, 0, internal.two_phase),
@@ -367,9 +369,10 @@ SUCCESSORS: Final = {
     COMMANDS[b"PFMERGE"]: INTERNAL[b"HLL.MERGE"],
     COMMANDS[b"ZREMRANGEBYLEX"]: INTERNAL[b"ZSET.REMLEX"],
     INTERNAL[b"FLUSHDB"]: INTERNAL[b"KEYS.CLEAR"],
+    INTERNAL[b"KEYS.CLEAR"]: INTERNAL[b"SHARD.CLEAR"],
 }
 #: The names under which a command that empties a shard enters the log.
-FLUSHES: Final = frozenset((b"FLUSHDB", b"KEYS.CLEAR"))
+FLUSHES: Final = frozenset((b"FLUSHDB", b"KEYS.CLEAR", b"SHARD.CLEAR"))
 
 #: The writes that clients send, and whose replies hold no stored value.
 _SHARING: Final = frozenset(
@@ -482,7 +485,7 @@ def as_logged(
     """Return the command and the arguments that enter the log for a client's command."""
     successor = SUCCESSORS.get(command)
     if successor is not None and level >= successor.level:
-        return successor, [successor.name, *args[1:]]
+        return as_logged(successor, [successor.name, *args[1:]], level)
     return command, seeded(command, args)
 
 

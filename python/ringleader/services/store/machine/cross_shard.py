@@ -102,7 +102,7 @@ def merge_of(name: bytes, args: list[bytes]) -> Merge:
         return partial(_merge_keys, args)
     if name == b"RANDOMKEY":
         return _merge_random
-    if name in (b"MSET", b"FLUSHDB", b"KEYS.CLEAR"):
+    if name in (b"MSET", b"FLUSHDB", b"KEYS.CLEAR", b"SHARD.CLEAR"):
         return _merge_ok
     return partial(_merge_sum, is_write=name in (b"DEL", b"UNLINK"))
 

@@ -1,10 +1,12 @@
 """Keeps popped elements until their delivery is confirmed, in a database with `redeliver on`.
 
     POP.DELIVER id pop...       runs a pop or a move, and keeps what it took as a *delivery*
-    POP.SETTLE acks nacks       forgets the deliveries `acks`, and returns those in `nacks`
+    POP.CONFIRM acks nacks      forgets the deliveries `acks`, and returns those in `nacks`
+    POP.SETTLE acks nacks       does that too, and returns those that are overdue by the log's time
+    SHARD.CLEAR                 removes all keys like KEYS.CLEAR, and forgets all deliveries
 
-POP.SETTLE also returns the deliveries that are overdue by the log's time, so they need no living
-node. It is idempotent. `redis/redelivery.py` decides when a delivery is confirmed.
+The leader sends POP.SETTLE, so a delivery needs no living node to return. Both forms are
+idempotent. `redis/redelivery.py` decides when a delivery is confirmed.
 
 An element returns to the end from which it was popped. The latest returns first, which restores the
 order of the queue. A moved element returns only if it is still in its destination, and stays there
@@ -23,11 +25,12 @@ import msgspec
 from ringleader.limits import CLOCK_MS_MAX, REDELIVERY_MS, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, ReplyError
 from ringleader.runtime.base.streams import ValueStream
+from ringleader.services.store.machine.generic import clear_keys
 from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.keys import Keys
 from ringleader.services.store.machine.snapshot_reader import ARRAY, NUMBER, Reader, invalid
 
-DELIVER, SETTLE = b"POP.DELIVER", b"POP.SETTLE"
+DELIVER, CONFIRM, SETTLE = b"POP.DELIVER", b"POP.CONFIRM", b"POP.SETTLE"
 #: An id begins with the random bytes of the process that has sent the pop.
 ID_BYTES: Final = 16
 SENDER_BYTES: Final = 8
@@ -186,19 +189,25 @@ def _undoing(pop: list[bytes], reply: Reply) -> Generator[None, None, list[list[
 
 
 def settle(store: Executor, args: list[bytes]) -> Steps:
-    """Run POP.SETTLE, and return the number of deliveries that it has undone."""
+    """Run POP.CONFIRM or POP.SETTLE, and return the number of deliveries that it has undone."""
     deliveries, now_ms = store.deliveries, store.keys.now
     acks, nacks = (
         {it[at : at + ID_BYTES] for at in range(0, len(it), ID_BYTES)} for it in args[1:]
     )
     for id in filter(deliveries.__contains__, acks):
         deliveries.remove(id)
-    if deliveries.is_overdue(now_ms):
+    if args[0].upper() == SETTLE and deliveries.is_overdue(now_ms):
         nacks.update(deliveries.overdue(now_ms))
     count = 0
     for id in [id for id in reversed(deliveries) if id in nacks] if nacks else ():
         count += yield from _returning(store, deliveries.remove(id).undo)
     return count
+
+
+def clear_shard(store: Executor, args: list[bytes]) -> Reply:
+    """Run SHARD.CLEAR, which succeeds KEYS.CLEAR: no element returns to a queue that is gone."""
+    store.deliveries = Deliveries()
+    return clear_keys(store.keys, args)
 
 
 def _returning(store: Executor, undo: list[list[bytes]]) -> Generator[None, None, bool]:

@@ -83,6 +83,7 @@ from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiri
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
+from ringleader.services.store.machine.scripts import done_args
 from ringleader.services.store.machine.snapshots import (
     CHAIN_PART,
     DELIVERIES_PART,
@@ -143,7 +144,9 @@ class UnknownCommandError(RingleaderError):
 class Rewriter(Protocol):
     """The part of `trial.Trial` that a store uses."""
 
-    def rewriting(self, chain: ChainView, time_ms: int, commands: list[list[bytes]]) -> Rewriting:
+    def rewriting(
+        self, chain: ChainView, time_ms: int, commands: Iterable[list[bytes]]
+    ) -> Rewriting:
         """Run a batch on the trial copy in steps, and return the commands to log in its place."""
         ...
 
@@ -749,8 +752,13 @@ class Store(ReplicaMachine):
 
     # --- scripts -------------------------------------------------------------------------------
 
+    @property
+    def no_op(self) -> list[bytes] | None:
+        """Return the log's form of a script without writes, once all nodes know that."""
+        return done_args([], None) if self.is_chained else None
+
     def rewrite(
-        self, chain: ChainView, time_ms: int, commands: list[list[bytes]]
+        self, chain: ChainView, time_ms: int, commands: Iterable[list[bytes]]
     ) -> Rewriting | None:
         """Return the steps that replace each script of a batch by its writes and its reply."""
         return self.trial.rewriting(chain, time_ms, commands) if self.trial else None

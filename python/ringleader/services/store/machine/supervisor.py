@@ -1,4 +1,8 @@
-"""Stops the scripts of a node at their budget of time or on request, and reports each stop."""
+"""Stops the scripts of a node at their budget of time or on request, and reports each stop.
+
+A kill is final only once the script's error is in the log. Until then, a change of leader makes the
+client's node send the script again. So a leader answers a kill when that entry has been applied.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +11,14 @@ from collections.abc import Callable
 from typing import Final, final
 
 from ringleader.limits import SCRIPT_KILL_SECONDS, SCRIPT_SHORT_SECONDS
-from ringleader.runtime.base.replies import CommandError
+from ringleader.runtime.base.replies import CommandError, Reply
+from ringleader.runtime.groups.replica import Replica
 from ringleader.services.store.machine.internal import Steps
 from ringleader.services.store.machine.script_calls import ScriptCalls
 from ringleader.services.store.machine.scripts import stopped
+from ringleader.services.store.machine.two_phase import PREPARE
 
-#: The name of the call that makes a leader run `Supervisor.kill`.
+#: The name of the call that makes a leader run `Supervisor.serve_kill`.
 KILL: Final = b"SCRIPT.KILL"
 KILLED: Final = "ERR Script killed by user with SCRIPT KILL. It has changed nothing."
 _NOT_UPGRADED: Final = (
@@ -31,9 +37,6 @@ class Supervisor:
         warn: writes a line to the node's log.
         may_run_long: returns whether the feature level allows more than `SCRIPT_SHORT_SECONDS`.
             Otherwise the commands of other nodes would time out behind the script.
-
-    Attributes:
-        stopped_count: the scripts that a limit or SCRIPT KILL has stopped.
     """
 
     def __init__(
@@ -46,7 +49,22 @@ class Supervisor:
         self._may_run_long = may_run_long
         self._budget_s, self._cpu_s, self._warn = budget_s, cpu_s, warn
         self._used_s: dict[ScriptCalls, float] = {}
-        self.stopped_count = 0
+        self._killed: set[ScriptCalls] = set()
+        self._stopped_count = 0
+        self._of_shard: dict[int, Supervisor] = {}
+
+    def of(self, shard: int) -> Supervisor:
+        """Return the supervisor of a shard's leader. This one keeps the scripts across shards."""
+        if shard not in self._of_shard:
+            self._of_shard[shard] = Supervisor(
+                self._budget_s, self._cpu_s, self._warn, self._may_run_long
+            )
+        return self._of_shard[shard]
+
+    @property
+    def stopped_count(self) -> int:
+        """Return the number of scripts that a limit or SCRIPT KILL has stopped, in all shards."""
+        return self._stopped_count + sum(it.stopped_count for it in self._of_shard.values())
 
     def watching(self, calls: ScriptCalls, steps: Steps, most_s: float = math.inf) -> Steps:
         """Run the steps of `calls.running`, and return their result.
@@ -72,9 +90,14 @@ class Supervisor:
                     calls.stop_error = stopped(f"it ran for more than {most_s:g} s")
                 elif used_s > SCRIPT_SHORT_SECONDS and not self._may_run_long():
                     calls.stop_error = stopped(_NOT_UPGRADED)
-        except StopIteration as end:
-            return end.value
+        except Exception as end:
+            if calls in self._killed:  # even if it has ended before it noticed that
+                raise CommandError(KILLED) from None
+            if isinstance(end, StopIteration):
+                return end.value
+            raise
         finally:
+            self._killed.discard(calls)
             self._used_s.pop(calls, None)
             steps.close()
 
@@ -83,9 +106,21 @@ class Supervisor:
         long = [calls for calls, used_s in self._used_s.items() if used_s >= SCRIPT_KILL_SECONDS]
         for calls in long:
             calls.stop_error = CommandError(KILLED)
+        self._killed.update(long)
         return len(long)
+
+    def serve_kill(
+        self, replica: Replica, args: list[bytes], answer: Callable[[Reply], None]
+    ) -> None:
+        """Stop a leader's long script. Answer 1, 0 without one, or None if it may run again."""
+        if not self.of(replica.number).kill():
+            answer(0)
+        elif (running := replica.running) is None or running[0][0] == PREPARE:
+            answer(None)  # the coordinator may begin another attempt of its transaction
+        else:
+            replica.chain.watch(lambda is_final: answer(1 if is_final else None))
 
     def report(self, sha: bytes, error: CommandError) -> None:
         """Count and log a script that was stopped."""
-        self.stopped_count += 1
+        self._stopped_count += 1
         self._warn("script stopped", sha1=sha.decode(errors="replace"), error=error.reply.text)

@@ -9,7 +9,7 @@ This module does no I/O and knows no Lua. ../README.md gives the reasons for the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterable
 from typing import TYPE_CHECKING, Final, TypeAlias, final
 
 from ringleader.limits import (
@@ -74,11 +74,12 @@ class _Savepoint:
         is_used: whether the store has gone back to the savepoint.
     """
 
-    __slots__ = ("_data", "_store", "_watches", "is_used", "kept")
+    __slots__ = ("_data", "_deliveries", "_store", "_watches", "is_used", "kept")
 
     def __init__(self, store: Store) -> None:
         self._store, keys = store, store.keys
         self._data = keys.data.copy()
+        self._deliveries = store.deliveries  # a flush replaces them
         self._watches = keys.watch_version, keys.watched.copy(), keys.watched_until.copy()
         self.kept: list[list[bytes]] = []
         self.is_used = False
@@ -88,6 +89,7 @@ class _Savepoint:
         store, keys, size = self._store, self._store.keys, self._store.size
         keys.data, keys.expires = self._data, Expiries(self._data)
         keys.watch_version, keys.watched, keys.watched_until = self._watches
+        store.deliveries = self._deliveries
         self.is_used = True
         yield from _running(store, self.kept)
         return size - store.size
@@ -139,7 +141,9 @@ class Trial:
         """Forget the trial copy. The next script gets a new one."""
         self._copy = None
 
-    def rewriting(self, chain: ChainView, time_ms: int, commands: list[list[bytes]]) -> Rewriting:
+    def rewriting(
+        self, chain: ChainView, time_ms: int, commands: Iterable[list[bytes]]
+    ) -> Rewriting:
         """Run a batch on the trial copy in steps, and return the commands to log in its place.
 
         The batch ends early once it is large, or has taken long.

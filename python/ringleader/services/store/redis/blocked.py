@@ -54,7 +54,7 @@ from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.machine.two_phase import LOCKED, PAUSED
 from ringleader.services.store.redis import key_waits
 from ringleader.services.store.redis.disconnects import or_disconnect
-from ringleader.services.store.redis.links import Links
+from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.redelivery import Consumer, Redelivery
 
 #: How long a round waits for the answer to a wait, after the wait should have ended.
@@ -101,12 +101,12 @@ class BlockedCommands:
         warn: Callable[..., object],
         request_tick: Callable[[float], None],
         host: Host,
-        links: Links | None,
+        watch: PeerWatch,
     ) -> None:
         self.router = router
         self.timers = Timers(router.clock.now_s, request_tick)
         self.waits = key_waits.KeyWaits(router, self.timers)
-        self.redelivery = Redelivery(router, self.timers, host, links)
+        self.redelivery = Redelivery(router, self.timers, host, watch)
         self.commands: dict[BlockedCommand, None] = {}
         self.unsettled_count = self.pushed_back_count = self.lost_count = 0
         self.is_stopping = False

@@ -35,6 +35,8 @@ cdef class RedisConnection:
     cdef WriteBatch _writes
     cdef object _deferred
     cdef bint _is_paused
+    cdef bint _has_left
+    cdef double _read_since_s
     cdef bint _last_get_waited
     cdef bint _waits
     cdef double _since_s

@@ -83,10 +83,12 @@ class RedisConnection:
     __slots__ = (
         "_closer",
         "_deferred",
+        "_has_left",
         "_is_paused",
         "_last_get_waited",
         "_partial_count",
         "_partial_s",
+        "_read_since_s",
         "_server",
         "_since_s",
         "_stalled_bytes",
@@ -104,7 +106,9 @@ class RedisConnection:
     def __init__(self, server: ConnectionOwner) -> None:
         self._server = server
         self._transport: asyncio.Transport | None = None
-        self._is_paused = False
+        self._is_paused = self._has_left = False
+        #: When reading was last resumed. Before that, the client's end could not be seen.
+        self._read_since_s = 0.0
         self._state, self._stats = server.state, server.state.stats
         self._writes: WriteBatch = server.writes
         self._turn = server.state.turn
@@ -174,11 +178,13 @@ class RedisConnection:
                 session.hold(data)
             else:
                 session.receive(data, {} if is_get else None)
-            if session.blocked_output:
+            if session.flow.is_output_blocked:
                 self._note_unread(session)
             if is_get:
                 self._last_get_waited = not session.has_output()
-            may_wait = not (is_timed or session.is_full or session.closing) and session.has_output()
+            may_wait = (
+                not (is_timed or session.flow.is_full or session.closing) and session.has_output()
+            )
             if not (may_wait and self._writes.add(self, session.id)):
                 self._update_transport(session)
         except Exception as error:
@@ -211,6 +217,7 @@ class RedisConnection:
         session = self.session
         if session is None:
             return False
+        self._note_left(session)
         if self._server.postpones_end(self):
             if session.blocker is not None:
                 session.end()  # at once, so that it gets no element
@@ -221,6 +228,12 @@ class RedisConnection:
         # Commands in flight are still answered, but TLS has no half-open connections.
         return not session.is_finished and self._server.settings.tls is None
 
+    def _note_left(self, session: RedisSession) -> None:
+        """Tell the session that its client has gone, if it is known since when, and only once."""
+        if not self._is_paused and self._deferred is None and not self._has_left:
+            session.client_left(self._read_since_s)
+        self._has_left = True
+
     def connection_lost(self, exc: Exception | None) -> None:
         """Close the session, and remove the connection from the server."""
         session, self.session = self.session, None
@@ -228,6 +241,7 @@ class RedisConnection:
         if session is not None:
             if session.receipts is not None:
                 session.receipts.transport_closed(exc)
+            self._note_left(session)
             session.close()
             state = self._state
             state.closed_commands_count += session.taken_count
@@ -249,6 +263,7 @@ class RedisConnection:
     # --- called by the session and the server ---------------------------------------------------
 
     def _wake(self, session: RedisSession) -> None:
+        session.origin.is_refusable = False  # a part of its pipeline has been executed
         self._server.schedule_flush(self)
 
     def flush(self) -> None:
@@ -258,7 +273,9 @@ class RedisConnection:
             return
         try:
             if not session.closing or session.unanswered_count:
-                session.drain(not session.is_full or self._turn.begin(not session.is_authenticated))
+                session.drain(
+                    not session.flow.is_full or self._turn.begin(not session.is_authenticated)
+                )
             self._update_transport(session)
         except Exception as error:
             self._fail(error)
@@ -314,7 +331,7 @@ class RedisConnection:
             elif self._is_paused != (closer is None):  # unread input would end in a reset
                 self._toggle_reading(transport)
             return
-        if session.is_full != self._is_paused:
+        if session.must_pause() != self._is_paused:
             self._toggle_reading(transport)
 
     def _close(self, transport: asyncio.Transport) -> None:
@@ -331,6 +348,7 @@ class RedisConnection:
         if self._is_paused:
             transport.pause_reading()
         else:
+            self._read_since_s = self._state.clock_s()
             transport.resume_reading()
 
     def _evict(self, session: RedisSession, waiting_bytes: int) -> None:
@@ -366,7 +384,7 @@ class RedisConnection:
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause reading because clients use too much memory, or resume."""
         session = self.session
-        if session is not None and session.is_throttled != is_throttled:
+        if session is not None and session.flow.is_throttled != is_throttled:
             session.set_throttled(is_throttled)
             self._update_transport(session)
 
@@ -437,7 +455,7 @@ class RedisConnection:
             self._time_out(session, transport, _DENIED if session.is_protected else b"")
             self.abort()  # even if it has unread replies
             return
-        if session.blocked_output or session.closing:
+        if session.flow.is_output_blocked or session.closing:
             unread_bytes = transport.get_write_buffer_size()
             if not 0 <= self._stalled_bytes <= unread_bytes:
                 self._stalled_bytes = unread_bytes

@@ -40,8 +40,12 @@ PATTERNS: Final = 4
 ASKED: Final = 5
 #: Is 1 for "HOST DATACENTER" if a client of Sentinel from there has a connection (`failback.py`).
 CLIENTS: Final = 6
+#: From feature level 9 on, for each database with `redeliver on` (`peer_watch.py`): 1 if a client
+#: uses it, and the number of times that a client's command has got no answer.
+DATABASES: Final = 7
+FAILURES: Final = 8
 #: The changes of the first kinds are sent first.
-_KINDS: Final = range(7)
+_KINDS: Final = range(9)
 
 _Kind: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=len(_KINDS))]
 _Name: TypeAlias = Annotated[bytes, msgspec.Meta(max_length=NAME_BYTES_MAX)]

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from typing import final
 
 from ringleader.limits import CONFIRM_COMMIT_S_MAX
+from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError
+from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.runtime.host import Host
 from ringleader.runtime.net.progress import Progress
 
@@ -20,14 +22,14 @@ class Receipt:
     Attributes:
         position: the connection has encoded the reply when it has answered so many commands.
         end: the reply has arrived when so many bytes are acknowledged.
-        written_s, pops_count: when it was written, and how many pops the client had sent by then.
+        written_s, sent_count: when it was written, and `Receipts.sent_count` at that time.
     """
 
-    __slots__ = ("end", "pops_count", "position", "written_s")
+    __slots__ = ("end", "position", "sent_count", "written_s")
 
     def __init__(self, position: int) -> None:
         self.position = position
-        self.end = self.written_s = self.pops_count = math.inf
+        self.end = self.written_s = self.sent_count = math.inf
 
 
 @final
@@ -42,13 +44,14 @@ class Receipts:
 
     Attributes:
         is_open: False once the connection takes no further reply.
-        pops_count: the pops that the client has sent.
+        sent_count: the pops that the client has sent, and its writes while a reply was followed.
+        confirming: the number of the last of those that is a pop, or a write that has succeeded.
     """
 
     def __init__(self, host: Host, clock_s: Callable[[], float]) -> None:
         self._host, self._clock_s = host, clock_s
         self.is_open = True
-        self.pops_count = 0
+        self.sent_count = self.confirming = 0
         self._asked_s = -math.inf
         self._transport: asyncio.Transport | None = None
         #: It holds a descriptor, and so is kept only while a reply is followed.
@@ -58,7 +61,24 @@ class Receipts:
 
     def note_pop(self) -> None:
         """Note that the client has sent a pop."""
-        self.pops_count, self._asked_s = self.pops_count + 1, self._clock_s()
+        self.sent_count = self.confirming = self.sent_count + 1
+        self._asked_s = self._clock_s()
+
+    @property
+    def is_following(self) -> bool:
+        """Return whether a reply is followed, so that writes need `following_write`."""
+        return self._followed_count > 0
+
+    def following_write(self, waiter: ReplyWaiter) -> ReplyWaiter:
+        """Note that the client has sent a write, and return the waiter with which to run it."""
+        number = self.sent_count = self.sent_count + 1
+
+        def answered(reply: Reply) -> Reply:
+            if self.is_open and reply is not NULL_ARRAY and type(reply) is not ReplyError:
+                self.confirming = max(self.confirming, number)
+            return reply
+
+        return MappedWaiter(waiter, answered)
 
     def follow(self, position: int) -> Receipt:
         """Follow a reply that is not encoded yet, until `forget` is called."""
@@ -86,7 +106,7 @@ class Receipts:
             while unwritten and unwritten[0].position <= answered_count:
                 receipt = unwritten.popleft()
                 receipt.end, receipt.written_s = self._written + size, self._clock_s()
-                receipt.pops_count = self.pops_count
+                receipt.sent_count = self.sent_count
         self._written += size
 
     def _find_end(self, transport: asyncio.Transport) -> None:

@@ -2,12 +2,10 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from ringleader.services.store.redis.flow cimport FlowControl
 from ringleader.services.store.redis.requests cimport RequestParser
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.waiters cimport ReplySlot
-
-# Once compiled, these constants are C variables and not module attributes.
-cdef int64_t CLIENT_READS_BYTES_TARGET, CLIENT_READS_MAX, CLIENT_READS_MIN
 
 
 @cython.final
@@ -43,9 +41,9 @@ cdef class RedisSession:
     cdef public bint evictable
     cdef public bint touches
     cdef RequestParser _parser
+    cdef readonly FlowControl flow
     cdef public object wake
     cdef public bint is_awake
-    cdef public bint blocked_output
     cdef public int64_t long_reply_bytes
     cdef public int64_t pushed_bytes
     cdef list _held
@@ -55,13 +53,9 @@ cdef class RedisSession:
     cdef int64_t _out_bytes
     cdef public int64_t answered_count
     cdef public object receipts
-    cdef int64_t _reads_left
-    cdef int64_t _reads_max
     cdef public object blocker
     cdef public bint closing
-    cdef public bint is_full
     cdef public bint is_on_second_port
-    cdef public bint is_throttled
     cdef public int64_t taken_count
     cdef object _redirects
     cdef dict _table
@@ -71,10 +65,6 @@ cdef class RedisSession:
     cdef int64_t _queried_count
     cdef ReplySlot _spare
     cdef object _backlog
-    cdef int64_t _backlog_bytes
-    cdef object _chunks
-    cdef int64_t _unanswered_bytes
-    cdef bint _is_blocked
     cdef bint _is_tracked
     cdef bint _has_asked_sentinel
     cdef bint _large
@@ -82,6 +72,8 @@ cdef class RedisSession:
 
     @cython.locals(held=int64_t, commands=list, is_busy=bint)
     cpdef receive(self, data, dict leases=*)
+    @cython.locals(flow=FlowControl)
+    cdef bint _may_receive(self) except -1
     cdef _count_taken(self, int64_t taken)
     cdef _count_unanswered(self, int64_t taken)
     cdef _begin_all(self, list commands)
@@ -97,11 +89,19 @@ cdef class RedisSession:
     cpdef bytes take(self)
     cpdef bint has_output(self) except -1
     cpdef bint can_resume(self) except -1
+    cpdef bint must_pause(self) except -1
     cdef _release_pushed(self)
-    @cython.locals(slot=ReplySlot, count=int64_t, answered=int64_t, bytes_before=int64_t)
+    @cython.locals(
+        slot=ReplySlot,
+        count=int64_t,
+        answered=int64_t,
+        bytes_before=int64_t,
+        reserved_count=int64_t,
+        reserved_bytes=int64_t,
+    )
     cdef _answer(self)
-    @cython.locals(target=int64_t, widest=int64_t, left=int64_t)
-    cdef _adjust_read_limit(self, int64_t answered, int64_t size)
+    cdef _await(self, ReplySlot slot)
+    cpdef unpause(self)
     cdef _put(self, reply)
     cdef bint _encode_short(self, reply) except -1
     @cython.locals(kind=object)
@@ -124,10 +124,11 @@ cdef class RedisSession:
         begun=Py_ssize_t,
         count=Py_ssize_t,
         entry=tuple,
+        slot=ReplySlot,
         spare=ReplySlot,
     )
     cdef list _run(self, list commands)
     cdef _begin_slow_path(self, args, waiter)
     cdef _begin(self, command, local, args, waiter)
-    @cython.locals(has_more=bint, limit=int64_t, pending_count=int64_t)
+    @cython.locals(has_more=bint)
     cdef _update_is_full(self)

@@ -16,12 +16,12 @@ Rules:
    UNWATCH wait for the results of earlier WATCHes. In a database that is not open, commands wait
    for the cluster map (`databases.py`).
 3. Commands that cannot begin wait in `_backlog`, in order. Later input stays in the parser. While
-   either has any, or too much is unanswered, `is_full` pauses reading. But reading goes on while
+   either has any, or too much is unanswered, reading pauses (`must_pause`). But it goes on while
    the client reads no replies, because it may write a whole pipeline first.
-4. The size of a reply is not known in advance. So the limit of reads in flight starts low, grows
-   while replies are short, and shrinks when they are long. This bounds the memory for unread
-   replies, here and on the nodes that answer.
-5. After `close()`, late replies are ignored.
+4. The commands in flight and their replies are bounded in bytes (`flow.py`). This bounds the
+   memory for unread replies, here and on the nodes that answer.
+5. After `close()`, late replies are ignored. If the client has given up (`client_left`), its
+   commands that have not begun never do.
 6. Commands begin in steps. After a step or a slow command, the session checks whether its
    slice of the loop's turn is over (`turn.py`). A long reply leaves in pieces (`LongReply`).
 7. No command begins while the node may have missed a change of users (`runtime.user_sync`).
@@ -43,13 +43,10 @@ from typing import Final, Protocol, TypeAlias
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     BLOCKING_INPUT_BYTES_MAX,
+    CLIENT_GIVE_UP_SECONDS,
     CLIENT_OUTPUT_TURN_BYTES,
-    CLIENT_READS_BYTES_TARGET,
-    CLIENT_READS_FIRST,
-    CLIENT_READS_MAX,
-    CLIENT_READS_MIN,
+    CLIENT_READ_AHEAD_BYTES,
     CLIENT_STEP_COMMANDS,
-    CLIENT_UNANSWERED_BYTES_MAX,
     SLOWLOG_SECONDS,
 )
 from ringleader.runtime.base.replies import (
@@ -102,6 +99,7 @@ from ringleader.services.store.redis.dispatch import (
     unknown_command,
     wrong_arity,
 )
+from ringleader.services.store.redis.flow import FlowControl
 from ringleader.services.store.redis.long_reply import LongReply
 from ringleader.services.store.redis.pubsub import Subscriber
 from ringleader.services.store.redis.receipts import Receipts
@@ -197,7 +195,6 @@ class RedisSession:
         created_s, last_s: when the connection was opened, and when it last received bytes.
         is_awake: True if a reply that becomes ready need not call `wake`, as when it has been
             called already.
-        blocked_output: True while the socket's write buffer is full.
         long_reply_bytes: the memory of the long reply that is partly sent.
         pushed_bytes: the memory of the pushed messages that `take` has not returned yet.
         taken_count: the number of commands that have arrived.
@@ -205,21 +202,17 @@ class RedisSession:
         receipts: follows the replies to pops, once one was made with `redeliver on`.
         blocker: the blocking command whose reply is not sent yet, or None.
         closing: True if nothing more is executed. Close the connection when `is_finished`.
-        is_full: True if no more should be read from the client for now.
-        is_throttled: True if reading is paused because all clients use too much memory.
+        flow: decides whether more commands may begin.
         is_on_second_port: True if the client connected to the port for cluster clients.
     """
 
     __slots__ = (
         "_backlog",
-        "_backlog_bytes",
-        "_chunks",
         "_clock_s",
         "_ending",
         "_execute",
         "_has_asked_sentinel",
         "_held",
-        "_is_blocked",
         "_is_tracked",
         "_large",
         "_leased_reader",
@@ -230,32 +223,27 @@ class RedisSession:
         "_pending",
         "_queried_count",
         "_queries",
-        "_reads_left",
-        "_reads_max",
         "_redirects",
         "_spare",
         "_stats",
         "_table",
-        "_unanswered_bytes",
         "_users",
         "address",
         "answered_count",
-        "blocked_output",
         "blocker",
         "closing",
         "created_s",
         "database",
         "evictable",
+        "flow",
         "has_refused_watch",
         "id",
         "is_authenticated",
         "is_awake",
-        "is_full",
         "is_on_second_port",
         "is_plain",
         "is_protected",
         "is_readonly",
-        "is_throttled",
         "last_command",
         "last_s",
         "library",
@@ -298,6 +286,7 @@ class RedisSession:
         self.id = state.new_id()
         self._parser = RequestParser(state.limits)
         self.origin = Origin(state.lag_max_s)
+        self.origin.is_refusable = True
         self.protocol = 2
         self.transaction: OpenTransaction | None = None
         self.watched: dict[bytes, int] = {}
@@ -306,6 +295,7 @@ class RedisSession:
         self._has_asked_sentinel = self._is_tracked = False
         self.subscriber: Subscriber | None = None
         self.database = self.watched_database = 0
+        state.blocking.redelivery.note_client(0)
         self.shards: Sequence[int] = state.router.shard_of_slot
         self.replying = True
         self.skips_next = False
@@ -321,7 +311,7 @@ class RedisSession:
         self._require_password()
         self.wake = wake
         self.is_awake = False
-        self.blocked_output = False
+        self.flow = FlowControl(state.reply_pool, state.clock_s)
         #: The slots of the commands in flight, oldest first.
         self._pending: deque[ReplySlot] = deque()
         #: The encoded replies that `take` will return, and the bytes of the long ones among them.
@@ -333,8 +323,6 @@ class RedisSession:
         #: The slot for the rest of the last long reply.
         self._long_rest: ReplySlot | None = None
         self.answered_count = 0
-        #: The limit of reads in flight, and how many more may begin now.
-        self._reads_max = self._reads_left = CLIENT_READS_FIRST
         self.is_on_second_port = local_address.endswith(f":{state.second_port}")
         self._redirects = (
             state.redirects.second if self.is_on_second_port else state.redirects.first
@@ -348,17 +336,8 @@ class RedisSession:
         #: The slot for the next command, which is reused until a reply has to wait in it.
         self._spare = ReplySlot(self)
         self._backlog: deque[list[bytes]] = deque()
-        #: The size of the chunks of input that the backlog came from.
-        self._backlog_bytes = 0
-        #: For each unanswered chunk of input: `answered_count` when it is done, and its size.
-        self._chunks: deque[tuple[int, int]] = deque()
-        self._unanswered_bytes = 0
-        #: True if the first command of the backlog waits for the commands in flight.
-        self._is_blocked = False
         #: True if one of the current commands may have a key that is too long.
         self._large = False
-        self.is_full = False
-        self.is_throttled = False
         self.closing = False
         self._ending = False
         self.taken_count = 0
@@ -378,7 +357,7 @@ class RedisSession:
         parser = self._parser
         held = parser.count_buffered()
         self.last_s = self._clock_s()
-        is_busy = parser.more or self._backlog or self.blocked_output or self._reads_left <= 0
+        is_busy = parser.more or self._backlog or not self._may_receive()
         if is_busy or self.last_s > self._users.confirmed_until_s:
             parser.hold(data)
         else:
@@ -395,6 +374,11 @@ class RedisSession:
             self._count_taken(held + len(data) - parser.count_buffered())
         self._update_is_full()
 
+    def _may_receive(self) -> bool:
+        """Return whether new input may be parsed at once."""
+        flow = self.flow
+        return self._has_room() if flow.is_full else not flow.is_output_blocked and flow.may_ask()
+
     def hold(self, data: bytes) -> None:
         """Buffer received bytes without parsing them, for a later iteration of the event loop."""
         if not self.closing:
@@ -406,14 +390,13 @@ class RedisSession:
         """Count `taken` bytes of parsed input as this client's memory, while the commands in them
         wait to begin or are in flight."""
         if self._backlog:
-            self._backlog_bytes += taken
+            self.flow.backlog_bytes += taken
         elif self._pending:
             self._count_unanswered(taken)
 
     def _count_unanswered(self, taken: int) -> None:
         """Count `taken` bytes as held until all commands now in flight are answered."""
-        self._chunks.append((self.answered_count + len(self._pending), taken))
-        self._unanswered_bytes += taken
+        self.flow.hold_input(taken, self.answered_count + len(self._pending))
 
     def _begin_all(self, commands: list[list[bytes]]) -> None:
         """Begin newly parsed commands, and queue those that cannot begin yet."""
@@ -442,11 +425,9 @@ class RedisSession:
         """Return whether the connection's limits allow more commands to begin."""
         return not (
             self.closing
-            or self.blocked_output
-            or self._reads_left <= 0
+            or not self.flow.has_room()
             or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
             or len(self._pending) >= self.state.unanswered_max
-            or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
             or not self._users.is_confirmed(self._wake_up)
         )
 
@@ -468,14 +449,15 @@ class RedisSession:
     def resume(self, begins: bool = True) -> None:
         """Encode the ready replies, and if `begins` is True, begin the commands that wait."""
         self._answer()
-        self._is_blocked = False
+        self.flow.is_at_barrier = False
         if self.blocker is not None and not self._pending:
             self.blocker, self.last_s = None, self.state.clock_s()
-        chunks = self._chunks
-        while chunks and chunks[0][0] <= self.answered_count:
-            self._unanswered_bytes -= chunks.popleft()[1]
+        self.flow.release_input(self.answered_count)
         if begins:
             self._begin_waiting()
+        if not (self._pending or self._backlog or self._parser.count_buffered()):
+            self.flow.replies.end_pipeline()
+            self.origin.is_refusable = True
         self._update_is_full()
 
     def _begin_waiting(self) -> None:
@@ -488,8 +470,8 @@ class RedisSession:
             left = self._run([backlog.popleft() for _ in range(count)])
             backlog.extendleft(reversed(left))
             is_over = bool(left) or self.state.turn.is_over()
-        if self._backlog_bytes and not backlog:
-            taken, self._backlog_bytes = self._backlog_bytes, 0
+        if self.flow.backlog_bytes and not backlog:
+            taken, self.flow.backlog_bytes = self.flow.backlog_bytes, 0
             if self._pending:
                 self._count_unanswered(taken)
         parser = self._parser
@@ -500,12 +482,12 @@ class RedisSession:
 
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
-        self.is_throttled = is_throttled
+        self.flow.is_throttled = is_throttled
         self._update_is_full()
 
     def set_blocked_output(self, blocked: bool) -> None:
         """Note whether the transport's buffer is full. Call `resume` when it has drained."""
-        self.blocked_output = blocked
+        self.flow.is_output_blocked = blocked
         self._update_is_full()
 
     def close(self) -> None:
@@ -516,7 +498,6 @@ class RedisSession:
         self.is_awake = True  # so that `wake` is not called any more
         self._drop_replies()
         self._drop_input()
-        self._chunks.clear()
         self._out.clear()
         self._held.clear()
         self._long_rest = None  # or the leader would keep the rest of that reply
@@ -529,13 +510,28 @@ class RedisSession:
 
     def can_resume(self) -> bool:
         """Return whether replies or commands are waiting only for more time on the event loop."""
-        if self.blocked_output:
+        if self.flow.is_output_blocked:
             return False
         if self._pending and self._pending[0].reply is not PENDING:
             return True
-        if not self.is_full or self._is_blocked or not self._has_room():
+        if not self.flow.is_full or self.flow.is_at_barrier or not self._has_room():
             return False
         return bool(self._backlog) or self._parser.more
+
+    @property
+    def is_full(self) -> bool:
+        """Return whether more input could not begin now."""
+        return self.flow.is_full
+
+    def must_pause(self) -> bool:
+        """Return whether the socket should not be read. A client that waits for a reply is read a
+        little further, because only reading shows that it has given up."""
+        if not self.flow.is_full:
+            return False
+        if self.flow.is_throttled or self._ending or self.blocker is not None:
+            return True
+        is_waiting = self.is_authenticated and self._pending and self._pending[0].reply is PENDING
+        return not is_waiting or self._parser.count_buffered() > CLIENT_READ_AHEAD_BYTES
 
     @property
     def is_finished(self) -> bool:
@@ -555,23 +551,25 @@ class RedisSession:
     @property
     def unanswered_bytes(self) -> int:
         """Return the bytes of the commands in flight, which the router holds even after `close`."""
-        return self._unanswered_bytes
+        return self.flow.unanswered_bytes
 
     @property
     def working_bytes(self) -> int:
         """Return the memory of this client's commands that is freed once they are answered, even if
         the client neither sends nor reads anything more."""
-        size = self._unanswered_bytes + self._backlog_bytes
-        is_working = self._parser.more and not self.blocked_output
+        size = self.flow.unanswered_bytes + self.flow.backlog_bytes
+        is_working = self._parser.more and not self.flow.is_output_blocked
         return size + self._parser.count_buffered() if is_working else size
 
     @property
     def waiting_bytes(self) -> int:
         """Return the bytes held until the client reads, or completes a command or transaction."""
         size = self._out_bytes + self.long_reply_bytes + self.pushed_bytes
+        if self.flow.is_output_blocked:
+            size += sum([len(it.reply) for it in self._pending if type(it.reply) is bytes])
         if self.subscriber is not None:
             size += self.subscriber.held_bytes
-        if self.blocked_output or not self._parser.more:
+        if self.flow.is_output_blocked or not self._parser.more:
             size += self._parser.count_buffered()
         if self.transaction is not None:
             size += self.transaction.held_bytes
@@ -597,13 +595,30 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
+        self.flow.replies.end_pipeline()
         if self.receipts is not None:
             self.receipts.end()
 
     def _drop_input(self) -> None:
         self._backlog.clear()
-        self._backlog_bytes = 0
+        self.flow.backlog_bytes = 0
         self._parser.clear()
+
+    def client_left(self, read_since_s: float) -> None:
+        """Note that the client has closed its socket, which was read since `read_since_s`.
+
+        A client that has waited for a reply in vain will send its commands again, so those that
+        have not begun are dropped. One that sends and closes at once is served.
+        """
+        if not (self._pending and self.replying) or self._ending or self.origin.has_given_up:
+            return
+        router = self.state.router
+        waited_s = self._clock_s() - max(self.last_s, read_since_s) - router.unpolled_s
+        if waited_s >= CLIENT_GIVE_UP_SECONDS:
+            self.finish()
+            router.abandon(self.origin)
+            if self.blocker is None:
+                self.state.blocking.redelivery.note_failure(self.database)
 
     def end(self) -> None:
         """Note the end of the client's input: answer all received commands, and then close."""
@@ -645,6 +660,7 @@ class RedisSession:
             and not self.skips_next
             and self.shards is not NO_SHARDS
             and not self._is_tracked
+            and (self.receipts is None or not self.receipts.is_following)
         )
 
     def track_commands(self) -> None:
@@ -661,6 +677,7 @@ class RedisSession:
         """Send later commands to a database, which need not exist yet."""
         router = self.state.router
         self.database = database
+        self.state.blocking.redelivery.note_client(database)
         if database:
             self.shards = table_of(router.shard_of_database.get(database, NO_SHARD))
         else:
@@ -733,7 +750,9 @@ class RedisSession:
 
     def _release_pushed(self) -> None:
         """Move the pushed messages to the output, unless that is full or amid a long reply."""
-        if not self.blocked_output and not (self._pending and self._pending[0] is self._long_rest):
+        if not self.flow.is_output_blocked and not (
+            self._pending and self._pending[0] is self._long_rest
+        ):
             self._out += self._held
             self._held.clear()
 
@@ -750,38 +769,41 @@ class RedisSession:
             return
         count = len(pending)
         bytes_before = self._out_bytes
-        while pending and not self.blocked_output:
+        reserved_count = reserved_bytes = 0
+        while pending and not self.flow.is_output_blocked:
             slot = pending[0]
             reply = slot.reply
             if reply is PENDING:
                 break
             pending.popleft()
+            if slot.reserved_bytes:
+                reserved_count += 1
+                reserved_bytes += slot.reserved_bytes
             if type(reply) is str and reply == OK:
                 self._out.append(b"+OK\r\n")
             elif reply is not NO_REPLY and not self._encode(reply, self.protocol):
                 break
+        if not self.closing:
+            self.flow.replies.release(
+                reserved_count, reserved_bytes, self._out_bytes - bytes_before
+            )
         answered = count - len(pending)
         if answered:
             self.answered_count += answered
-            self._adjust_read_limit(answered, self._out_bytes - bytes_before)
+            if self.flow.awaits_reply and not (pending and self.origin.is_paused):
+                self.unpause()
 
-    def _adjust_read_limit(self, answered: int, size: int) -> None:
-        """Adjust the limit of reads in flight, after `answered` replies of `size` bytes."""
-        if not size and self._reads_left == CLIENT_READS_MAX:
-            return  # the limit is at its highest, and stays there
-        if self.origin.is_paused and self._pending:
-            return
-        self.origin.is_paused = False
-        target = CLIENT_READS_BYTES_TARGET * answered // (size + 1)
-        widest = min(self._reads_max + answered, target, CLIENT_READS_MAX)
-        self._reads_max = max(widest, CLIENT_READS_MIN)
-        left = self._reads_left + answered if self._pending else self._reads_max
-        self._reads_left = min(left, self._reads_max)
+    def _await(self, slot: ReplySlot) -> None:
+        """Queue the slot of a reply that may be long, and reserve bytes for it."""
+        self._pending.append(slot)
+        slot.reserved_bytes = self.flow.replies.reserve()
+        if self.origin.is_paused:
+            self.flow.awaits_reply = True
 
     def unpause(self) -> None:
         """Let further commands begin, although the router has paused the connection for a read."""
         self.origin.is_paused = False
-        self._reads_left = self._reads_max - 1
+        self.flow.awaits_reply = False
 
     def _put(self, reply: Reply) -> None:
         """Queue a reply after those of all commands in flight."""
@@ -831,6 +853,7 @@ class RedisSession:
                 reply = or_disconnect(reply)
         if type(reply) is Disconnect:
             self.state.count_unanswered(self.address, reply.text)
+            self.state.blocking.redelivery.note_failure(self.database)
             self._drop_replies()
             self.finish()
             return False
@@ -850,7 +873,7 @@ class RedisSession:
             ):
                 self._pending.appendleft(rest)
                 self._long_rest = rest
-                self._reads_left = 0
+                self.flow.awaits_reply = True
         except CommandError:  # RESP cannot take back half a reply
             self.state.failed_connections += 1
             self._drop_replies()
@@ -983,12 +1006,13 @@ class RedisSession:
                     else:
                         reply = execute(origin, command, args, number, spare)
                     if reply is PENDING:
-                        pending.append(spare)
-                        spare = ReplySlot(self)
-                        if not command.is_write:
-                            self._reads_left = 0 if origin.is_paused else self._reads_left - 1
-                            if self._reads_left <= 0:
-                                break
+                        slot, spare = spare, ReplySlot(self)
+                        if command.is_write:
+                            pending.append(slot)
+                            continue
+                        self._await(slot)
+                        if not self.flow.may_ask():
+                            break
                         continue
                     if not pending and self._encode_short(reply):
                         continue
@@ -1001,11 +1025,10 @@ class RedisSession:
                 reply = self._begin_slow_path(args, spare)
                 is_plain = self.is_plain and not self._large
             if reply is PENDING:
-                pending.append(spare)
+                self._await(spare)
                 spare = ReplySlot(self)
-                self._reads_left = 0 if origin.is_paused else self._reads_left - 1
             elif reply is BLOCKED:
-                self._is_blocked = True
+                self.flow.is_at_barrier = True
                 if not pending:  # nothing would ever end its wait
                     raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, but has none")
                 begun -= 1
@@ -1013,19 +1036,23 @@ class RedisSession:
             elif reply is NO_REPLY:
                 pass
             elif pending:
-                spare.reply = reply
-                pending.append(spare)
-                spare = ReplySlot(self)
+                slot, spare = spare, ReplySlot(self)
+                slot.reply = reply
                 if type(reply) is bytes and len(reply) < _SHORT_BYTES and not is_slow:
+                    pending.append(slot)
                     continue
-                self._reads_left -= 1  # it is held like the reply to a forwarded read
+                self._await(slot)  # it is held like the reply to a forwarded read
             else:
                 self._encode(reply, self.protocol)
             now_s = stats.clock_s()
             if now_s - last_s >= SLOWLOG_SECONDS:
                 stats.log(self, args, now_s - last_s)
             last_s = now_s
-            if self.closing or self._reads_left <= 0 or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES:
+            if (
+                self.closing
+                or not self.flow.may_ask()
+                or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
+            ):
                 break
             if is_slow or type(reply) in _MANY or len(args) > CLIENT_STEP_COMMANDS:
                 is_slow = False
@@ -1072,8 +1099,7 @@ class RedisSession:
             self.skips_next = skips_next
             return BLOCKED
         if reply is PENDING:
-            self._pending.append(muted)
-            self._reads_left -= 1
+            self._await(muted)
         self.update_is_plain()
         if reply is OK and [arg.upper() for arg in args] == [b"CLIENT", b"REPLY", b"ON"]:
             return reply
@@ -1234,6 +1260,11 @@ class RedisSession:
                 return self._execute(
                     self.origin, *redelivery.wrap(self, position, args, shard, waiter)
                 )
+        if self.receipts is not None:
+            if not self.receipts.is_following:
+                self.update_is_plain()
+            elif command.is_write and command.name != b"WATCH":
+                waiter = self.receipts.following_write(waiter)
         if old_count:
             router = self.state.router
             return execute_deferred(router, old_count, self.origin, command, args, shard, waiter)
@@ -1248,13 +1279,13 @@ class RedisSession:
         """
         if self._pending:
             return BLOCKED
-        self._reads_left = 0
+        self.flow.awaits_reply = True
         self.state.router.scheduler.add(job)
         return PENDING
 
     def pause_commands(self) -> None:
         """Begin no other command until the current one, a barrier, has answered its PENDING."""
-        self._reads_left = 0
+        self.flow.awaits_reply = True
 
     def block(self, command: BlockedCommand) -> Reply:
         """Start a blocking command, and run no other one meanwhile; see `run_alone`."""
@@ -1263,7 +1294,7 @@ class RedisSession:
         if self._ending:
             self.finish()
             return NO_REPLY
-        self._reads_left, self.blocker = 0, command
+        self.flow.awaits_reply, self.blocker = True, command
         command.start()
         return PENDING
 
@@ -1275,27 +1306,19 @@ class RedisSession:
         self.wake(self)
 
     def _update_is_full(self) -> None:
-        """Recompute `is_full`, which pauses reading from the client. Begin to close the session if
-        the client's input has ended and all its commands have begun."""
+        """Recompute `is_full`. Begin to close the session if the client's input has ended and all
+        its commands have begun."""
         has_more = bool(self._backlog) or self._parser.more
         if self._ending and not has_more:
             self.closing = True
         if self.blocker is not None:  # only reading shows that a client has gone
-            self.is_full = self.is_throttled or self.buffered_bytes > BLOCKING_INPUT_BYTES_MAX
+            self.flow.is_full = (
+                self.flow.is_throttled or self.buffered_bytes > BLOCKING_INPUT_BYTES_MAX
+            )
             return
-        if self.blocked_output and self.is_authenticated:  # it may read only when it has sent all
-            self.is_full = False
+        if (
+            self.flow.is_output_blocked and self.is_authenticated
+        ):  # it may read only when it has sent all
+            self.flow.is_full = False
             return
-        pending_count = len(self._pending)
-        limit = self.state.unanswered_max
-        if self.is_full:
-            limit //= 2
-        self.is_full = (
-            has_more
-            or self.blocked_output
-            # Few clients send more during a pause, and pausing the socket takes two system calls.
-            or (self._reads_left <= 0 and not self.origin.is_paused)
-            or pending_count >= limit
-            or self._unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
-            or self.is_throttled
-        )
+        self.flow.update_is_full(has_more, len(self._pending), self.state.unanswered_max)

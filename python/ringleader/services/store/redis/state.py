@@ -28,8 +28,10 @@ from ringleader.services.store.redis import stats
 from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
+from ringleader.services.store.redis.flow import ReplyPool
 from ringleader.services.store.redis.links import Links
 from ringleader.services.store.redis.misfits import Misfits
+from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.policy import StorePolicy
 from ringleader.services.store.redis.presence import Presence
 from ringleader.services.store.redis.pubsub import PubSub
@@ -114,6 +116,7 @@ class ServerState(Generic[S]):
         pubsub: the subscriptions of all connections.
         sentinel: names the master for the clients of Redis Sentinel.
         held_bytes: memory held for all clients, as of the last check.
+        reply_pool: the bytes that connections may still reserve for replies in flight.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
     """
@@ -165,7 +168,7 @@ class ServerState(Generic[S]):
         self.table = dict(table)  # `commands.gates` changes it
         self.scripts = ScriptCache(node.sandbox or Sandbox())
         self.supervisor = node.supervisor or Supervisor()
-        router.leader_calls.handlers[KILL] = lambda _, args, answer: answer(self.supervisor.kill())
+        router.leader_calls.handlers[KILL] = self.supervisor.serve_kill
         self.version = REDIS_VERSION
         self.started_s = clock_s()
         self.sessions: dict[int, S] = {}
@@ -181,15 +184,20 @@ class ServerState(Generic[S]):
             lambda: cluster.level.active >= features.PRESENCE,
         )
         self.sentinel = Sentinel(cluster, router, self.pubsub, self.presence, clock_s)
-        self.blocking = BlockedCommands(
-            router, cluster.name, warn, node.request_run, host, node.links
+        watch = PeerWatch(
+            router,
+            node.links,
+            self.presence,
+            lambda: cluster.level.active >= features.CLIENT_FAILURES,
         )
+        self.blocking = BlockedCommands(router, cluster.name, warn, node.request_run, host, watch)
         self.replication_waits = ReplicationWaits(router)
         self.transactions = Coordinator(router, node.on_deferred)
         self.last_on_slot: dict[int, DeferredReply] = {}
         self.spanning_scripts = Semaphore(SCRIPTS_ACROSS_SHARDS_MAX)
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
+        self.reply_pool = ReplyPool()
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
         self.reset_counts()

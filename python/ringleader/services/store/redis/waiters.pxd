@@ -6,3 +6,4 @@ cimport cython
 cdef class ReplySlot:
     cdef public object session
     cdef public object reply
+    cdef Py_ssize_t reserved_bytes

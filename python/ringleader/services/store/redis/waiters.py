@@ -42,14 +42,15 @@ NO_REPLY: Final = _Sentinel("SILENCE")
 class ReplySlot:
     """Holds a command's place in the order of its connection's replies, until it is answered.
 
-    `reply` is PENDING until then.
+    `reply` is PENDING until then. `reserved_bytes` is what `flow.py` has reserved for it.
     """
 
-    __slots__ = ("reply", "session")
+    __slots__ = ("reply", "reserved_bytes", "session")
 
     def __init__(self, session: SlotOwner) -> None:
         self.session = session
         self.reply: Reply = PENDING
+        self.reserved_bytes = 0
 
     def resolve(self, reply: Reply) -> None:
         """Store the reply, and wake the session. O(1)."""

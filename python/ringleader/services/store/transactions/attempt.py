@@ -18,6 +18,7 @@ from typing import Protocol, final
 
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.request_ids import EXECUTED, NO_SESSION
+from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.routing.pending import UNCERTAIN
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.routing.requests import Reservation
@@ -47,6 +48,7 @@ class Owner(Protocol):
     """
 
     age: bytes
+    origin: Origin
     parts: Mapping[int, list[bytes]]
 
     @property
@@ -142,6 +144,7 @@ class Attempt:
         self._missing -= 1
         if not self._missing:
             self._missing = len(branches)
+            self.owner.origin.proxies = ()
             ids = [branch.id() for branch in branches]
             self.packed = pack_participants(zip(self.owner.parts, ids, strict=True))
             for branch, id in zip(branches, ids, strict=True):
@@ -232,7 +235,8 @@ class _Branch(Reservation):
         part = owner.parts[self.shard]
         part = with_time(part, attempt.time_ms) if self.is_waiting else before_time(part)
         args = prepare_args(id, owner.age, attempt.packed, part)
-        attempt.sender.send(self.shard, args, self._prepare_answered, is_repeat)
+        client = None if is_repeat or self.is_waiting else owner.origin
+        attempt.sender.send(self.shard, args, self._prepare_answered, is_repeat, client)
 
     def _prepare_answered(self, reply: Reply) -> None:
         """Handle the reply to a prepare. Only a recorded state counts as the shard's answer."""

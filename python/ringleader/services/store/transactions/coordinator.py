@@ -148,7 +148,6 @@ class _Transaction:
         "_attempt",
         "_coordinator",
         "_followers",
-        "_origin",
         "_shard_count",
         "_size",
         "_slots",
@@ -158,6 +157,7 @@ class _Transaction:
         "_why",
         "age",
         "deadline_s",
+        "origin",
         "parts",
     )
 
@@ -172,7 +172,7 @@ class _Transaction:
         shard_count: int,
     ) -> None:
         self._coordinator = coordinator
-        self._origin = origin
+        self.origin = origin
         self.parts = parts
         #: This is None once the client has its answer.
         self._waiter: ReplyWaiter | None = waiter
@@ -246,7 +246,7 @@ class _Transaction:
         """See `attempt.Owner`."""
         self._coordinator.committed += 1
         for shard in self.parts:
-            self._origin.pending.setdefault(shard, 0)  # WAIT asks the shards that are listed here
+            self.origin.pending.setdefault(shard, 0)  # WAIT asks the shards that are listed here
         self._release()
         is_lost = any(type(it) is ReplyError and it == EXECUTED for it in replies)
         self._answer(EXECUTED if is_lost else replies)

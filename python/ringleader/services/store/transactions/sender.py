@@ -37,17 +37,27 @@ class Sender:
         self.on_deferred = on_deferred
 
     def send(
-        self, shard: int, args: list[bytes], done: Callable[[Reply], None], is_repeat: bool = False
+        self,
+        shard: int,
+        args: list[bytes],
+        done: Callable[[Reply], None],
+        is_repeat: bool = False,
+        client: Origin | None = None,
     ) -> None:
         """Send a command, and pass its reply or the router's error to `done`, perhaps at once.
 
         A repeat leaves at the router's next tick, so a command that is always refused cannot spin.
         Each command counts as a connection of its own, so that none waits behind another.
+        It is dropped if `client` gives up before it has begun.
         """
         router, waiter = self.router, CallbackWaiter(partial(self._answered, done))
         self.unanswered += 1
+        origin = Origin(0.0)
+        if client is not None:
+            origin.has_given_up = client.has_given_up
+            client.proxies = (*client.proxies, origin)
         pending = PendingCommand(
-            router, Origin(0.0), INTERNAL[args[0]], args, shard, waiter, router.clock.now_s()
+            router, origin, INTERNAL[args[0]], args, shard, waiter, router.clock.now_s()
         )
         if is_repeat:
             router.park(pending)

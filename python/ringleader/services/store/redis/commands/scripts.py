@@ -172,16 +172,19 @@ def _killing(session: RedisSession, args: list[bytes]) -> Steps[Reply]:
     """Run SCRIPT KILL: stop the long scripts on this node, and on the leaders of all shards."""
     state, router = session.state, session.state.router
     count, answers = state.supervisor.kill(), []
-    if state.cluster.level.active >= features.LONG_SCRIPTS:
-        for shard in (*router.slot_shards, *router.shard_of_database.values()):
+    asks_others = state.cluster.level.active >= features.LONG_SCRIPTS
+    for shard in (*router.slot_shards, *router.shard_of_database.values()):
+        if asks_others or router.known_leader(shard) == state.cluster.name:
             answers.append(DeferredReply())
             router.leader_calls.call(KILL, shard, [], router.timeout_s, answers[-1].resolve)
             yield None
     yield from answers
+    if any(answer.reply is None for answer in answers):
+        raise CommandError(
+            "TRYAGAIN a shard's leader has not confirmed the kill: a script may go on"
+        )
     if count or any(answer.reply for answer in answers):
         return OK
-    if any(answer.reply is None for answer in answers):
-        raise CommandError("TRYAGAIN no script was killed, but a shard's leader did not answer")
     raise CommandError("NOTBUSY No scripts in execution right now.")
 
 

@@ -1,0 +1,45 @@
+"""Reports the shards of this node that are overloaded, or held by a script."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ringleader.limits import HELD_REPORT_S, OVERLOAD_REPORT_S
+from ringleader.runtime.monitor.health import LocalNodeStatus
+from ringleader.runtime.monitor.metrics import Metric, gauges
+from ringleader.runtime.routing.router import Router
+
+
+def overloaded(router: Router) -> list[str]:
+    """Return the titles of the shards that are overloaded, or were a moment ago."""
+    since_s = router.clock.now_s() - OVERLOAD_REPORT_S
+    replicas = filter(None, router.local_replicas)
+    return [it.title for it in replicas if it.shedder.detector.overloaded_s > since_s]
+
+
+def held_s(router: Router) -> dict[str, float]:
+    """Return for how long each long script has held its shard, by the shard's title."""
+    replicas = filter(None, router.local_replicas)
+    return {it.title: round(it.rewriting_s, 1) for it in replicas if it.rewriting_s > HELD_REPORT_S}
+
+
+def warnings(overloaded: list[str], held_s: dict[str, float]) -> list[str]:
+    """Return a sentence for each such shard."""
+    return [
+        *(
+            f"{title} is overloaded, and refuses commands; send fewer, or spread them over shards"
+            for title in overloaded
+        ),
+        *(
+            f"{title} is held by a script, and its writes wait; SCRIPT KILL stops that script"
+            for title in held_s
+        ),
+    ]
+
+
+def metrics(status: LocalNodeStatus) -> Iterator[Metric]:
+    """Yield a sample for each such shard."""
+    words = "Is 1 for a shard or database that gets more commands than it can execute."
+    yield gauges("overloaded", words, ["group"], [(it, 1) for it in status.get("overloaded", ())])
+    words = "For how long a running script has held a shard or database, from one second on."
+    yield gauges("script_running_seconds", words, ["group"], status.get("held_s", {}).items())

@@ -1,0 +1,45 @@
+# C types for flow.py, which documents the fields.
+cimport cython
+from libc.stdint cimport int64_t
+
+# Once compiled, these constants are C variables and not module attributes.
+cdef int64_t CLIENT_READS_BYTES_TARGET, CLIENT_READS_OWN_BYTES
+cdef double CLIENT_ROUND_SECONDS_MAX
+
+
+@cython.final
+cdef class ReplyPool:
+    cdef readonly int64_t free_bytes
+
+
+@cython.final
+cdef class Reservations:
+    cdef ReplyPool _pool
+    cdef object _clock_s
+    cdef int64_t _bytes, _each_bytes, _floor_bytes, _limit_bytes, _seen_bytes
+    cdef int64_t _round_bytes, _round_each_bytes
+    cdef double _round_s, _shortest_s
+
+    cpdef bint has_room(self) except -1
+    cpdef int64_t reserve(self) except -1
+    @cython.locals(each=int64_t)
+    cpdef release(self, int64_t count, int64_t reserved, int64_t size)
+    cdef _end_round(self)
+    cpdef end_pipeline(self)
+    @cython.locals(before=int64_t)
+    cdef _set_bytes(self, int64_t size)
+
+
+@cython.final
+cdef class FlowControl:
+    cdef readonly Reservations replies
+    cdef object _chunks
+    cdef readonly int64_t backlog_bytes, unanswered_bytes
+    cdef readonly bint awaits_reply, is_at_barrier, is_output_blocked, is_throttled, is_full
+
+    cdef bint may_ask(self) except -1
+    @cython.locals(is_within_limit=bint)
+    cdef bint has_room(self) except -1
+    cdef hold_input(self, int64_t size, int64_t last_reply)
+    cdef release_input(self, int64_t last_reply)
+    cdef update_is_full(self, bint has_more, int64_t pending_count, int64_t pending_max)

@@ -1,0 +1,186 @@
+# cython: auto_pickle=False
+"""Decides whether a Redis connection may begin another command, and whether its socket is read.
+
+Both directions are bounded in bytes. Input counts from when it is parsed until it is answered. The
+size of a reply is not known in advance, so a command in flight *reserves* as much as the
+connection's recent replies have taken. A connection has a few bytes of its own for that, and takes
+more from a pool that all connections of the node share. Without room, its next command waits.
+
+A reservation begins large, and halves with each round of replies that were short and came soon. So
+a pipeline of slow commands does not fill its shard's queue either.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from ringleader.limits import (
+    CLIENT_QUEUE_SECONDS,
+    CLIENT_READS_BYTES_TARGET,
+    CLIENT_READS_OWN_BYTES,
+    CLIENT_REPLY_BYTES_FIRST,
+    CLIENT_REPLY_BYTES_MIN,
+    CLIENT_ROUND_SECONDS_MAX,
+    CLIENT_UNANSWERED_BYTES_MAX,
+    CLIENTS_READS_BYTES_TARGET,
+)
+
+
+class ReplyPool:
+    """Counts the bytes that all connections of a node may still reserve beyond their own."""
+
+    __slots__ = ("free_bytes",)
+
+    def __init__(self) -> None:
+        self.free_bytes = CLIENTS_READS_BYTES_TARGET
+
+
+class Reservations:
+    """Reserves bytes for the replies that one connection waits for."""
+
+    __slots__ = (
+        "_bytes",
+        "_clock_s",
+        "_each_bytes",
+        "_floor_bytes",
+        "_limit_bytes",
+        "_pool",
+        "_round_bytes",
+        "_round_each_bytes",
+        "_round_s",
+        "_seen_bytes",
+        "_shortest_s",
+    )
+
+    def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
+        self._pool, self._clock_s = pool, clock_s
+        #: The sum of all reservations, the size of the next one, and its lower bound.
+        self._bytes = 0
+        self._each_bytes = CLIENT_REPLY_BYTES_FIRST
+        self._floor_bytes = CLIENT_REPLY_BYTES_MIN
+        #: The sum at which the present pipeline last ran out of room, or 0 if it never has.
+        self._limit_bytes = 0
+        #: The bytes of replies that no reservation was compared with yet.
+        self._seen_bytes = 0
+        #: The round that is timed: what it has yet to release, its reservations, and its start.
+        self._round_bytes = self._round_each_bytes = 0
+        self._round_s = 0.0
+        #: The shortest round of the present pipeline, which is mostly the network's time.
+        self._shortest_s = CLIENT_ROUND_SECONDS_MAX
+
+    def has_room(self) -> bool:
+        """Return whether another reply may be asked for. One always may."""
+        if self._bytes < CLIENT_READS_OWN_BYTES:
+            return True
+        fits = self._bytes + self._each_bytes <= CLIENT_READS_BYTES_TARGET
+        return fits and self._pool.free_bytes > 0
+
+    def reserve(self) -> int:
+        """Reserve bytes for one reply, and return how many."""
+        self._set_bytes(self._bytes + self._each_bytes)
+        if not self.has_room():
+            self._limit_bytes = self._bytes
+            if self._round_bytes <= 0:
+                self._round_bytes, self._round_each_bytes = self._bytes, self._each_bytes
+                self._round_s = self._clock_s()
+        return self._each_bytes
+
+    def release(self, count: int, reserved: int, size: int) -> None:
+        """Release `count` reservations of `reserved` bytes, for replies of `size` bytes in all."""
+        self._seen_bytes += size
+        if not count:
+            return
+        self._set_bytes(self._bytes - reserved)
+        if self._round_bytes > 0:
+            self._round_bytes -= reserved
+            if self._round_bytes <= 0:
+                self._end_round()
+        each = self._each_bytes
+        if self._limit_bytes:
+            each = each * self._limit_bytes // (self._limit_bytes + count * each)
+        each = max(each, self._seen_bytes // count, self._floor_bytes)
+        self._each_bytes, self._seen_bytes = min(each, CLIENT_READS_BYTES_TARGET), 0
+
+    def _end_round(self) -> None:
+        """Keep later rounds so small that they take little longer than the shortest."""
+        took_s = max(0.0, self._clock_s() - self._round_s)
+        self._shortest_s = min(self._shortest_s, took_s)
+        floor = int(self._round_each_bytes * took_s / (self._shortest_s + CLIENT_QUEUE_SECONDS))
+        self._floor_bytes = max(CLIENT_REPLY_BYTES_MIN, min(floor, CLIENT_REPLY_BYTES_FIRST))
+
+    def end_pipeline(self) -> None:
+        """Release everything, because the connection waits for no reply any more."""
+        self._set_bytes(0)
+        self._limit_bytes = self._round_bytes = self._seen_bytes = 0
+        self._shortest_s = CLIENT_ROUND_SECONDS_MAX
+
+    def _set_bytes(self, size: int) -> None:
+        before, self._bytes = max(self._bytes, CLIENT_READS_OWN_BYTES), size
+        self._pool.free_bytes -= max(size, CLIENT_READS_OWN_BYTES) - before
+
+
+class FlowControl:
+    """Holds the reasons for which one connection's commands, or its socket, have to wait.
+
+    Attributes:
+        replies: the bytes that are reserved for the replies in flight.
+        backlog_bytes: the size of the input whose commands are parsed, and wait to begin.
+        unanswered_bytes: the size of the input whose commands are in flight.
+        awaits_reply: True if no command may begin before the next reply.
+        is_at_barrier: True if the first command of the backlog waits for those in flight.
+        is_output_blocked: True while the socket's write buffer is full.
+        is_throttled: True while all clients together use too much memory.
+        is_full: True if more input could not begin now.
+    """
+
+    __slots__ = (
+        "_chunks",
+        "awaits_reply",
+        "backlog_bytes",
+        "is_at_barrier",
+        "is_full",
+        "is_output_blocked",
+        "is_throttled",
+        "replies",
+        "unanswered_bytes",
+    )
+
+    def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
+        self.replies = Reservations(pool, clock_s)
+        self.backlog_bytes = self.unanswered_bytes = 0
+        #: For each unanswered chunk of input: the number of its last reply, and its size.
+        self._chunks: deque[tuple[int, int]] = deque()
+        self.awaits_reply = self.is_at_barrier = False
+        self.is_output_blocked = self.is_throttled = self.is_full = False
+
+    def may_ask(self) -> bool:
+        """Return whether the replies in flight allow another command to begin."""
+        return not self.awaits_reply and self.replies.has_room()
+
+    def has_room(self) -> bool:
+        """Return whether the input in flight and the socket allow that too."""
+        is_within_limit = self.unanswered_bytes < CLIENT_UNANSWERED_BYTES_MAX
+        return is_within_limit and not self.is_output_blocked and self.may_ask()
+
+    def hold_input(self, size: int, last_reply: int) -> None:
+        """Count `size` bytes of input until the reply with the number `last_reply` is encoded."""
+        self._chunks.append((last_reply, size))
+        self.unanswered_bytes += size
+
+    def release_input(self, last_reply: int) -> None:
+        """Stop counting the input that the replies up to this number have answered."""
+        chunks = self._chunks
+        while chunks and chunks[0][0] <= last_reply:
+            self.unanswered_bytes -= chunks.popleft()[1]
+
+    def update_is_full(self, has_more: bool, pending_count: int, pending_max: int) -> None:
+        """Recompute `is_full`. `has_more` says whether commands wait to begin."""
+        self.is_full = (
+            has_more
+            or self.is_output_blocked
+            or self.is_throttled
+            or not self.replies.has_room()
+            or pending_count >= (pending_max // 2 if self.is_full else pending_max)
+            or self.unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
+        )

@@ -1,0 +1,66 @@
+"""A connection's replies in flight are bounded in bytes, and its end is told from a timeout."""
+
+from __future__ import annotations
+
+import pytest
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
+from support.resp import encoded
+
+from ringleader import limits
+
+
+class Timed(Talk):
+    def __init__(self) -> None:
+        self.now_s = 1000.0
+        super().__init__(FakeRouter(deferred=True, defers_reads=True), clock_s=lambda: self.now_s)
+
+
+def test_connections_share_the_bytes_of_their_node_and_each_goes_on() -> None:
+    first = Timed()
+    talks = [Talk(first.router, state=first.state) for _ in range(50)]
+    for talk in talks:
+        talk.session.receive(encoded("GET", "a") * 100)
+    shared = limits.CLIENTS_READS_BYTES_TARGET // limits.CLIENT_REPLY_BYTES_FIRST
+    assert first.router.begun_count == shared + 50
+    assert talks[-1].commit() == [None] * 100
+    for talk in talks[:-1]:
+        talk.session.close()
+    assert first.state.reply_pool.free_bytes == limits.CLIENTS_READS_BYTES_TARGET
+
+
+def test_a_pipeline_of_slow_commands_keeps_the_queue_short() -> None:
+    talk, widths = Timed(), []
+    talk.session.receive(encoded("GET", "a") * 3000)
+    while talk.router.is_dirty:
+        widths.append(sum(map(len, talk.router.queues)))
+        talk.now_s += widths[-1] * 0.002
+        talk.router.commit()
+        talk.session.drain()
+    assert sum(widths) == 3000
+    assert 0.2 < max(widths) * 0.002 < 0.3
+
+
+@pytest.mark.parametrize(
+    ("waited_s", "stalled_s", "unread_s", "gives_up"),
+    [(0, 0, 0, False), (2, 0, 0, True), (2, 2, 0, False), (2, 0, 2, False)],
+    ids=["closes at once", "times out", "the node has stalled", "the socket was not read"],
+)
+def test_only_a_client_that_has_waited_gives_up(
+    waited_s: float, stalled_s: float, unread_s: float, gives_up: bool
+) -> None:
+    talk = Timed()
+    talk.session.receive(encoded("SET", "a", 1, "EX", 9) * 100)
+    assert talk.session.is_full
+    assert not talk.session.must_pause()  # or its end would not be seen
+    talk.now_s, talk.router.unpolled_s = 1000 + waited_s, stalled_s
+    talk.session.client_left(1000 + unread_s)
+    talk.session.end()
+    assert talk.session.origin.has_given_up == gives_up
+    assert len(talk.commit()) == (32 if gives_up else 100)
+
+
+def test_a_waiting_client_is_read_only_a_little_further() -> None:
+    talk = Timed()
+    talk.session.receive(encoded("GET", "a") * (limits.CLIENT_READ_AHEAD_BYTES // 10))
+    assert talk.session.must_pause()
