@@ -108,6 +108,7 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
             "queues",
             "redelivery",
             "drafts",
+            "retries",
             "transactions",
             "members",
         )
@@ -255,7 +256,15 @@ def simulate(
     else:
         with working("comparing hash seeds"):
             compared = compare_run(settings, scenario, HASH_SEEDS)
-    is_cluster = machine in ("cluster", "queues", "redelivery", "drafts", "transactions", "members")
+    is_cluster = machine in (
+        "cluster",
+        "queues",
+        "redelivery",
+        "drafts",
+        "retries",
+        "transactions",
+        "members",
+    )
     states = () if is_cluster else FAMILIES[consensus].states
     states = (*states, *sorted(total.coverage.keys() - {*states}))
     out.quiet = as_json
@@ -313,6 +322,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
         return ClusterScenario
+    if machine == "retries":
+        from ringleader.sim.scenarios.queues.retries import RetryScenario
+
+        return RetryScenario
     if machine == "drafts":
         from ringleader.sim.scenarios.queues.scenario import DraftScenario
 

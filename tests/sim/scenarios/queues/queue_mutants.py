@@ -14,8 +14,10 @@ from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
 
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.groups.sessions import Session
 from ringleader.runtime.routing.requests import Requests, _Session
+from ringleader.runtime.routing.router import Router
 from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 from ringleader.services.store.machine.trial import Trial
@@ -31,6 +33,7 @@ from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.queues.calls import Kind, QueueCall
 from ringleader.sim.scenarios.queues.clients import QUEUES, QueueConnection
 from ringleader.sim.scenarios.queues.redelivery import check_redelivery
+from ringleader.sim.scenarios.queues.retries import RetryScenario
 from ringleader.sim.scenarios.queues.scenario import (
     DraftScenario,
     QueueScenario,
@@ -128,6 +131,9 @@ class Recording(RedeliveryScenario):
             self._strike(worker)
             return
         if self.clients.calls and not (worker and worker.unanswered):
+            for node in self.clients.nodes():  # the worker's other connections
+                other = self.clients.connect(node, self.clients.random, QUEUES[0])
+                node.later(0, other.send, [Kind.READ], 0)
             worker = self.clients.connect(self.clients.nodes()[0], self.clients.random, QUEUES[0])
             worker.node.later(0, worker.send, [Kind.PUSH, Kind.POP], 0)
         self.clock.after(SECOND // 20, self._look, worker)
@@ -160,6 +166,13 @@ class RecordingCutOff(Recording):
 
 class LongJob(Recording):
     keeps_job = True
+
+
+class Peak(RetryScenario):
+    """The run lasts for the whole overload."""
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(replace(settings, duration_us=6 * SECOND))
 
 
 class Splitting(QueueScenario):
@@ -258,17 +271,24 @@ MUTANTS = {
         "if not receipts.has_arrived(receipt):\n            return True\n        if False:", FAULTS,
         RedeliveryScenario),
     "failure-of-another-node-is-ignored": Mutant(
-        "17", PeerWatch.poll, "self.failed_s = now_s", "pass", FAULTS, Recording),
+        "17", PeerWatch.poll, "self.failed_s[database] = now_s", "pass", FAULTS, Recording),
     "silent-node-is-not-awaited": Mutant(
-        "17", Redelivery._verdict, "min(committed_s, self._peers.heard_s)", "committed_s", FAULTS,
-        RecordingCutOff),
+        "17", Redelivery._verdict, "min(committed_s, peers.heard_s[database])", "committed_s",
+        FAULTS, RecordingCutOff),
     "long-job-returns-after-a-failure": Mutant(
         "17", Redelivery._verdict, "if not receipts.is_open:", "if True:", FAULTS, LongJob),
     "delivery-is-never-confirmed": Mutant(
         "17", Receipts.has_arrived, "return receipt.end <=", "return False and 0 <=", "none",
         RedeliveryScenario),
     "deliveries-of-a-dead-node-stay": Mutant(
-        "12", StoreService.poll, "self._return_overdue()", "pass", FAULTS, Unconfirmed),
+        "12", StoreService._poll_deliveries, "redelivery.return_overdue(shard)", "pass", FAULTS,
+        Unconfirmed),
+    "abandoned-command-begins": Mutant(
+        "23", Replica.abandon, "self.shedder.note_gone(connection)", "pass", "none", RetryScenario),
+    "leader-is-not-told-of-a-timeout": Mutant(
+        "23", Router.abandon, "self.relay.level.active", "0", "none", RetryScenario),
+    "overload-is-not-refused": Mutant(
+        "23", Replica._watch_load, "if shedder.detector.allowance:", "if False:", "none", Peak),
     "snapshot-lacks-the-deliveries": Mutant(
         "6 13 14 16 17", Store.state, "if self.deliveries:", "if False:", FAULTS, Unconfirmed),
 }

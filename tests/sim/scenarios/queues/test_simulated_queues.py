@@ -14,6 +14,7 @@ from sim.scenarios.queues.queue_mutants import (
     TABLE,
     CutOff,
     LongJob,
+    Peak,
     Recording,
     RecordingCutOff,
     Splitting,
@@ -106,6 +107,15 @@ def test_scripts_of_several_entries_are_atomic(faults: str) -> None:
     for seed in seeds(range(1, 5), soak=100):
         total.add(sound(replace(settings(seed, faults), clients=4), DraftScenario))
     assert total.coverage["drafts begun"] > total.coverage["drafts adopted"] > 0
+
+
+@pytest.mark.parametrize("faults", ["none", "failovers", "all,failovers,pieces,databases"])
+def test_clients_that_time_out_and_retry(faults: str) -> None:
+    total = Total()
+    for seed in seeds(range(1, 3), soak=40):
+        total.add(sound(settings(seed, faults), Peak))
+    assert total.coverage["calls timed out"]
+    assert total.coverage["replies -BUSY"] or faults != "none"
 
 
 def test_a_request_that_a_split_refused_is_repeated() -> None:

@@ -76,8 +76,10 @@ class QueueProcess(RedisProcess):
 
     store_type = _QueueStore
 
-    def __init__(self, histories: Histories, computer: Computer) -> None:
-        super().__init__(computer, QueueScripts())
+    def __init__(
+        self, histories: Histories, computer: Computer, scripts: QueueScripts | None = None
+    ) -> None:
+        super().__init__(computer, scripts or QueueScripts())
         self.histories = histories
 
 
