@@ -17,6 +17,7 @@ from ringleader.services.store import load
 from ringleader.services.store.machine import scripts
 from ringleader.services.store.machine.supervisor import KILLED, Supervisor
 from ringleader.services.store.machine.trial import Trial
+from ringleader.sim.scenarios.frontend.scripts import PythonSandbox
 
 through = pytest.mark.parametrize("name", ["a", "b"], ids=["leader", "follower"])
 INCR = [b"INCR", b"n"]
@@ -45,7 +46,7 @@ class Group(NodeGroup):
             node.router.timeout_s, replica = 5.0, node.shards[0]
             replica.machine.trial = Trial(
                 replica.machine,
-                self._run,
+                PythonSandbox(self._run).run,
                 clock_s=node.time.now_s,
                 supervisor=self.supervisor.of(0),
             )
