@@ -252,3 +252,28 @@ def test_cancelled_calls_disturb_nothing(group, count):
         assert (driver.failed, group.members[1][-1]) == (None, Membership([1, 2]))
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("name", ["on_leader", "on_members"])
+def test_an_async_notice_is_refused(name):
+    async def notice(_):
+        pass
+
+    for callback in (notice, partial(notice)):
+        with pytest.raises(TypeError, match=f"{name} is an `async def`"):
+            Driver(Raft(1, [1], seed=1), MemoryStorage(), None, Machine([]), **{name: callback})
+
+
+@pytest.mark.parametrize("id", [1, 2])
+def test_a_new_group_answers_a_read_before_its_first_write(group, id):
+    outcomes = []
+    group.drivers[id].read(outcomes.append)
+    group.run(3)
+    assert [it.kind for it in outcomes] == ["applied"]
+
+
+def test_a_new_leader_without_a_majority_answers_no_read(group):
+    outcomes, group.down = [], {2, 3}
+    group.first.read(outcomes.append)
+    group.run(120)
+    assert [it.kind for it in outcomes] == ["refused"]

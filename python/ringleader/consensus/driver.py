@@ -29,7 +29,7 @@ from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.interface import check_recovered
 from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
-from ringleader.consensus.notices import Notices
+from ringleader.consensus.notices import Notices, check_callback
 from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, paced
 from ringleader.consensus.ready import (
     BytesSource,
@@ -247,7 +247,8 @@ class Driver:
         patience_ticks: timeout. An unanswered read then ends as refused, a proposal as unknown.
         pacer: spreads long work over the turns of an event loop; see `consensus.pacing`.
         on_leader: called with the leader's id whenever this node learns of another leader. It gets
-            None when the node no longer knows one, or when the driver stops.
+            None when the node no longer knows one, or when the driver stops. A new leader may not
+            have applied its log yet, so call `read` before you rely on its state machine.
         on_members: called with the first `Membership`, and with each later one that is in force at
             the last applied entry. If several changes are applied at once, it gets only the last.
         strict_callbacks: let an exception in a callback pass through the driver, which may stop it.
@@ -256,6 +257,7 @@ class Driver:
     If the storage or the state machine fails, its state is unknown. The driver then stops for good,
     and `failed` holds the error. An exception in a callback, such as `done` or `on_leader`, does
     not stop it, and goes to the logger `ringleader.consensus`. Callbacks may call the driver.
+    They are ordinary functions: an `async def` as a notice raises `SettingTypeError`.
     """
 
     def __init__(
@@ -275,6 +277,8 @@ class Driver:
         strict_callbacks: bool = False,
     ) -> None:
         check_recovered(core, storage)
+        check_callback("on_leader", on_leader)
+        check_callback("on_members", on_members)
         self.core = core
         #: `core` again, if it is a `CoreBase`. Compiled, calls through this name are C calls.
         self._typed: Any = core if _is_core_base(core) else None

@@ -11,9 +11,23 @@ from typing import Any, NamedTuple
 
 from ringleader.consensus.interface import Core
 from ringleader.consensus.membership import ConfChange, Membership
+from ringleader.errors import SettingTypeError
 
 #: A callback, and its argument.
 Notice = tuple[Callable[[Any], object], Any]
+
+
+def check_callback(name: str, callback: object) -> None:
+    """Refuse an `async def` as a notice, because a driver has no event loop to run it on."""
+    if callback is None:
+        return
+    from inspect import iscoroutinefunction  # it is slow to import
+
+    if iscoroutinefunction(callback) or iscoroutinefunction(type(callback).__call__):
+        raise SettingTypeError(
+            f"{name} is an `async def`, which a driver cannot await: pass an ordinary function, "
+            "such as the `put_nowait` of an `asyncio.Queue` that a task reads"
+        )
 
 
 class _Change(NamedTuple):

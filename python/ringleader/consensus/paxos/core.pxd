@@ -156,6 +156,7 @@ cdef class MultiPaxos(CoreBase):
     cdef _update_ceiling(self)
     cdef _prepare_newcomers(self)
     cdef _newcomer_promised(self)
+    cdef _begin_read(self, bytes context, requester)
     cdef bint _knows_all(self) except -1
     cdef int64_t _quorum_round(self, dict acked) except? -1
     @cython.locals(peer=Progress)

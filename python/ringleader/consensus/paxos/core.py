@@ -768,7 +768,8 @@ class MultiPaxos(CoreBase):
         if self.role_number != LEADER:
             return
         log, found = self.log, self.found
-        top = min(max(self.term_start, self.memberships[-1][0] - 1), self._ceiling)
+        for_reads = 1 if self._reads_early else 0  # see `_begin_read`
+        top = min(max(self.term_start, self.memberships[-1][0] - 1, for_reads), self._ceiling)
         while self._last < top:
             first = self._last + 1
             control = found[first][1] if first in found else True
@@ -1539,9 +1540,21 @@ class MultiPaxos(CoreBase):
 
     # --- 7  proposals and Ready --------------------------------------------------------------
 
+    def _begin_read(self, context: bytes, requester: NodeId) -> None:
+        """The read index 0 means a refusal. So a read in a new group waits until the first slot is
+        chosen, and that gets a no-op unless something is proposed for it."""
+        if self.commit > 0:
+            CoreBase._begin_read(self, context, requester)
+        else:
+            self._stir()
+            self._reads_early.append((context, requester))
+            self._refill()
+
     def _knows_all(self) -> bool:
         """Values found in phase 1 may already be chosen and applied elsewhere. So may the slots of
         a current membership that has not promised yet."""
+        if self.commit == 0 and self._reads_early:
+            return False  # see `_begin_read`
         return self.commit >= self.term_start and self._ceiling > self.commit
 
     def _check_proposal(self, count: int) -> None:
