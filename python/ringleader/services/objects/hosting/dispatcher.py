@@ -19,12 +19,12 @@ import contextlib
 import copy
 import os
 import secrets
+import threading
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Collection
 from concurrent.futures import Future
 from functools import partial
-from threading import Lock
 from time import monotonic
 
 from ringleader.limits import OBJECT_GATHER_S
@@ -108,7 +108,7 @@ class Dispatcher(ABC):
 
         Returns False, and cancels the call, if it has none after `timeout_s`.
         """
-        finished = call.waiter = Lock()
+        finished = call.waiter = threading.Lock()  # gevent may replace it after this import
         finished.acquire()
         is_finished = False
         self.submit(call)
