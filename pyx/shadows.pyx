@@ -125,23 +125,26 @@ cdef class Shadow:
     cdef size_t size
     cdef object root
     cdef object layouts  # keeps the types of the nodes alive
+    cdef bint hides  # whether its values are hidden from the garbage collector
+
+    def __sizeof__(self):
+        return sizeof(Shadow) + self.size
 
     def __dealloc__(self):
-        _set_all_tracked(self.data, self.size, True)
+        if self.hides:
+            _set_all_tracked(self.data, self.size, True)
         _release(self.data, self.size)
         PyMem_Free(self.data)
 
 
-cdef int _add(Buffer *buffer, value, layouts) except -1:
-    """Append the nodes of a value, each before those of its parts."""
+cdef inline _layout_of(value, layouts):
     if value is None or rl_is_scalar(<PyObject *>value) or type(value) is float:
-        return 0
-    layout = layouts[type(value)]
-    if layout is None:
-        return 0
-    if layout is False:
-        _set_tracked(<PyObject *>value, False)
-        return 0
+        return None
+    return layouts[type(value)]
+
+
+cdef list _add_node(Buffer *buffer, value, layout):
+    """Append the node of one value, and return its parts."""
     cdef Kind kind = _CALLED
     cdef list parts
     cdef PyObject *key
@@ -181,9 +184,25 @@ cdef int _add(Buffer *buffer, value, layouts) except -1:
         _parts(node)[at] = PyList_GET_ITEM(parts, at)
         Py_INCREF(<object>_parts(node)[at])
     buffer.size = end
+    return parts
+
+
+cdef int _add(Buffer *buffer, value, layouts, dict borders) except -1:
+    """Append the nodes of a value, each before those of its parts."""
+    layout = _layout_of(value, layouts)
+    if layout is None:
+        return 0
+    if layout is False:
+        _set_tracked(<PyObject *>value, False)
+        return 0
+    cdef size_t start = buffer.size
+    cdef list parts = _add_node(buffer, value, layout)
+    cdef size_t end = buffer.size
+    if borders and id(value) in borders:
+        del parts[borders.pop(id(value)):]
     for part in parts:
-        _add(buffer, part, layouts)
-    if kind == _IMMUTABLE and buffer.size == end and not layout:
+        _add(buffer, part, layouts, borders)
+    if (<Node *>(buffer.data + start)).kind == _IMMUTABLE and buffer.size == end and not layout:
         _release(buffer.data + start, end - start)
         buffer.size = start
         _set_tracked(<PyObject *>value, False)
@@ -198,7 +217,39 @@ def set_tracked(container, bint is_tracked, /):
     return container
 
 
-def take(list values not None, layouts, /):
+cdef Shadow _shadow_of(Buffer *buffer, value, layouts):
+    """Move the nodes of a buffer into a new shadow."""
+    cdef Shadow shadow = Shadow.__new__(Shadow)
+    shadow.data = <char *>PyMem_Malloc(buffer.size)
+    if shadow.data == NULL:
+        raise MemoryError
+    memcpy(shadow.data, buffer.data, buffer.size)
+    shadow.size, buffer.size = buffer.size, 0
+    shadow.root, shadow.layouts = value, layouts
+    return shadow
+
+
+def take_flat(value, layouts, /):
+    """Return a shadow of a value without the values within it, and those of them that have parts."""
+    layout = _layout_of(value, layouts)
+    if layout is None or layout is False:
+        return None, []
+    cdef Buffer buffer = Buffer(NULL, 0, 0)
+    cdef list inner = []
+    try:
+        for part in _add_node(&buffer, value, layout):
+            layout = _layout_of(part, layouts)
+            if layout is not None and layout is not False:
+                inner.append(part)
+        return _shadow_of(&buffer, value, layouts), inner
+    except AttributeError:
+        return False, []
+    finally:
+        _release(buffer.data, buffer.size)
+        PyMem_Free(buffer.data)
+
+
+def take(list values not None, layouts, dict borders=None, /):
     """Return the shadow of each value, None if it cannot change, or False if it cannot be seen."""
     cdef Buffer buffer = Buffer(NULL, 0, 0)
     cdef Shadow shadow
@@ -206,7 +257,7 @@ def take(list values not None, layouts, /):
     try:
         for value in values:
             try:
-                _add(&buffer, value, layouts)
+                _add(&buffer, value, layouts, borders)
             except AttributeError:
                 _release(buffer.data, buffer.size)
                 buffer.size = 0
@@ -215,13 +266,8 @@ def take(list values not None, layouts, /):
             if buffer.size == 0:
                 found.append(None)
                 continue
-            shadow = Shadow.__new__(Shadow)
-            shadow.data = <char *>PyMem_Malloc(buffer.size)
-            if shadow.data == NULL:
-                raise MemoryError
-            memcpy(shadow.data, buffer.data, buffer.size)
-            shadow.size, buffer.size = buffer.size, 0
-            shadow.root, shadow.layouts = value, layouts
+            shadow = _shadow_of(&buffer, value, layouts)
+            shadow.hides = True
             _set_all_tracked(shadow.data, shadow.size, False)
             found.append(shadow)
     finally:
@@ -288,7 +334,7 @@ cdef int _is_readable_and_unchanged(Node *node) except -1:
         return False
 
 
-cdef inline int _is_intact(char *data, size_t size, Py_ssize_t owners) except -1:
+cdef inline int _is_intact(char *data, size_t size, Py_ssize_t owners, bint hides) except -1:
     cdef Node *node = <Node *>data
     cdef Py_ssize_t expected = owners + 1
     while <char *>node < data + size:
@@ -302,7 +348,7 @@ cdef inline int _is_intact(char *data, size_t size, Py_ssize_t owners) except -1
             or _is_readable_and_unchanged(node)
         ):
             return False
-        if node.kind != _ONLY_DICT and PyObject_GC_IsTracked(node.value):
+        if hides and node.kind != _ONLY_DICT and PyObject_GC_IsTracked(node.value):
             _set_tracked(node.value, False)  # the assignment of the same part has tracked it
         node, expected = _next(node), 2
     return True
@@ -316,7 +362,7 @@ def changed(list shadows not None, Py_ssize_t owners, /):
         if PyList_GET_ITEM(shadows, at) != <PyObject *>None:
             shadow = <object>PyList_GET_ITEM(shadows, at)
             if type(shadow) is not Shadow or not _is_intact(
-                (<Shadow>shadow).data, (<Shadow>shadow).size, owners
+                (<Shadow>shadow).data, (<Shadow>shadow).size, owners, (<Shadow>shadow).hides
             ):
                 found.append(at)
         at += 1

@@ -307,10 +307,12 @@ COMPILED = (
     "ringleader.storage.wal",
     "ringleader.runtime.peers.reader",
     "ringleader.runtime.turn",
+    "ringleader.services.objects.cache",
     "ringleader.services.objects.caller",
     "ringleader.services.objects.copies",
     "ringleader.services.objects.guard",
     "ringleader.services.objects.jobs",
+    "ringleader.services.objects.memory",
     "ringleader.services.objects.signatures",
     "ringleader.replicated.loop_calls",
 )

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import FIFTH, SEVENTH, SIXTH, release
+from cluster.releases import EIGHTH, FIFTH, SEVENTH, SIXTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 
@@ -119,7 +119,7 @@ def program(
 
 
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH])
+@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH])
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
     old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
@@ -259,3 +259,58 @@ def test_indexes_and_alarms_pass_between_release_0_5_and_plain_or_lazy_fields(
             if source is None:
                 assert member("it.status()['objects']['shards'][0]['alarms_failed']") == 1
             member("it.stop()")
+
+
+#: The options have the members of its enum.
+SHOW = """\
+import json, sys
+from dataclasses import dataclass, field
+from enum import IntEnum
+from ringleader.replicated import Table, command, query, replicate
+
+Tier = IntEnum("Tier", json.loads(sys.argv[1])["tiers"])
+
+@dataclass
+class Show:
+    seats: Table[tuple[Tier, int], str] = field(default_factory=Table)
+
+    @command(deadline=120)
+    def sell(self, count: int, buyer: str) -> int:
+        free = [at for at in range(count) if (Tier.STALLS, at) not in self.seats]
+        self.seats.update({(Tier.STALLS, at): buyer for at in free})
+        return len(free)
+
+    @command(deadline=120)
+    def keep_first_buyers(self) -> None:
+        seats = Table()
+        for seat, buyer in self.seats.items():
+            seats.setdefault(seat, buyer)
+        self.seats = seats
+
+    @query(deadline=120)
+    def buyers(self) -> str:
+        return "".join(self.seats.values())
+
+it = replicate(Show, directory="data").start()
+sound, damaged = (it.get(name, timeout=120) for name in ("sound", "damaged"))
+for line in sys.stdin:
+    print(json.dumps(eval(line)), flush=True)
+"""
+
+
+def test_sound_and_damaged_tables_pass_between_release_0_6_and_this_one(tmp_path: Path) -> None:
+    old = release(EIGHTH, tmp_path / "old")
+    named = "[text.split()[4] for text in it.status()['warnings'] if 'damaged table' in text]"
+
+    def run(source: Path | None, tiers: str, *expressions: str) -> list[Any]:
+        with program(tmp_path, {"tiers": tiers}, source, EIGHTH, SHOW) as member:
+            return [member(it) for it in (*expressions, "it.stop()")][:-1]
+
+    assert run(old, "STALLS", "sound.sell(200, 'a')", "damaged.sell(200, 'a')") == [200, 200]
+    assert run(old, "BOX STALLS", "damaged.sell(200, 'b')") == [200]
+    for count, source in enumerate((None, old, None), 201):
+        sales = [f"{show}.sell({count}, 'c')" for show in ("sound", "damaged")]
+        assert run(source, "BOX STALLS", *sales, named) == [1, 1, [] if source else ["'damaged'"]]
+    steps = "damaged.buyers()", "damaged.keep_first_buyers()", named, "damaged.buyers()"
+    expected = ["a" * 200 + "b" * 200 + "ccc", None, [], "a" * 200 + "ccc"]
+    assert run(None, "BOX STALLS", *steps) == expected

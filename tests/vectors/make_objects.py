@@ -1,7 +1,8 @@
 """Writes a log of replicated objects, and the snapshot at its end.
 
 objects.json records format 1, objects_changes.json format 2, and objects_indexed.json the rows of
-feature level 7. A file that exists stays as it is, so give a new format a new name.
+feature level 7. objects_schemes.json has the schemes of indexes. A file that exists stays as it is,
+so give a new format a new name.
 
     PYTHONPATH=tests python tests/vectors/make_objects.py
 """
@@ -11,6 +12,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from services.objects.test_changed_classes import schemes
 from services.objects.test_rows import indexed, recorded
 from support.object_shard import every_verb
 
@@ -25,6 +27,7 @@ def main() -> None:
         ("objects.json", replayed),
         ("objects_changes.json", recorded()),
         ("objects_indexed.json", indexed()),
+        ("objects_schemes.json", schemes()),
     ):
         if not (path := Path(__file__).with_name(name)).exists():
             path.write_text(json.dumps(vectors, indent=1) + "\n", "utf-8")

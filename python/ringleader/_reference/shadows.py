@@ -42,6 +42,12 @@ def _parts(value: Any, layout: Any) -> list[Any]:
     return parts
 
 
+def _has_layout(value: Any, layouts: Mapping[type, Any]) -> bool:
+    if value is None or type(value) in (int, str, bytes, float):
+        return False
+    return layouts[type(value)] not in (None, False)
+
+
 def _is_part(now: Any, held: Any) -> bool:
     return now is held or (type(now) is type(held) in (int, str, bytes) and now == held)
 
@@ -62,16 +68,16 @@ class Shadow:
         #: For each value: the list that holds it, its position there, its class, layout and parts.
         self._nodes: list[tuple[list[Any], int, type, Any, list[Any]]] = []
 
-    def _add(self, holder: list[Any], at: int, layouts: Mapping[type, Any]) -> None:
-        cls = type(value := holder[at])
-        if value is None or cls in (int, str, bytes, float):
+    def _add(
+        self, holder: list[Any], at: int, layouts: Mapping[type, Any], borders: dict[int, int]
+    ) -> None:
+        if not _has_layout(value := holder[at], layouts):
             return
-        if (layout := layouts[cls]) is None or layout is False:
-            return
-        self._nodes.append((holder, at, cls, layout, parts := _parts(value, layout)))
+        layout = layouts[type(value)]
+        self._nodes.append((holder, at, type(value), layout, parts := _parts(value, layout)))
         count = len(self._nodes)
-        for position in range(len(parts)):
-            self._add(parts, position, layouts)
+        for position in range(len(parts))[: borders.pop(id(value), None)]:
+            self._add(parts, position, layouts, borders)
         if isinstance(value, tuple | frozenset) and not layout and len(self._nodes) == count:
             self._nodes.pop()
 
@@ -107,15 +113,39 @@ def set_tracked(container: _Container, is_tracked: bool, /) -> _Container:
     return container
 
 
-def take(values: list[Any], layouts: Mapping[type, Any], /) -> list[Shadow | Literal[False] | None]:
+def take_flat(
+    value: Any, layouts: Mapping[type, Any], /
+) -> tuple[Shadow | Literal[False] | None, list[Any]]:
+    """Return a shadow of a value without the values within it, and those of them that have parts.
+
+    Unlike `take`, this hides nothing, and accepts a value that is part of a cycle.
+    """
+    if not _has_layout(value, layouts):
+        return None, []
+    shadow, layout = Shadow(), layouts[type(value)]
+    try:
+        parts = _parts(value, layout)
+    except AttributeError:
+        return False, []
+    shadow._nodes.append(([value], 0, type(value), layout, parts))
+    return shadow, [part for part in parts if _has_layout(part, layouts)]
+
+
+def take(
+    values: list[Any], layouts: Mapping[type, Any], borders: dict[int, int] | None = None, /
+) -> list[Shadow | Literal[False] | None]:
     """Return the shadow of each value, None if it cannot change, or False if it cannot be seen.
 
     A value cannot be seen if its layout, or one within it, raises `AttributeError`.
+
+    Args:
+        borders: for some containers by `id`, the number of their first parts that a shadow looks
+            into. Of the others it holds only the pointers. Each container that is met is removed.
     """
     found: list[Shadow | Literal[False] | None] = []
     for value in values:
         try:
-            (shadow := Shadow())._add([value], 0, layouts)
+            (shadow := Shadow())._add([value], 0, layouts, borders or {})
             found.append(shadow if shadow._nodes else None)
         except AttributeError:
             found.append(False)

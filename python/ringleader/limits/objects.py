@@ -78,11 +78,19 @@ OBJECT_QUICK_BYTES: Final = 2**12
 OBJECT_QUICK_CALLS: Final = 4
 #: The threads that run a member's queries. Further queries wait.
 OBJECT_QUERY_THREADS_MAX: Final = 32
-#: The stored size of the values that a class keeps decoded, and what each counts for in addition.
-OBJECT_CACHE_BYTES_MAX: Final = 2**28
-OBJECT_CACHE_ENTRY_BYTES: Final = 2**13
-#: A call waits for a decoded value that another call uses, as long as decoding takes at this speed.
-OBJECT_DECODED_BYTES_PER_S: Final = 2**24
+#: The default for the memory of a member's decoded values, and what an entry takes without any.
+OBJECT_CACHE_BYTES: Final = 2**30
+OBJECT_CACHE_ENTRY_BYTES: Final = 2**11
+#: A call takes an entry with at most this much memory without waiting for its turn.
+OBJECT_CACHE_SMALL_BYTES: Final = 2**16
+#: A method loses its turn once it has run for as long as its entries take to decode, at this much
+#: memory a second. Those that wait for it look at this interval.
+OBJECT_DECODED_BYTES_PER_S: Final = 2**26
+OBJECT_SLOW_METHOD_S: Final = 0.025
+#: The comparisons around inner atomic commands count towards a deadline after this time.
+OBJECT_MONITOR_S: Final = 60.0
+#: The damaged tables that a member's status names.
+OBJECT_DAMAGED_TABLES_MAX: Final = 100
 #: With more rows than this, an object is large: each of its tables gets a directory.
 OBJECT_SMALL_ROWS_MAX: Final = 64
 #: An alarm that has had no effect runs again after this time, which doubles up to the second.

@@ -81,6 +81,7 @@ def replicate(
     replaces: str | None = None,
     refetch: str | None = None,
     restore: str | os.PathLike[str] | None = None,
+    cache_bytes: int | None = None,
 ) -> Member[T]:
     """Return a member of a cluster that replicates the objects of a class. `with` starts it.
 
@@ -122,6 +123,8 @@ def replicate(
             objects in this file. Stop the old cluster first, and give every member the same file.
             The argument can stay in the program, because it is ignored if the directory is not
             empty, or if the member joins or refetches.
+        cache_bytes: the memory in which this member keeps decoded values between calls. It replaces
+            the setting `limits.object_cache_bytes_max`, whose default is 1 GiB.
 
     Raises:
         SchemaError: the class cannot be replicated safely. The message names the field.
@@ -146,6 +149,7 @@ def replicate(
         replaces=replaces,
         refetch=refetch,
         restore=restore,
+        cache_bytes=cache_bytes,
     )
     return Member(catalog, settings)
 
@@ -173,7 +177,10 @@ class Member(Generic[T]):
             )
         self.name = settings.name
         self._service = ObjectService(
-            catalog, self._on_fatal, asks_for_replicas=lambda: self._node.asks_for_replicas()
+            catalog,
+            self._on_fatal,
+            asks_for_replicas=lambda: self._node.asks_for_replicas(),
+            cache_bytes=settings.cache_bytes,
         )
         self._calls = self._service.calls
         self._backups = BackupService()

@@ -76,6 +76,7 @@ class Settings:
         client_ca: the absolute path of the clients' authority, or "".
         given: the names of the arguments that were passed.
         join, replaces, refetch: as in `replicate`, with "" for None.
+        cache_bytes: as in `replicate`.
         restore: the absolute path of the backup with which a new directory begins, or None.
         replicas: the number of replicas up to which a member that joins raises the cluster's.
         spec: the node's description, if the environment has given it.
@@ -93,6 +94,7 @@ class Settings:
     refetch: str = ""
     restore: Path | None = None
     replicas: int = 0
+    cache_bytes: int | None = None
     spec: NodeSpec | None = None
 
     @property
@@ -120,6 +122,7 @@ def resolve(
     replaces: str | None = None,
     refetch: str | None = None,
     restore: FilePath | None = None,
+    cache_bytes: int | None = None,
     service: str = SERVICE,
 ) -> Settings:
     """Check the arguments of `replicate`, and return the settings that they describe.
@@ -170,6 +173,7 @@ def resolve(
         join=join,
         replaces=replaces or "",
         refetch=refetch or "",
+        cache_bytes=None if cache_bytes is None else _number("cache_bytes", cache_bytes, 2**50),
         restore=None if restore is None else absolute_path("restore", restore),
         replicas=0 if isinstance(wanted, Mapping) else wanted or limits.MEMBER_JOINED_REPLICAS_MAX,
     )

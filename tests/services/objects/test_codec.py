@@ -38,7 +38,7 @@ from ringleader.services.objects import results
 from ringleader.services.objects.codec import Misfit, codec_of
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
-from ringleader.services.objects.keys import stable_hash
+from ringleader.services.objects.hashes import stable_hash
 from ringleader.services.objects.models import Catalog, Model
 from ringleader.services.objects.records import StoredAs
 from ringleader.services.objects.rows import RowView

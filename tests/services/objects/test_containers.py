@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import operator
 import pickle
 import unittest
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -24,8 +25,9 @@ from support.scale import seeds
 
 from ringleader.errors import SchemaError, StateError
 from ringleader.replicated import Table, TableQueue, TableSet, query
-from ringleader.services.objects.cache import Cache
+from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, codec_of
+from ringleader.services.objects.containers import ordinary
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.fields import Fields, slot_of
 from ringleader.services.objects.models import Catalog, Model
@@ -144,12 +146,13 @@ def test_a_stored_table_passes_the_tests_of_cpython() -> None:
 
     class Mapping(Table[Any, Any]):
         def __new__(cls, /, *args: Any, **kwargs: Any) -> Any:
-            items, fields = dict(*args, **kwargs), Fields(RowView({}), Cache())
+            items, fields = dict(*args, **kwargs), Fields(RowView({}))
             try:
                 fields.save(slot, items)
             except Misfit:
                 return Table(items)
-            return Fields(RowView(fields.changes()), Cache()).load(slot)  # type: ignore[arg-type]
+            rows = RowView(fields.changes())  # type: ignore[arg-type]
+            return Fields(rows, Loan(Cache(), ("", ""), rows, None, True)).load(slot)
 
     namespace = {"type2test": Mapping, "test_popitem": None}  # it expects that to take no argument
     case = type("Case", (mapping_tests.BasicTestMappingProtocol,), namespace)
@@ -286,3 +289,107 @@ def test_a_field_changes_to_a_lazy_type_and_back(
                         add(items, number)
 
             stored.do(step)
+
+
+# --- the methods of the built-in types, sweeps and scans -----------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("lazy", "kind"), [(Table, OrderedDict), (TableSet, set), (TableQueue, deque)]
+)
+def test_no_method_of_the_built_in_type_is_missing(lazy: type, kind: type) -> None:
+    assert {*dir(kind)} - {*dir(lazy)} <= {"__dict__", "__copy__"}
+
+
+def outcome(use: Any, container: Any) -> Any:
+    try:
+        return ordinary(use(container)), ordinary(container)
+    except (IndexError, TypeError) as error:
+        return type(error)
+
+
+USES = {
+    "jobs": [
+        lambda it: [[*reversed(view)] for view in (it.keys(), it.values(), it.items())],
+        lambda it: (it.keys() & {1, -1}, Job(2) in it.values(), it.items().mapping[1]),
+        lambda it: ([*(it | {1: 0, -1: 0}).items()], [*({1: 0, -1: 0} | it).items()]),
+        lambda it: operator.ior(it, [(-1, Job(0))]),
+        lambda it: it | [1],
+        lambda it: it.fromkeys("ab", 1),
+    ],
+    "seen": [
+        operator.methodcaller(name, *others)
+        for name in (
+            "union",
+            "intersection",
+            "difference",
+            "symmetric_difference",
+            "issubset",
+            "issuperset",
+            "intersection_update",
+            "difference_update",
+            "symmetric_difference_update",
+        )
+        for others in ([], [[1, 2, -1, -1]], [range(200)], [{1}], [{1, 2}, [2, 3]])
+    ],
+    "line": [
+        *(operator.methodcaller("insert", at, Job(-1)) for at in (-200, -3, 0, 1, 9, 10, 200)),
+        lambda it: it.reverse(),
+        lambda it: it + deque([Job(1)]),
+        lambda it: operator.add(it, [Job(1)]),
+        lambda it: operator.iadd(it, [Job(1)]),
+        lambda it: 2 * it,
+        lambda it: operator.imul(it, 0),
+        lambda it: (it < deque([Job(1)]), it <= it, it > deque(), it >= deque([Job(1)])),
+    ],
+}
+
+
+@pytest.mark.parametrize("count", [10, 70])
+@pytest.mark.parametrize("name", USES)
+def test_each_method_does_what_that_of_the_built_in_type_does(name: str, count: int) -> None:
+    (stored := Stored(MODEL)).do(lambda it: fill(it, count))
+    rows, first, found = dict(stored.rows or {}), ordinary(getattr(stored.loaded(), name)), []
+    for use in USES[name]:
+        stored.rows, plain = rows.copy(), first.copy()
+        stored.do(lambda it, use=use: found.append(outcome(use, getattr(it, name))))
+        assert found.pop() == outcome(use, plain)
+        stored.do(lambda it: found.append(ordinary(getattr(it, name))), "look")
+        assert found.pop() == plain
+
+
+@pytest.mark.parametrize(
+    "jobs", [lambda s: s.jobs.values(), lambda s: map(s.jobs.get, s.jobs), lambda s: s.line]
+)
+def test_a_sweep_encodes_only_what_it_changes(jobs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    (stored := Stored(MODEL)).do(lambda it: fill(it, 200))
+    dumped, encoded = Fields.dumped, []
+    monkeypatch.setattr(Fields, "dumped", lambda *args: encoded.append(args[2]) or dumped(*args))
+    stored.do(lambda it: [job.notes.append("x") for job in jobs(it) if job.rank == 77])
+    assert encoded == [job for job in jobs(stored.loaded()) if job.notes] == [Job(77, ["x"])]
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+@pytest.mark.parametrize("count", [10, 200])
+def test_a_scan_goes_on_whatever_is_removed_meanwhile(count: int, is_stored: bool) -> None:
+    stored, plain, cursors, met = Stored(MODEL), Large(), [None, None], []
+
+    def step(large: Large) -> None:
+        if not met:
+            fill(large, count)  # the guests get their rows only after their first scan
+        guests = large.rooms[1].guests
+        cursors[0], items = large.jobs.scan(cursors[0], 4)
+        cursors[1], keys = guests.scan(cursors[1], 4)
+        assert items == [(key, Job(key)) for key in keys]
+        met.extend(keys)
+        for key in (keys[0], keys[-1], keys[-1] + 1):
+            del large.jobs[key]
+            guests.remove(key)
+
+    for _ in range(count // 5):
+        stored.do(step) if is_stored else step(plain)
+    assert met == [key for key in range(count) if key % 5 < 4]
+    assert plain.jobs.scan(cursors[0]) == (None, [])
+    assert stored.do(lambda it: it.jobs.scan(cursors[0]), "look") == "(None, [])"
+    with pytest.raises(ValueError, match="at least 1"):
+        plain.jobs.scan(count=0)

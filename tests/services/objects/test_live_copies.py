@@ -14,7 +14,6 @@ import heapq
 import json
 import operator
 import pickle
-import threading
 import weakref
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
@@ -31,7 +30,7 @@ from support.scale import seeds
 
 from ringleader import kernels
 from ringleader.errors import StateError
-from ringleader.services.objects import cache, copies, fields, jobs, kept, keys, pages, rows
+from ringleader.services.objects import copies, fields, jobs, kept, keys, pages, rows
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.models import Model
@@ -776,7 +775,7 @@ def test_a_garbage_collection_during_a_call_visits_only_the_copy_of_a_dict() -> 
     for count in (100, 200):
         stored.do(lambda it, count=count: it.jobs.update({n: Job(n) for n in range(count)}))
         assert stored.do(holders, "number") == 1
-    stored.model.cache.entries.clear()
+    stored.model.cache.clear()
     assert stored.do(holders, "number") == 1
 
 
@@ -810,32 +809,6 @@ def test_kept_values_follow_the_rows_in_any_order(seed: int) -> None:
         steps = [(random.choice(CHANGES), random.randrange(40)) for _ in range(30)]
         stored.do(lambda state, steps=steps: [step(state, n) for step, n in steps] and None)
         states.append(stored.rows or {})
-
-
-def test_calls_share_a_large_value_but_none_waits_for_ever() -> None:
-    lending, found = cache.Cache(), []
-    entry = lending.take(("",), cache.Entry, True)
-    entry.is_whole, entry.size = True, 2**30
-    waiter = threading.Thread(target=lambda: found.append(lending.take(("",), cache.Entry, True)))
-    waiter.start()
-    lending.give_back({("",): entry})
-    waiter.join()
-    assert found == [entry]
-    entry.size = 1000
-    assert lending.take(("",), cache.Entry, True) is not entry
-
-
-def test_the_cache_drops_what_was_used_least_recently(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cache, "OBJECT_CACHE_BYTES_MAX", 2 * cache.OBJECT_CACHE_ENTRY_BYTES)
-    lending = cache.Cache()
-
-    def use(name: str) -> bool:
-        entry = lending.take((name,), cache.Entry, False)
-        was_kept, entry.is_whole = entry.is_whole, True
-        lending.give_back({(name,): entry})
-        return was_kept
-
-    assert [*map(use, "abacab")] == [False, False, True, False, True, False]
 
 
 class CountedRows(dict[Any, Any]):

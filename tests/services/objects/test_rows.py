@@ -26,8 +26,8 @@ from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command
 from ringleader.services.objects.entries import Batch
 from ringleader.services.objects.guard import Guard
+from ringleader.services.objects.hashes import stable_hash
 from ringleader.services.objects.jobs import CommandJob, Draft, Run
-from ringleader.services.objects.keys import stable_hash
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.methods import KeyedMethod
 from ringleader.services.objects.models import Catalog
@@ -119,7 +119,9 @@ def indexed() -> dict[str, Any]:
 def test_the_recorded_rows_of_level_7_are_written_and_read() -> None:
     vectors, written = json.loads(INDEXED.read_text("utf-8")), indexed()
     rows, own = (zlib.decompress(bytes.fromhex(it.pop("rows"))) for it in (vectors, written))
-    assert (written, own) == (vectors, rows)
+    assert written == vectors
+    differing = [old[0] for old, new in zip(decode(rows), decode(own), strict=True) if old != new]
+    assert differing == [["places#", -1]]  # objects_schemes.json has today's schemes of records
     stored = Stored()
     stored.rows = {tuple(row): data for row, data in decode(rows)}
     found = stored.do(lambda it: (it.line[0].rank, it.nested[1][1].counts[64], it.tally[9]), "look")

@@ -98,6 +98,9 @@ class Limits:
         "All data of a node. Near it, the node's shards [refuse new data](guarantees.md#memory), "
         "and [no replica moves to it](changes.md#memory-and-disk-space). 0 means no limit, of "
         "which `ringleader status` warns.")
+    object_cache_bytes_max: int = setting(limits.OBJECT_CACHE_BYTES, (1, 2**50),
+        "The memory in which a member of a replicated class keeps "
+        "[decoded values](objects.md#the-cache) between calls.")
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,9 +21,13 @@ methods       the arguments and results of methods
 models        a member's classes, and which of them fit a shard
 rows          the stored objects
 pages, keys   the pages of a container's items, their directory, and the index of their keys
+hashes        the hashes of keys, and all that those depend on
 containers    `Table`, `TableSet` and `TableQueue`, which load their items one by one
 tables        what a call has read and changed of those
-kept          the decoded values of plain types and their changes, which `cache` lends to calls
+kept          the decoded values of plain types and their changes, with `inner` for their tables
+layouts       where the values of each class have their parts
+cache         lends the kept values to calls, and limits what `memory` counts for them
+atomic        whether an atomic command within a call has changed anything
 fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object
 readers       runs queries on the committed rows

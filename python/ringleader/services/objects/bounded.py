@@ -1,15 +1,19 @@
 """Recognizes the methods that can neither wait nor loop, and the queries that also only read.
 
 The former need no thread of their own, because a deadline would have nothing to end. After the
-latter, no value needs a comparison. Both tests are conservative: a method passes only if its code
-has no backward jump, and each name and class that it can reach is known to run no other code.
+latter, no value needs a comparison. A method passes only if all of these are known to be harmless:
+
+1. Each of its instructions. They are listed by their exact names in Python 3.11 to 3.14.
+2. Each global and each attribute that it names.
+3. Each class whose values it can reach, because an operator or an attribute may run a class's code.
+
+Anything unknown fails, which costs the method only a thread or a comparison.
 """
 
 from __future__ import annotations
 
 import builtins
 import dis
-import re
 from collections import deque
 from collections.abc import Collection, Set
 from datetime import date, datetime, time, timedelta
@@ -24,75 +28,179 @@ from ringleader.services.objects.codec import Met
 from ringleader.services.objects.context import now, object_name
 from ringleader.services.objects.records import is_generated
 
-_SCALARS: Final = frozenset((NoneType, bool, int, float, str, bytes))
-_BUILT_IN: Final = _SCALARS | {list, tuple, dict, set, frozenset, deque}
+#: The instructions that store nothing but local variables, and neither loop nor define any code.
+_READING_OPCODES: Final = frozenset((
+    # The stack, constants and local variables
+    "RESUME", "NOP", "NOT_TAKEN", "POP_TOP", "PUSH_NULL", "COPY", "SWAP",
+    "LOAD_CONST", "LOAD_SMALL_INT", "LOAD_ASSERTION_ERROR", "LOAD_COMMON_CONSTANT",
+    "LOAD_FAST", "LOAD_FAST_CHECK", "LOAD_FAST_BORROW", "LOAD_FAST_LOAD_FAST",
+    "LOAD_FAST_BORROW_LOAD_FAST_BORROW",
+    "STORE_FAST", "STORE_FAST_LOAD_FAST", "STORE_FAST_STORE_FAST",
+    # Names, which are checked one by one, and the calls of what they name
+    "LOAD_GLOBAL", "LOAD_ATTR", "LOAD_METHOD", "PRECALL", "KW_NAMES", "CALL", "CALL_KW",
+    # Operators. `only_reads` rules out those that work in place, such as `+=`.
+    "BINARY_OP", "BINARY_SUBSCR", "BINARY_SLICE", "COMPARE_OP", "CONTAINS_OP", "IS_OP", "TO_BOOL",
+    "UNARY_NOT", "UNARY_NEGATIVE", "UNARY_POSITIVE", "UNARY_INVERT",
+    # New values
+    "BUILD_TUPLE", "BUILD_LIST", "BUILD_SET", "BUILD_MAP", "BUILD_CONST_KEY_MAP", "BUILD_SLICE",
+    "BUILD_STRING", "FORMAT_VALUE", "FORMAT_SIMPLE", "FORMAT_WITH_SPEC", "CONVERT_VALUE",
+    "UNPACK_SEQUENCE", "UNPACK_EX",
+    # Forward jumps, and the end
+    "JUMP_FORWARD", "JUMP_IF_FALSE_OR_POP", "JUMP_IF_TRUE_OR_POP",
+    "POP_JUMP_IF_FALSE", "POP_JUMP_IF_TRUE", "POP_JUMP_IF_NONE", "POP_JUMP_IF_NOT_NONE",
+    "POP_JUMP_FORWARD_IF_FALSE", "POP_JUMP_FORWARD_IF_TRUE",
+    "POP_JUMP_FORWARD_IF_NONE", "POP_JUMP_FORWARD_IF_NOT_NONE",
+    "RETURN_VALUE", "RETURN_CONST", "RAISE_VARARGS",
+))  # fmt: skip
+#: A bounded method may also change values, and handle exceptions.
+_BOUNDED_OPCODES: Final = _READING_OPCODES | {
+    "STORE_ATTR", "STORE_SUBSCR", "STORE_SLICE", "DELETE_SUBSCR", "DELETE_FAST",
+    "LIST_APPEND", "LIST_EXTEND", "LIST_TO_TUPLE", "SET_ADD", "SET_UPDATE", "MAP_ADD",
+    "DICT_UPDATE", "PUSH_EXC_INFO", "CHECK_EXC_MATCH", "POP_EXCEPT", "RERAISE",
+}  # fmt: skip
+
+#: The types of the globals that a bounded method may use. One that is None may become a function.
+_CONSTANTS: Final = frozenset((bool, int, float, str, bytes))
+_SCALARS: Final = _CONSTANTS | {NoneType}
+_CONTAINERS: Final = frozenset((list, tuple, dict, set, frozenset, deque))
+_BUILT_IN: Final = _SCALARS | _CONTAINERS
+#: The classes whose values no reading instruction changes. A lookup changes a `defaultdict`.
 _KNOWN: Final = _BUILT_IN | {Any, date, datetime, time, timedelta, Decimal, UUID}
-_BASES: Final = {*IntEnum.__mro__, *StrEnum.__mro__}
-_INHERITED: Final = {id(it) for base in _BASES for it in vars(base).values()}
+
+#: The functions that any method may call, and the methods of containers that a bounded one may.
 _FUNCTIONS: Final = (abs, bool, float, int, len, max, min, round, str, now, object_name)
 _METHODS: Final = {"add", "append", "discard", "get", "pop", "popleft", "remove", "setdefault"}
-#: The methods that change a container, or that read the attributes which a text names.
-_UNSAFE: Final = {"format", "format_map"}.union(*map(dir, _BUILT_IN - _SCALARS))
-_UNSAFE.difference_update(dir(tuple), dir(frozenset), dir(MappingProxyType))
-#: An instruction with one of these in its name may loop, or reach code that is not examined.
-_FORBIDDEN: Final = re.compile("BACKWARD|FOR_ITER|IMPORT|FUNCTION|DEREF|CLOSURE|BUILD_CLASS")
-#: The instructions that store nothing but local variables. Any that Python may add is not one.
-_READING: Final = re.compile(
-    "LOAD|STORE_FAST|POP|PUSH|COPY|SWAP|JUMP|RETURN|RAISE|RESUME|NOP|NOT|BUILD|UNPACK|UNARY|"
-    "BINARY|COMPARE|CONTAINS|IS_OP|TO_BOOL|FORMAT|CONVERT|PRECALL|KW_NAMES|CALL"
+#: A query that only reads must not use these names, even if a field has one. They are the methods
+#: that only mutable containers have, and those that read the attributes which a text names.
+_UNSAFE_NAMES: Final = {"format", "format_map"} | (
+    {name for cls in _CONTAINERS for name in dir(cls)}
+    - {name for cls in (tuple, frozenset, MappingProxyType) for name in dir(cls)}
 )
-#: Through these special methods, a class could run its own code where none is visible.
-_SPECIAL: Final = re.compile("__(?!(new|.*init|doc|replace|annotate_func|.etstate|dict|weakref)__)")
 
-
-def _is_plain(cls: type, fields: Collection[str], names: Collection[str]) -> bool:
-    """Return whether instances run none of the user's code, and have only fields among `names`."""
-    for name, value in (it for base in {*cls.__mro__} - _BASES for it in vars(base).items()):
-        is_active = hasattr(type(value), "__get__") and type(value) is not MemberDescriptorType
-        if name in names and (is_active or name not in fields):
-            return False
-        runs = _SPECIAL.match(name) and (is_active or callable(value))
-        if runs and id(value) not in _INHERITED and not is_generated(value):
-            return False
-    members = map(vars, cls.__members__.values()) if issubclass(cls, Enum) else ()
-    return all(type(it) in _SCALARS or it is cls for own in members for it in own.values())
-
-
-def _code(function: Any, names: Set[str], constants: Set[type]) -> list[dis.Instruction]:
-    """Return the instructions, or none if they may loop, or use other `names` or globals."""
-    code = [*dis.get_instructions(function)] if type(function) is FunctionType else []
-    for it in code:
-        if it.opname == "LOAD_GLOBAL":
-            value = function.__globals__.get(it.argval, vars(builtins).get(it.argval, ...))
-            is_error = isinstance(value, type) and issubclass(value, Exception)
-            is_known = type(value) in constants or any(value is each for each in _FUNCTIONS)
-            if not (is_known or (is_error and value.__module__ == "builtins")):
-                return []
-        elif _FORBIDDEN.search(it.opname) or (it.opcode in dis.hasname and it.argval not in names):
-            return []
-    return [it for it in code if it.opname != "EXTENDED_ARG"]
+#: The base classes that are not the user's, and their attributes, some of which an enum copies.
+_BASES: Final = {*IntEnum.__mro__, *StrEnum.__mro__}
+_INHERITED: Final = {id(it) for base in _BASES for it in vars(base).values()}
+#: The special attributes that none of the listed instructions runs.
+_UNUSED_SPECIALS: Final = frozenset((
+    "__new__", "__init__", "__post_init__", "__attrs_init__", "__attrs_pre_init__",
+    "__attrs_post_init__", "__replace__", "__getstate__", "__setstate__", "__annotate_func__",
+    "__doc__", "__dict__", "__weakref__",
+))  # fmt: skip
 
 
 def is_bounded(function: Any, cls: type, fields: Set[str], met: Met) -> bool:
     """Return whether a method ends at once if its values, of the classes `met`, are small."""
-    code = _code(function, fields | _METHODS, _SCALARS - {NoneType})  # None may become a hook
-    if not met.keys() <= _SCALARS and any(it.argrepr in ("*", "*=") for it in code):
+    code = _instructions(function)
+    if not _uses_only(function, code, _BOUNDED_OPCODES, fields | _METHODS, _CONSTANTS):
+        return False
+    if not met.keys() <= _BUILT_IN:
+        return False
+    if met.keys() & _CONTAINERS and _operators(code) & {"*", "*="}:
         return False  # `[0] * count` could make many items to check
-    names = {*fields, *(it.argval for it in code if it.opcode in dis.hasname)}
-    return bool(code) and met.keys() <= _BUILT_IN and _is_plain(cls, fields, names)
+    return _is_plain(cls, fields, fields | _names(code))
 
 
 def only_reads(function: Any, cls: type, fields: Set[str], met: Met) -> bool:
     """Return whether a method can neither change nor keep any value that it reaches."""
-    inner = {own: [each.name for each in it.fields] if it else [] for own, it in met.items()}
-    code = _code(function, {"get", *fields}.union(*inner.values()) - _UNSAFE, frozenset())
-    for it, after in pairwise(code):
-        if not _READING.match(it.opname) or (it.opname == "BINARY_OP" and it.argrepr[-1] == "="):
+    fields_of = {
+        own: [field.name for field in record.fields] if record else []
+        for own, record in met.items()
+    }
+    attributes = {"get", *fields}.union(*fields_of.values()) - _UNSAFE_NAMES
+    code = _instructions(function)
+    if not _uses_only(function, code, _READING_OPCODES, attributes, frozenset()):
+        return False
+    if any(operator.endswith("=") for operator in _operators(code)):
+        return False
+    if not _uses_self_only_for(fields, function, code) or not _is_plain(cls, fields, fields):
+        return False
+    names = _names(code)
+    return all(own in _KNOWN or _is_plain(own, fields_of[own], names) for own in met)
+
+
+# --- code -----------------------------------------------------------------------------------------
+
+
+def _instructions(function: Any) -> list[dis.Instruction]:
+    """Return the instructions of a function, or none for any other callable."""
+    if type(function) is not FunctionType:
+        return []
+    return [it for it in dis.get_instructions(function) if it.opname != "EXTENDED_ARG"]
+
+
+def _names(code: list[dis.Instruction]) -> set[str]:
+    return {it.argval for it in code if it.opcode in dis.hasname}
+
+
+def _operators(code: list[dis.Instruction]) -> set[str]:
+    return {it.argrepr for it in code if it.opname == "BINARY_OP"}
+
+
+def _uses_only(
+    function: Any,
+    code: list[dis.Instruction],
+    opcodes: Set[str],
+    attributes: Set[str],
+    constants: Set[type],
+) -> bool:
+    """Return whether there is code, with only these opcodes and attributes, and known globals."""
+    for instruction in code:
+        if instruction.opname not in opcodes:
             return False
-        used = it.argrepr.split(", ") if it.opcode in dis.haslocal else []  # one may name two
-        is_field = after.opname == "LOAD_ATTR" and after.argval in fields
-        if function.__code__.co_varnames[0] in (used[:-1] if is_field else used):
+        if instruction.opname == "LOAD_GLOBAL":
+            if not _is_known_global(function, instruction.argval, constants):
+                return False
+        elif instruction.opcode in dis.hasname and instruction.argval not in attributes:
             return False
-    names = {it.argval for it in code if it.opcode in dis.hasname}
-    are_plain = all(it in _KNOWN or _is_plain(it, own, names) for it, own in inner.items())
-    return bool(code) and are_plain and _is_plain(cls, fields, fields)
+    return bool(code)
+
+
+def _is_known_global(function: Any, name: str, constants: Set[type]) -> bool:
+    """Return whether a global is a listed function, a built-in exception, or such a constant."""
+    value = function.__globals__.get(name, vars(builtins).get(name))
+    if isinstance(value, type) and issubclass(value, Exception):
+        return value.__module__ == "builtins"
+    return type(value) in constants or any(value is each for each in _FUNCTIONS)
+
+
+def _uses_self_only_for(fields: Set[str], function: Any, code: list[dis.Instruction]) -> bool:
+    """Return whether each use of `self` reads a field, so that no other method can be reached."""
+    for instruction, following in pairwise(code):
+        if instruction.opcode not in dis.haslocal:
+            continue
+        variables = instruction.argrepr.split(", ")  # an instruction may name two
+        if following.opname == "LOAD_ATTR" and following.argval in fields:
+            variables.pop()
+        if function.__code__.co_varnames[0] in variables:
+            return False
+    return True
+
+
+# --- classes --------------------------------------------------------------------------------------
+
+
+def _is_plain(cls: type, fields: Collection[str], names: Collection[str]) -> bool:
+    """Return whether instances run none of the user's code, and have only fields among `names`."""
+    for base in {*cls.__mro__} - _BASES:
+        for name, value in vars(base).items():
+            if name in names and (name not in fields or _runs_when_read(value)):
+                return False
+            if _is_own_special_method(name, value):
+                return False
+    if issubclass(cls, Enum):  # the value of a member could be a function, or be mutable
+        held = [it for member in cls.__members__.values() for it in vars(member).values()]
+        return all(type(it) in _SCALARS or it is cls for it in held)
+    return True
+
+
+def _runs_when_read(attribute: Any) -> bool:
+    """Return whether a class attribute is a descriptor, such as a property, other than a slot."""
+    return hasattr(type(attribute), "__get__") and type(attribute) is not MemberDescriptorType
+
+
+def _is_own_special_method(name: str, attribute: Any) -> bool:
+    """Return whether an operator or a built-in function could run this code of the user's."""
+    if not name.startswith("__") or name in _UNUSED_SPECIALS:
+        return False
+    is_code = callable(attribute) or _runs_when_read(attribute)
+    return is_code and id(attribute) not in _INHERITED and not is_generated(attribute)

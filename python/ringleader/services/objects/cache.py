@@ -1,25 +1,39 @@
-"""Keeps decoded values from one call to the next, and lends each to one call at a time.
+# cython: auto_pickle=False
+"""Keeps the decoded values of a member's objects from one call to the next.
 
-An entry is compared with the stored bytes before each use, so nothing has to report changes.
+There is one rule of ownership: **an entry is either in the cache, or belongs to one call.** A call
+removes the entries that it uses, and puts them back when it ends. If an entry is not there, the
+call decodes a new one. An entry is compared with the rows before each use, so one that is lost,
+outdated or made twice costs only time.
+
+To spare that time, the calls that need large entries of an object take turns. An object has one
+queue, and a call uses one object, so no two calls can wait for each other. A method that runs for
+longer than its entries take to decode loses its turn, so that it holds up no other call.
 """
 
 from __future__ import annotations
 
 import threading
 from collections import OrderedDict
+from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from ringleader.limits import (
-    OBJECT_CACHE_BYTES_MAX,
+    OBJECT_CACHE_BYTES,
     OBJECT_CACHE_ENTRY_BYTES,
+    OBJECT_CACHE_SMALL_BYTES,
+    OBJECT_CONVERSION_S,
     OBJECT_DECODED_BYTES_PER_S,
+    OBJECT_QUICK_BYTES,
+    OBJECT_SLOW_METHOD_S,
 )
+from ringleader.services.objects.codec import Codec
+from ringleader.services.objects.rows import RowView, size_of
 
-#: The name of an object, and what tells its entries apart.
-Key: TypeAlias = tuple[Any, ...]
-
-#: A call waits in steps of this length for another that is decoding a value, but not for ever.
-_STEP_S, _STEPS_MAX = 0.05, 1200
+#: The kind and the name of an object.
+ObjectKey: TypeAlias = tuple[str, str]
+#: The stored name of a field or a table, the function that loads it, and the class of its entry.
+_EntryKey: TypeAlias = tuple[str, Any, type]
 
 
 class Entry:
@@ -27,16 +41,17 @@ class Entry:
 
     Attributes:
         is_whole: False until it is filled and while it changes, and so also after an interruption.
+        is_exposed: whether the running method could change its values, or keep them.
         size: the stored bytes that it stands for.
+        memory: the bytes that its values take. It changes only while a call has the entry.
         item_count: the number of its items, or 0 if their number adds nothing to a call's cost.
         field: the name of the field to which it belongs.
     """
 
     def __init__(self) -> None:
-        self.is_whole = False
-        self.size = self.item_count = self.counted = self.uses = 0
+        self.is_whole = self.is_exposed = False
+        self.size = self.memory = self.item_count = 0
         self.field = ""
-        self.lock = threading.Lock()
 
     def end_call(self) -> None:
         """Forget all that the call has changed, or to which anything else still refers."""
@@ -48,75 +63,210 @@ class Cost(NamedTuple):
     name: str
     item_count: int
     size: int
+    memory: int
     seconds: float
+
+
+class Damage(NamedTuple):
+    """A table in which some items repeat the key of another, and the scheme of its keys."""
+
+    field: str
+    duplicates: int
+    scheme: int
+
+
+class _Entries(OrderedDict[_EntryKey, Entry]):
+    """The entries of one object, the least recently used first.
+
+    Attributes:
+        row_count_max: the most rows that the object has had in a call that used these.
+        is_forgotten: whether the entries that calls still have must not come back.
+    """
+
+    row_count_max = 0
+    is_forgotten = False
 
 
 _Entry = TypeVar("_Entry", bound=Entry)
 
 
 class Cache:
-    """The entries of one class. Those that were taken least recently are dropped.
+    """The entries of all objects. Above the limit, the least recently used are dropped.
 
     Attributes:
-        entries: all entries. Whoever gets the lock of a whole one may use it without `take`.
-        costs: the cost of each field that is large in some object, by the field's name.
+        memory, memory_max: the bytes of the entries that no call has, and their limit.
+        costs: the cost of each field that is large in some object, by kind and field.
+        damage: the damaged tables that calls have met, by object and stored name.
     """
 
     def __init__(self) -> None:
-        self.costs: dict[str, Cost] = {}
-        self._lock = threading.Lock()
-        self.entries: OrderedDict[Key, Any] = OrderedDict()
-        self._size = 0
+        self.memory, self.memory_max = 0, OBJECT_CACHE_BYTES
+        self.costs: dict[tuple[str, str], Cost] = {}
+        self.damage: dict[tuple[ObjectKey, str], Damage] = {}
+        #: Guards `memory` and what follows. Nobody waits or frees an entry while holding it.
+        self._lock = threading.RLock()
+        self._objects: OrderedDict[ObjectKey, _Entries] = OrderedDict()
+        #: The call whose turn it is, and then those that wait. No queue is empty.
+        self._queues: dict[ObjectKey, list[Loan]] = {}
 
-    def take(self, key: Key, kind: type[_Entry], may_wait: bool) -> _Entry:
-        """Lend an entry until it is given back.
+    def follow(self, key: ObjectKey, row_count: int) -> None:
+        """Note that an object has lost rows. Its entries go once half of its rows have gone."""
+        entries = self._objects.get(key)
+        if entries is not None and 2 * row_count < entries.row_count_max:
+            self.forget(key)
 
-        If another call has it, this waits for as long as decoding it would take, and then makes a
-        new entry. So a slow query stops no command, and many calls share one large value.
-        """
-        steps = 0
+    def forget(self, key: ObjectKey) -> None:
+        """Drop the entries and the costs of an object."""
+        with self._lock:
+            if (entries := self._objects.pop(key, None)) is not None:
+                entries.is_forgotten = True
+                self.memory -= sum(it.memory + OBJECT_CACHE_ENTRY_BYTES for it in entries.values())
+        for (kind, field), cost in self.costs.copy().items():
+            if (kind, cost.name) == key:
+                self.costs.pop((kind, field), None)
+
+    def clear(self) -> None:
+        """Drop all entries and costs."""
+        self.costs.clear()
+        with self._lock:
+            keys = [*self._objects]
+        for key in keys:
+            self.forget(key)
+
+    def _shrink(self) -> None:
+        """Drop entries until the rest is within the limit."""
+        dropped = []
+        with self._lock:
+            while self.memory > self.memory_max and self._objects:
+                key, entries = next(iter(self._objects.items()))
+                if entries:
+                    dropped.append(entries.popitem(last=False)[1])
+                    self.memory -= dropped[-1].memory + OBJECT_CACHE_ENTRY_BYTES
+                if not entries:
+                    del self._objects[key]
+
+
+class Loan:
+    """The entries that belong to one call, and its place in the queue of its object.
+
+    Args:
+        guard: the call's `Guard`, or None if it has no deadline.
+        is_command: a command waits only for the call whose turn it is, because all later commands
+            of its shard wait for it.
+
+    Attributes:
+        entries: those that the call has taken.
+        seconds: the time that it has spent in `paused`.
+    """
+
+    def __init__(
+        self, cache: Cache, key: ObjectKey, rows: RowView, guard: Any, is_command: bool
+    ) -> None:
+        self.cache, self.key = cache, key
+        self.entries: dict[_EntryKey, Any] = {}
+        self._rows, self._guard, self._is_command = rows, guard, is_command
+        self.seconds = 0.0
+        self._is_queued = self._is_paused = False
+        #: The entries of the object as the call has first found them.
+        self._source: _Entries | None = None
+        #: A lock that is released when the call gets its turn, if it has had to wait.
+        self._wakeup: Any = None
+
+    def paused(self, work: Callable[..., Any], *args: Any) -> Any:
+        """Do work that is not the method's own, and so ends neither its call nor its turn."""
+        if self._is_paused or self._guard is None:
+            return work(*args)
+        self._is_paused, began = True, self._guard.pause()
+        try:
+            return work(*args)
+        finally:
+            self._is_paused = False
+            self.seconds += self._guard.resume(began)
+
+    def take(self, kind: type[_Entry], name: str, codec: Codec) -> _Entry:
+        """Return the entry of a field or a table, which is empty if the cache has none."""
+        entry: _Entry | None = self.entries.get(key := (name, codec.load, kind))
+        if entry is not None:
+            return entry
+        cache = self.cache
         while True:
-            if (found := self.entries.get(key)) is not None:
-                uses, is_decoding = found.uses, not found.is_whole
-                wait_s = _STEP_S if is_decoding else found.size / OBJECT_DECODED_BYTES_PER_S
-                if found.lock.acquire(True, wait_s if may_wait else 0):
-                    if found.is_whole:
-                        return found  # type: ignore[no-any-return]
-                    found.lock.release()
-                elif may_wait and (found.uses != uses or (is_decoding and steps < _STEPS_MAX)):
-                    steps += is_decoding
+            with cache._lock:
+                if (source := cache._objects.get(self.key)) is None:
+                    source = cache._objects[self.key] = _Entries()
+                if self._source is None:
+                    self._source = source
+                    source.row_count_max = max(source.row_count_max, len(self._rows.base))
+                found: Any = source.get(key)
+                is_small = found is not None and found.memory <= OBJECT_CACHE_SMALL_BYTES
+                if is_small or self._is_queued or not self._join_queue():
+                    if found is not None:
+                        del source[key]
+                        cache.memory -= found.memory + OBJECT_CACHE_ENTRY_BYTES
+                    entry = self.entries[key] = found or kind()
+                    return entry
+            self.paused(self._wait)
+
+    def end(self) -> None:
+        """Put the entries back, and let the next call have its turn."""
+        cache, source = self.cache, self._source
+        if source is None:
+            return
+        with cache._lock:
+            if self._is_queued:
+                self._leave_queue()
+            entries = cache._objects.pop(self.key, None)
+            if not source.is_forgotten:
+                entries = source if entries is None else entries
+                for key, entry in self.entries.items():
+                    memory = entry.memory + OBJECT_CACHE_ENTRY_BYTES
+                    is_valid = entry.is_whole and not entry.is_exposed
+                    if is_valid and memory <= cache.memory_max and key not in entries:
+                        entries[key] = entry
+                        cache.memory += memory
+            if entries is not None and (entries or self.key in cache._queues):
+                cache._objects[self.key] = entries
+        self.entries, self._source = {}, None
+        if cache.memory > cache.memory_max:
+            cache._shrink()
+
+    # --- the queue, which is used under the cache's lock -----------------------------------------
+
+    def _join_queue(self) -> bool:
+        """Ask for a turn, and return whether the call must wait for it."""
+        queue = self.cache._queues.get(self.key)
+        if queue is None:
+            self.cache._queues[self.key], self._is_queued = [self], True
+            return False
+        if not self._rows.is_large and size_of(self._rows.base.copy()) <= OBJECT_QUICK_BYTES:
+            return False  # the methods of so small an object may run on the event loop
+        self._wakeup = threading.Lock()
+        self._wakeup.acquire()
+        self._is_queued = True
+        queue.insert(1 if self._is_command else len(queue), self)
+        return True
+
+    def _leave_queue(self) -> None:
+        queue = self.cache._queues[self.key]
+        had_turn, self._is_queued = queue[0] is self, False
+        queue.remove(self)
+        if not queue:
+            del self.cache._queues[self.key]
+        elif had_turn:
+            following = queue[0]
+            following._wakeup.release()
+
+    def _wait(self) -> None:
+        """Wait until it is this call's turn, and end the turn of any slow method meanwhile."""
+        first, method_s, turn_s = self, 0.0, 0.0
+        while not self._wakeup.acquire(True, OBJECT_SLOW_METHOD_S):
+            with self.cache._lock:
+                queue = self.cache._queues.get(self.key, [self])
+                if queue[0] is not first or first is self:
+                    first, method_s, turn_s = queue[0], 0.0, 0.0
                     continue
-            (new := kind()).lock.acquire()
-            with self._lock:
-                if self.entries.get(key) is found:
-                    self.entries[key] = new
-                    self._size -= 0 if found is None else found.counted
-                    return new
-
-    def give_back(self, taken: dict[Key, Entry]) -> None:
-        """End the use of a call's entries. Each must come before those of the tables within it.
-
-        If this is interrupted, the remaining entries stay locked, and so are never used again.
-        """
-        entries = self.entries
-        for key, entry in taken.items():
-            if entry.is_whole:
-                entry.end_call()
-            size = entry.size + OBJECT_CACHE_ENTRY_BYTES
-            with self._lock:
-                if entries.get(key) is entry:
-                    entries.move_to_end(key)
-                    self._size, entry.counted = self._size + size - entry.counted, size
-            entry.uses += 1
-            entry.lock.release()
-        while self._size > OBJECT_CACHE_BYTES_MAX and len(entries) > len(taken):
-            with self._lock:
-                self._size -= entries.popitem(last=False)[1].counted if entries else 0
-
-    def forget(self, name: str) -> None:
-        """Drop the costs of an object that is deleted, and with them its entries."""
-        for field in [field for field, cost in self.costs.copy().items() if cost.name == name]:
-            self.costs.pop(field, None)
-            with self._lock:
-                dropped = [self.entries.pop(key) for key in [*self.entries] if key[0] == name]
-                self._size -= sum(entry.counted for entry in dropped)
+                turn_s += OBJECT_SLOW_METHOD_S
+                if not first._is_paused:
+                    method_s += OBJECT_SLOW_METHOD_S
+                memory = sum([entry.memory for entry in first.entries.copy().values()])
+                if method_s > memory / OBJECT_DECODED_BYTES_PER_S or turn_s > OBJECT_CONVERSION_S:
+                    first._leave_queue()

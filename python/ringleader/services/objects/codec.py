@@ -35,6 +35,7 @@ from ringleader.errors import SchemaError
 from ringleader.limits import LEVEL_MAX, OBJECT_NESTING_MAX
 from ringleader.services.objects import records, shapes
 from ringleader.services.objects.containers import LAZY, kind_of, ordinary
+from ringleader.services.objects.hashes import scheme_of
 from ringleader.services.objects.values import encode
 
 #: The mutable values that a check of the state has met, by `id`. It is None for arguments and
@@ -119,6 +120,7 @@ class Codec(NamedTuple):
         has_records: whether a value may hold a record. `object.__setattr__` changes a frozen one.
         factory: the `default_factory` of a defaultdict.
         lazy: the class of the values if that is a lazy container. `classes` has its plain type.
+        scheme: for a mapping or a set, the scheme of the index of its keys (`hashes.py`).
     """
 
     shape: list[Any]
@@ -130,6 +132,7 @@ class Codec(NamedTuple):
     has_records: bool = False
     factory: Any = None
     lazy: Any = None
+    scheme: int = 0
 
     @property
     def is_sealed(self) -> bool:
@@ -549,7 +552,7 @@ def _deque(item: Codec, lazy: Any = None) -> Codec:
     return _spilling(codec, lazy)
 
 
-def _set(kind: type, item: Codec, lazy: Any = None) -> Codec:
+def _set(kind: type, item: Codec, scheme: int, lazy: Any = None) -> Codec:
     def dump(value: Any, seen: Seen) -> list[Any]:
         if not isinstance(value, set | frozenset):
             _wrong(value, kind.__name__)
@@ -562,7 +565,7 @@ def _set(kind: type, item: Codec, lazy: Any = None) -> Codec:
 
     shape, is_immutable = [kind.__name__, item.shape], kind is frozenset and item.is_immutable
     codec = Codec(shape, dump, load, (kind,), is_immutable, (item,), item.has_records)
-    return _spilling(codec, lazy) if kind is set else codec
+    return _spilling(codec._replace(scheme=scheme), lazy) if kind is set else codec
 
 
 def _fixed_tuple(items: list[Codec]) -> Codec:
@@ -596,7 +599,9 @@ def _check_factory(value: Any, factory: Callable[[], Any], item: Codec) -> None:
         )
 
 
-def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None, lazy: Any = None) -> Codec:
+def _mapping(
+    kind: Any, key: Codec, item: Codec, scheme: int, factory: Any = None, lazy: Any = None
+) -> Codec:
     def dump(value: Any, seen: Seen) -> list[Any]:
         if type(value) is not kind and (seen is not None or not isinstance(value, Mapping)):
             _wrong(value, kind.__name__)
@@ -619,7 +624,8 @@ def _mapping(kind: Any, key: Codec, item: Codec, factory: Any = None, lazy: Any 
         return loaded if kind is dict else kind(loaded)
 
     shape = [kind.__name__, key.shape, item.shape]
-    return _spilling(Codec(shape, dump, load, (kind,), False, (key, item), False, factory), lazy)
+    codec = Codec(shape, dump, load, (kind,), False, (key, item), factory=factory, scheme=scheme)
+    return _spilling(codec, lazy)
 
 
 def _factory_of(item: Codec) -> Callable[[], Any]:
@@ -711,8 +717,9 @@ def _any() -> Codec:
         return by_tag[tag].load(inner)
 
     own = Codec(["Any"], dump, load, (), False)
-    containers = [_sequence(list, own), _sequence(tuple, own), _mapping(dict, own, own)]
-    containers += _set(set, own), _set(frozenset, own), _deque(own)
+    scheme = scheme_of(own.shape, [(Any, None)])
+    containers = [_sequence(list, own), _sequence(tuple, own), _mapping(dict, own, own, scheme)]
+    containers += _set(set, own, scheme), _set(frozenset, own, scheme), _deque(own)
     by_class = {each.classes[0]: each for each in (*_SINGLE.values(), *containers)}
     by_tag = {each.shape[0]: each for each in by_class.values()}
     return own
@@ -874,8 +881,9 @@ def codec_of(
     Raises:
         SchemaError: the type cannot be replicated.
     """
+    compiler = _Compiler(where, {}, (), stored, [])
     try:
-        return _Compiler(where, {}, (), stored, {} if met is None else met).compile(annotation)
+        codec = compiler.compile(annotation)
     except SchemaError:
         raise
     except (TypeError, NameError, ValueError, RecursionError) as error:
@@ -883,6 +891,9 @@ def codec_of(
             f"{where} has a type that cannot be encoded ({error}): define the classes that "
             "annotations name at the top of a module"
         ) from None
+    if met is not None:
+        met.update(compiler.met)
+    return codec
 
 
 class _Compiler(NamedTuple):
@@ -892,7 +903,8 @@ class _Compiler(NamedTuple):
     bound: dict[Any, tuple[_Compiler, Any]]
     outer: tuple[type, ...]
     stored: list[Any] | None
-    met: Met
+    #: Each use of a class so far, in order. A record follows again with its description.
+    met: list[tuple[type, records.Record | None]]
 
     def _part(self, annotation: Any, kind: str, step: int | str) -> Codec:
         return self._replace(stored=shapes.part_of(self.stored, kind, step)).compile(annotation)
@@ -901,7 +913,7 @@ class _Compiler(NamedTuple):
         """Return the codec of an annotation."""
         origin, args = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
         if annotation is None or annotation is Any:
-            self.met[annotation or _NONE] = None
+            self.met.append((annotation or _NONE, None))
             return ANY if annotation is Any else _SINGLE[_NONE]
         if origin is typing.Annotated:
             metas = [each for each in args[1:] if isinstance(each, msgspec.Meta)]
@@ -916,7 +928,7 @@ class _Compiler(NamedTuple):
         if type(origin).__name__ == "TypeAliasType":
             return self.compile(origin.__value__[args] if args else origin.__value__)
         if origin is typing.Literal:
-            self.met.update(dict.fromkeys(map(type, args)))
+            self.met.extend((type(arg), None) for arg in args)
             return _literal(args)
         if origin in (typing.Union, types.UnionType):
             return self._union(args)
@@ -957,7 +969,7 @@ class _Compiler(NamedTuple):
         return _union(options, *(self.stored[2:] if self.stored and is_union else ()))
 
     def _class(self, kind: type, args: tuple[Any, ...], annotation: Any) -> Codec | None:
-        self.met[_CONTAINERS.get(kind, kind)] = None
+        self.met.append((_CONTAINERS.get(kind, kind), None))
         if kind in _SINGLE or kind in _NAMED:
             return _SINGLE.get(kind) or _NAMED[kind]
         if kind.__module__.startswith("pydantic") and (known := _pydantic_type(kind)):
@@ -977,7 +989,7 @@ class _Compiler(NamedTuple):
                 f"{self.where} makes {record.name} contain itself, so its depth has no limit: keep "
                 f"the {record.name} values in a dict, and refer to them by key"
             )
-        self.met[kind] = record
+        self.met.append((kind, record))
         variables = getattr(kind, "__parameters__", ())
         bound = {name: (self, arg) for name, arg in zip(variables, args, strict=False)}
         stored = shapes.fields_of(self.stored)
@@ -1000,17 +1012,20 @@ class _Compiler(NamedTuple):
         is_bare = annotation in (tuple, typing.Tuple)  # noqa: UP006
         if kind is tuple and not is_bare and ... not in args:
             return _fixed_tuple([self._part(arg, "fixed", at) for at, arg in enumerate(args)])
-        parts = [self._part(it, kind.__name__, at) for at, it in enumerate(args) if it is not ...]
-        first, second = [*(parts or [self.compile(Any)]), ANY][:2]
+        start = len(self.met)
+        first = self._part(args[0], kind.__name__, 0) if args else self.compile(Any)
+        scheme = scheme_of(first.shape, self.met[start:])
         if kind in (list, tuple):
             return _sequence(kind, first)
         lazy = origin if (origin := typing.get_origin(annotation) or annotation) in LAZY else None
         if kind in (set, frozenset):
-            return _set(kind, first, lazy)
+            return _set(kind, first, scheme, lazy)
         if kind is collections.deque:
             return _deque(first, lazy)
         if kind is collections.Counter:
-            return _mapping(kind, first, _SINGLE[int])
+            return _mapping(kind, first, _SINGLE[int], scheme)
+        second = self._part(args[1], kind.__name__, 1) if args[1:] else ANY
         if kind is not collections.defaultdict:
-            return _mapping(kind, first, second, lazy=lazy)
-        return _mapping(kind, first, second, _factory_of(second) if second.classes else _NONE)
+            return _mapping(kind, first, second, scheme, lazy=lazy)
+        factory = _factory_of(second) if second.classes else _NONE
+        return _mapping(kind, first, second, scheme, factory)

@@ -1,7 +1,7 @@
 """The containers for large data, of which a call loads only the items that it uses.
 
 Each passes its operations to its `_items`. In a replicated object that is a stored table
-(`tables.py`), and elsewhere an `OrderedDict` or a `deque`, whose methods a stored table shares.
+(`tables.py`), and elsewhere a `_Numbered` or a `deque`, whose methods a stored table shares.
 
 None derives from a built-in container. Compiled code reads and writes the memory of a subclass
 directly, so it would miss the items that are not loaded.
@@ -11,12 +11,76 @@ from __future__ import annotations
 
 import operator
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping, MutableSet, Sequence
+from collections.abc import (
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    MutableMapping,
+    MutableSet,
+    Sequence,
+    Set,
+    ValuesView,
+)
+from itertools import islice
 from reprlib import recursive_repr
+from types import MappingProxyType
 from typing import Any, ClassVar, Final, NoReturn, Self, TypeVar
 
 K = TypeVar("K")
 V = TypeVar("V")
+
+
+class _Numbered(OrderedDict[Any, Any]):
+    """The items of a mapping or a set outside an object, numbered as in a stored table."""
+
+    def __init__(self, items: Any = ()) -> None:
+        self.numbers: dict[Any, int] = {}
+        self._first = self._next = 0
+        super().__init__(items)
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        if key not in self.numbers:
+            self.numbers[key] = self._next
+            self._next += 1
+        super().__setitem__(key, value)
+
+    def __delitem__(self, key: Any) -> None:
+        super().__delitem__(key)
+        del self.numbers[key]
+
+    def clear(self) -> None:
+        super().clear()
+        self.numbers.clear()
+
+    def move_to_end(self, key: Any, last: bool = True) -> None:
+        if self.numbers[key] == self.numbers[next(reversed(self) if last else iter(self))]:
+            return
+        super().move_to_end(key, last)
+        if last:
+            self.numbers[key] = self._next
+            self._next += 1
+        else:
+            self._first -= 1
+            self.numbers[key] = self._first
+
+    def pairs(self, backwards: bool) -> Iterator[tuple[Any, Any]]:
+        return reversed(self.items()) if backwards else iter(self.items())
+
+    def numbered(self, start: int | None) -> Iterator[tuple[int, Any, Any]]:
+        for key, value in self.items():
+            if start is None or self.numbers[key] >= start:
+                yield self.numbers[key], key, value
+
+
+def _scan(items: Any, cursor: int | None, count: int) -> tuple[int | None, list[Any]]:
+    """Return the next cursor, and the number, the key and the value of some items."""
+    if operator.index(count) < 1:
+        raise ValueError(f"the count of a scan must be at least 1, not {count}")
+    numbered = items.numbered(None if cursor is None else operator.index(cursor))
+    found = [*islice(numbered, count)]
+    return next((number for number, _, _ in numbered), None), found
 
 
 class Lazy:
@@ -55,6 +119,47 @@ class Lazy:
         self._items.clear()
 
 
+class _View:
+    """What the views of a `Table` have in common."""
+
+    __slots__ = ()
+    _mapping: Table[Any, Any]
+
+    @property
+    def mapping(self) -> Mapping[Any, Any]:
+        return MappingProxyType(self._mapping)
+
+
+class _Keys(_View, KeysView[K]):
+    __slots__ = ()
+
+    def __iter__(self) -> Iterator[K]:
+        return iter(self._mapping)
+
+    def __reversed__(self) -> Iterator[K]:
+        return reversed(self._mapping)
+
+
+class _Values(_View, ValuesView[V]):
+    __slots__ = ()
+
+    def __iter__(self) -> Iterator[V]:
+        return map(operator.itemgetter(1), self._mapping._items.pairs(False))
+
+    def __reversed__(self) -> Iterator[V]:
+        return map(operator.itemgetter(1), self._mapping._items.pairs(True))
+
+
+class _Items(_View, ItemsView[K, V]):
+    __slots__ = ()
+
+    def __iter__(self) -> Iterator[tuple[K, V]]:
+        return self._mapping._items.pairs(False)  # type: ignore[no-any-return]
+
+    def __reversed__(self) -> Iterator[tuple[K, V]]:
+        return self._mapping._items.pairs(True)  # type: ignore[no-any-return]
+
+
 class Table(Lazy, MutableMapping[K, V]):
     """A mapping for large data, of which a call loads only the items that it uses.
 
@@ -67,8 +172,14 @@ class Table(Lazy, MutableMapping[K, V]):
     __slots__ = ()
     _kind = dict
 
-    def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = (), /) -> None:
-        self._items = OrderedDict(items)
+    def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = (), /, **more: V) -> None:
+        self._items = _Numbered(items)
+        self._items.update(more)
+
+    @classmethod
+    def fromkeys(cls, keys: Iterable[K], value: Any = None, /) -> Self:
+        """Return a table in which each of the keys has this value."""
+        return cls((key, value) for key in keys)
 
     def __getitem__(self, key: K) -> V:
         return self._items[key]  # type: ignore[no-any-return]
@@ -78,6 +189,41 @@ class Table(Lazy, MutableMapping[K, V]):
 
     def __delitem__(self, key: K) -> None:
         del self._items[key]
+
+    def __or__(self, other: Mapping[K, V]) -> Table[K, V]:
+        return Table({**self, **other}) if isinstance(other, Mapping) else NotImplemented
+
+    def __ror__(self, other: Mapping[K, V]) -> dict[K, V]:
+        return {**other, **self} if isinstance(other, Mapping) else NotImplemented
+
+    def __ior__(self, other: Mapping[K, V] | Iterable[tuple[K, V]]) -> Self:
+        self.update(other)
+        return self
+
+    def keys(self) -> _Keys[K]:
+        """Return a view of the keys."""
+        return _Keys(self)
+
+    def values(self) -> _Values[V]:
+        """Return a view of the values."""
+        return _Values(self)
+
+    def items(self) -> _Items[K, V]:
+        """Return a view of the keys with their values."""
+        return _Items(self)
+
+    def scan(
+        self, cursor: int | None = None, count: int = 1000
+    ) -> tuple[int | None, list[tuple[K, V]]]:
+        """Return a cursor and the next `count` items, so that a later call can go on from there.
+
+            self.cursor, items = self.jobs.scan(self.cursor)
+
+        A scan begins with the cursor None, and has ended when it returns None. It meets each item
+        once that keeps its place meanwhile, whichever others are added or removed.
+        """
+        cursor, found = _scan(self._items, cursor, count)
+        return cursor, [(key, value) for _, key, value in found]
 
     def popitem(self, last: bool = True) -> tuple[K, V]:
         """Remove and return the last item, or the first."""
@@ -101,7 +247,7 @@ class TableSet(Lazy, MutableSet[K]):
     _kind = set
 
     def __init__(self, items: Iterable[K] = (), /) -> None:
-        self._items = OrderedDict.fromkeys(items)
+        self._items = _Numbered.fromkeys(items)
 
     def add(self, item: K) -> None:
         """Add an item, unless it is present."""
@@ -118,6 +264,63 @@ class TableSet(Lazy, MutableSet[K]):
         for other in others:
             for item in other:
                 self.add(item)
+
+    def scan(self, cursor: int | None = None, count: int = 1000) -> tuple[int | None, list[K]]:
+        """Return a cursor and the next `count` items, as `Table.scan` does."""
+        cursor, found = _scan(self._items, cursor, count)
+        return cursor, [key for _, key, _ in found]
+
+    def union(self, *others: Iterable[K]) -> TableSet[K]:
+        """Return the items that are here or in any of the others."""
+        result = self.copy()
+        result.update(*others)
+        return result
+
+    def intersection(self, *others: Iterable[Any]) -> TableSet[K]:
+        """Return the items that are also in all the others. Only those are looked up."""
+        result: TableSet[K] = self if others else self.copy()
+        for other in others:
+            result = TableSet([item for item in other if item in result])
+        return result
+
+    def difference(self, *others: Iterable[Any]) -> TableSet[K]:
+        """Return the items that are in none of the others."""
+        result = self.copy()
+        result.difference_update(*others)
+        return result
+
+    def symmetric_difference(self, other: Iterable[K], /) -> TableSet[K]:
+        """Return the items that are either here or in the other."""
+        result = self.copy()
+        result.symmetric_difference_update(other)
+        return result
+
+    def intersection_update(self, *others: Iterable[Any]) -> None:
+        """Remove the items that any of the others lacks."""
+        common = self.intersection(*others)
+        self.difference_update(item for item in self if item not in common)
+
+    def difference_update(self, *others: Iterable[Any]) -> None:
+        """Remove the items of some iterables."""
+        for other in others:
+            for item in [*other]:
+                self.discard(item)
+
+    def symmetric_difference_update(self, other: Iterable[K], /) -> None:
+        """Remove those of some items that are present, and add the others."""
+        for item in dict.fromkeys(other):
+            if item in self:
+                self.discard(item)
+            else:
+                self.add(item)
+
+    def issubset(self, other: Iterable[Any], /) -> bool:
+        """Return whether each item is also in the other."""
+        return self <= (other if isinstance(other, Set) else set(other))
+
+    def issuperset(self, other: Iterable[Any], /) -> bool:
+        """Return whether each item of the other is present."""
+        return all(item in self for item in other)
 
     def _refuse(self, other: Any) -> NoReturn:
         """Python would turn `members -= table` into an assignment, and leave the set as it was."""
@@ -146,6 +349,39 @@ class TableQueue(Lazy, Sequence[V]):
 
     def __eq__(self, other: object) -> bool:
         return [*self] == [*other] if isinstance(other, TableQueue | deque) else NotImplemented
+
+    def __lt__(self, other: TableQueue[V] | deque[V]) -> bool:
+        return [*self] < [*other] if isinstance(other, TableQueue | deque) else NotImplemented
+
+    def __le__(self, other: TableQueue[V] | deque[V]) -> bool:
+        return [*self] <= [*other] if isinstance(other, TableQueue | deque) else NotImplemented
+
+    def __gt__(self, other: TableQueue[V] | deque[V]) -> bool:
+        return [*self] > [*other] if isinstance(other, TableQueue | deque) else NotImplemented
+
+    def __ge__(self, other: TableQueue[V] | deque[V]) -> bool:
+        return [*self] >= [*other] if isinstance(other, TableQueue | deque) else NotImplemented
+
+    def __add__(self, other: TableQueue[V] | deque[V]) -> Self:
+        if not isinstance(other, TableQueue | deque):
+            return NotImplemented
+        return self.copy().__iadd__(other)
+
+    def __iadd__(self, items: Iterable[V]) -> Self:
+        self.extend(items)
+        return self
+
+    def __mul__(self, times: int) -> Self:
+        return self.copy().__imul__(times)
+
+    __rmul__ = __mul__
+
+    def __imul__(self, times: int) -> Self:
+        if operator.index(times) < 1:
+            self.clear()
+        else:
+            self.extend(deque(self, self.maxlen) * (times - 1))
+        return self
 
     @property
     def maxlen(self) -> int | None:
@@ -183,6 +419,20 @@ class TableQueue(Lazy, Sequence[V]):
         for item in [*items]:
             self.appendleft(item)
 
+    def insert(self, index: int, item: V, /) -> None:
+        """Add an item before a position. Only the items up to the nearer end move."""
+        if len(self) == self.maxlen:
+            raise IndexError("the queue already has its greatest length")
+        before = len(range(len(self))[: operator.index(index)])
+        self.rotate(-before)
+        self.appendleft(item)
+        self.rotate(before)
+
+    def reverse(self) -> None:
+        """Reverse the order of the items."""
+        for at, item in enumerate([*reversed(self)]):
+            self[at] = item
+
     def pop(self) -> V:
         """Remove and return the item at the right end."""
         return self._items.pop()  # type: ignore[no-any-return]
@@ -209,6 +459,12 @@ LAZY: Final[dict[type, type]] = {cls: cls._kind for cls in (Table, TableSet, Tab
 def kind_of(value: Any) -> type:
     """Return the type of a value, or the plain type of a lazy container."""
     return LAZY.get(type(value), type(value))
+
+
+def numbers_of(value: Any) -> dict[Any, int] | None:
+    """Return the number of each key of a `Table` or `TableSet` that is not stored, or else None."""
+    is_numbered = type(value) in LAZY and type(value._items) is _Numbered
+    return value._items.numbers if is_numbered else None
 
 
 def ordinary(value: Any) -> Any:

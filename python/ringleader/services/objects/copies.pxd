@@ -12,14 +12,16 @@ cdef class LiveCopy:
     cdef public dict alarms
     cdef public object alarm_rows
     cdef object _base
-    cdef list _borrowed
+    cdef object _loan
+    cdef bint _only_reads
     cdef dict _edits
     cdef object _fields
     cdef object _initial
     cdef readonly bint has_run
     cdef readonly bint is_unreadable
     cdef public bint saves_queries
-    cdef object _instance_id
+    cdef object _state
+    cdef object _inner_failure
     cdef object _guard
     cdef bint _is_running
     cdef readonly bint is_command
@@ -31,6 +33,7 @@ cdef class LiveCopy:
 
     cdef _begin(self, dict attributes)
     cdef _end(self)
+    cdef _lent(self)
     cdef _stored(self)
     cdef _row(self, row)
     cpdef load(self, Py_ssize_t at, dict attributes)

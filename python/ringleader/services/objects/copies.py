@@ -13,8 +13,9 @@ from typing import Any, Final
 
 from ringleader._internal import features
 from ringleader.errors import RemoteError, SnapshotRefused, StateError, VersionError
-from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_RESULT_BYTES_MAX
+from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_MONITOR_S, OBJECT_RESULT_BYTES_MAX
 from ringleader.services.objects import results
+from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, advice
 from ringleader.services.objects.context import current
 from ringleader.services.objects.fields import Fields, Interrupted, is_derived
@@ -138,8 +139,13 @@ class LiveCopy:
         self._is_running = self.has_run = self.is_unreadable = self.saves_queries = False
         self.is_command = False
         self._fields: Any = None
-        #: The entries whose own values a method has that only reads, or None for another method.
-        self._borrowed: Any = None
+        self._loan: Any = None
+        #: Whether the method can neither change nor keep a value (`bounded.py`).
+        self._only_reads = False
+        #: The instance and its dict, only while the method runs, because they make a cycle.
+        self._state: Any = None
+        #: A clause on an inner atomic command that has raised after a change, or None.
+        self._inner_failure: str | None = None
         self.alarms: dict[str, bytes | None] | None = None
 
     def _begin(self, attributes: dict[str, Any]) -> Any:
@@ -151,7 +157,7 @@ class LiveCopy:
         self._base: Any = self._rows.base
         self._edits: Any = self._rows.edits
         self._is_loaded = [False] * len(self._slots)
-        #: The values that nothing can change, by the position of their field.
+        #: The values that the method cannot change, by the position of their field.
         self._sealed: dict[int, Any] = {}
         self._lock = _new_lock()
         if model.is_custom:
@@ -165,17 +171,28 @@ class LiveCopy:
 
     def _end(self) -> None:
         self._is_running = False
-        borrowed, self._borrowed = self._borrowed, None
-        for kept in borrowed or ():
-            kept.lock.release()
-        if (fields := self._fields) is not None:
-            self._fields = None
-            fields.close()
+        fields, self._fields = self._fields, None
+        loan, self._loan = self._loan, None
+        try:
+            if fields is not None:
+                fields.close()
+        finally:
+            if loan is not None:
+                loan.end()
+
+    def _lent(self) -> Any:
+        """Return the `Loan` of the running method, or None if none runs."""
+        if self._loan is None and self._is_running:
+            # Nothing is kept of an object that does not exist.
+            cache = self.model.cache if self._initial is None else Cache()
+            key = self.model.kind, self.name
+            self._loan = Loan(cache, key, self._rows, self._guard, self.is_command)
+        return self._loan
 
     def _stored(self) -> Fields:
         if self._fields is None:
-            cache = self.model.cache if self._is_running else None
-            self._fields = Fields(self._rows, cache, self.name, self.level, self._guard)
+            saves = self.is_command or self.saves_queries
+            self._fields = Fields(self._rows, self._lent(), self.level, saves)
         return self._fields  # type: ignore[no-any-return]
 
     def _row(self, row: tuple[str, int]) -> Any:
@@ -190,26 +207,21 @@ class LiveCopy:
         data, value = self._row(row), _ABSENT
         if data is not None and scalar is not None:
             value = value if type(plain := decode(data)) is not scalar else plain
-        elif data is not None and (self._borrowed is not None or slot.codec.is_sealed):
-            key = self.name, slot.key, slot.codec.load, KeptItems if slot.is_paged else KeptValue
-            kept: Any = self.model.cache.entries.get(key)
+        elif data is not None and self._is_running and (self._only_reads or slot.codec.is_sealed):
             with self._lock:
-                is_lent = kept and (kept.lock.acquire(False) or self._stored().lock(kept, data))
-            if is_lent:
-                kept.uses += 1
-                own = kept.current(self._rows, slot.key, data) if kept.is_whole else None
-                value = _ABSENT if own is None else own
-                if own is None or slot.codec.is_sealed:
-                    self._sealed[at] = value
-                    kept.lock.release()
-                else:
-                    self._borrowed.append(kept)
+                kind = KeptItems if slot.is_paged else KeptValue
+                kept = self._lent().take(kind, slot.key, slot.codec)
+                if (own := kept.current(self._rows, slot.key, data)) is not None:
+                    value = self._sealed[at] = own
         if value is _ABSENT:
             with self._lock:  # several threads of a method may ask for a field at once
                 if name not in attributes:
                     attributes.setdefault(name, self._stored().load(slot))
         self._is_loaded[at] = True
-        return attributes.setdefault(name, value)
+        value = attributes.setdefault(name, value)
+        if self._fields is not None and self._fields.monitor is not None:
+            self._fields.monitor.add_field(name, value)
+        return value
 
     def load_all(self, attributes: dict[str, Any]) -> dict[str, Any]:
         """Load all fields into the instance's dict, and return that."""
@@ -225,7 +237,37 @@ class LiveCopy:
 
     def is_instance(self, value: Any) -> bool:
         """Return whether a value is the `self` of the running method."""
-        return id(value) == self._instance_id
+        return self._state is not None and value is self._state[0]
+
+    def call_atomic(self, function: Any, args: Any, kwargs: Any) -> Any:
+        """Run an atomic command that the running method has called (`atomic.py`)."""
+        if self._state is None:
+            return function(*args, **kwargs)
+        before = self._count_changes()
+        try:
+            return function(*args, **kwargs)
+        except (Abandoned, Interrupted):
+            raise
+        except BaseException as error:
+            if self._state and not self._inner_failure and self._count_changes() != before:
+                raised = f"{type(error).__name__} ({results.message_of(error):.200})"
+                self._inner_failure = f"{function.__name__}, which raised {raised}"
+            raise
+
+    def _count_changes(self) -> Any:
+        with self._lock:
+            loan = self._lent()
+            # An endless loop of inner commands would otherwise hardly come closer to its deadline.
+            return loan.paused(self._look) if loan.seconds < OBJECT_MONITOR_S else self._look()
+
+    def _look(self) -> Any:
+        model, (instance, attributes) = self.model, self._state
+        state = {"the alarms": self.alarms}
+        if model.is_custom:
+            state["the state"] = _encoded_state(model, instance)
+        else:
+            state.update({it: attributes[it] for it in model.fields if it in attributes})
+        return self._stored().monitored().look(state)
 
     def call(
         self, method: Signature, arguments: bytes, guard: Any = None
@@ -247,7 +289,7 @@ class LiveCopy:
 
     def _call(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
         self._is_running, self.is_command = True, method.is_command
-        self._borrowed = [] if method.fingerprint in self.model.readers else None
+        self._only_reads = method.fingerprint in self.model.readers
         try:
             try:
                 outcome = self._run(method, arguments)
@@ -274,7 +316,7 @@ class LiveCopy:
             instance = self._begin(attributes)
         except (SnapshotRefused, Misfit) as error:
             return results.refusal(VersionError, str(error)), None
-        self._instance_id = id(instance)  # a reference would make a cycle
+        self._state = instance, attributes
         running = current.__dict__  # each use of `current` would look for this thread's part
         outer = running.get("name"), running.get("copy")
         running["name"], running["copy"] = self.name, self
@@ -292,6 +334,16 @@ class LiveCopy:
             result, has_raised = results.failure(error, method.exceptions), True
         finally:
             running["name"], running["copy"] = outer
+            self._state = None
+            if self._fields is not None:
+                self._fields.monitor = None  # its references would make all values seem shared
+        if self._inner_failure and not (has_raised and (method.is_atomic or not method.is_command)):
+            why = (
+                f"{method.where} changed nothing: it called the atomic command "
+                f"{self._inner_failure} after a change, and only a whole call can be undone. Let "
+                "that command make its checks before its changes, or call it through a handle"
+            )
+            return results.refusal(StateError, why), None
         if not has_raised:
             result, problem = self._result(method, value)
             value = None  # a further reference to a part of the state would have that encoded
@@ -416,6 +468,14 @@ class LiveCopy:
             raise VersionError(_unreadable(self.model, self._fields)) from None
         finally:
             self._end()
+
+
+def _encoded_state(model: Model, instance: Any) -> Any:
+    """Return the state of a class with its own `snapshot`, or a new object if that is invalid."""
+    try:
+        return encode(model.slots[0].codec.dump(model.state(instance)[0], None))
+    except Exception:
+        return object()
 
 
 def _unreadable(model: Model, fields: Fields) -> str:

@@ -8,6 +8,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from ringleader.errors import MisuseError, SchemaError
 from ringleader.limits import OBJECT_DEADLINE_S, OBJECT_DEADLINE_S_MAX
+from ringleader.services.objects.context import current
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -62,14 +63,15 @@ class BoundQuery(BoundCall[P, R_co], Protocol[P, R_co]):
 class PlainMethod:
     """A marked method of an ordinary instance. Every form of call runs the function directly."""
 
-    __slots__ = ("function", "instance", "is_command")
+    __slots__ = ("_marked", "function", "instance", "is_command")
 
-    def __init__(self, function: Callable[..., Any], instance: object, is_command: bool) -> None:
-        self.function, self.is_command = function, is_command
-        self.instance = instance
+    def __init__(self, marked: Marked[..., Any], instance: object, is_command: bool) -> None:
+        self._marked, self.function = marked, marked.function
+        self.instance, self.is_command = instance, is_command
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
-        return self.function(self.instance, *args, **kwargs)
+        function = self._marked if self._marked.is_atomic else self.function
+        return function(self.instance, *args, **kwargs)
 
     local = __call__
 
@@ -114,6 +116,13 @@ class Marked(Generic[P, R]):
 
     def __call__(self, instance: Any, /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Run the function on an ordinary instance, as in `Counter.add(counter, 5)`."""
+        if self.is_atomic:
+            # A thread that a method has started knows the live copy only from `self`.
+            copy = (
+                instance.__live_copy__ if hasattr(type(instance), "__live_copy__") else current.copy
+            )
+            if copy is not None:
+                return copy.call_atomic(self.function, (instance, *args), kwargs)  # type: ignore[no-any-return]
         return self.function(instance, *args, **kwargs)
 
 
@@ -127,7 +136,7 @@ class Command(Marked[P, R]):
     def __get__(self, instance: object, owner: type | None = None) -> BoundCommand[P, R]: ...
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self if instance is None else PlainMethod(self.function, instance, True)
+        return self if instance is None else PlainMethod(self, instance, True)
 
 
 class Query(Marked[P, R]):
@@ -140,7 +149,7 @@ class Query(Marked[P, R]):
     def __get__(self, instance: object, owner: type | None = None) -> BoundQuery[P, R]: ...
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self if instance is None else PlainMethod(self.function, instance, False)
+        return self if instance is None else PlainMethod(self, instance, False)
 
 
 @overload
@@ -162,6 +171,8 @@ def command(
         deadline: the seconds after which the method is stopped, as in `@command(deadline=30)`.
             If you raise it, the default timeout of its calls rises by as much.
         atomic: whether an exception undoes all changes of the call, including those of alarms.
+            If another method has called the command, and it raises after a change, that method's
+            whole call is undone. On an ordinary instance, as in a unit test, nothing is undone.
     """
     mark = partial(Command, deadline=deadline, atomic=atomic)
     return mark if function is None else mark(function)

@@ -23,13 +23,12 @@ from msgspec.msgpack import Decoder, Ext
 from ringleader._internal import features
 from ringleader.limits import (
     OBJECT_COSTLY_BYTES,
-    OBJECT_DECODED_BYTES_PER_S,
+    OBJECT_DAMAGED_TABLES_MAX,
     OBJECT_INLINE_ITEMS,
     OBJECT_PIECE_ITEMS,
-    OBJECT_QUICK_BYTES,
-    OBJECT_SMALL_ROWS_MAX,
 )
-from ringleader.services.objects.cache import Cache, Cost, Entry, Key
+from ringleader.services.objects.atomic import Monitor
+from ringleader.services.objects.cache import Cost, Damage, Entry, Loan
 from ringleader.services.objects.codec import (
     REFERENCE,
     REFERENCE_START,
@@ -42,11 +41,18 @@ from ringleader.services.objects.codec import (
     subscript,
 )
 from ringleader.services.objects.containers import LAZY, kind_of
-from ringleader.services.objects.kept import KeptItems, KeptValue
+from ringleader.services.objects.kept import Kept, KeptItems, KeptValue
 from ringleader.services.objects.keys import INDEX, KeyIndex
 from ringleader.services.objects.pages import DIRECTORY, Pages, paginate
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
-from ringleader.services.objects.tables import PAIR, checked_key, table_of
+from ringleader.services.objects.tables import (
+    PAIR,
+    StoredTable,
+    checked_key,
+    decode_with_tables,
+    table_name,
+    table_of,
+)
 from ringleader.services.objects.values import encode
 
 #: The row with the number of the next table within a value. Such a table is named `@NUMBER`.
@@ -95,39 +101,37 @@ class Fields(Saving):
     """The stored fields of one object, as one call uses them. One thread may use this.
 
     Args:
-        cache, name: where decoded values are kept, and the object's name. Without a cache, each
-            value is loaded in full, and has nothing to do with the rows.
-        guard: the call's `Guard`, which is paused while plain values are loaded and compared.
+        loan: lends the values that are kept. Without one, each value is loaded in full, and has
+            nothing to do with the rows.
+        saves: whether the changes of the call will be saved.
 
     Attributes:
         problem: the field or table with a value that the class cannot load, and the error.
     """
 
     problem: tuple[str, Exception] | None = None
-    opened, field, _seconds = 0, "", 0.0
+    monitor: Monitor | None = None
+    opened, field = 0, ""
     #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
     _unchanged: tuple[str, ...] = ()
 
     def __init__(
-        self,
-        rows: RowView,
-        cache: Cache | None = None,
-        name: str = "",
-        level: int = 1,
-        guard: Any = None,
+        self, rows: RowView, loan: Loan | None = None, level: int = 1, saves: bool = True
     ) -> None:
-        self.rows, self.level = rows, level
+        self.rows, self.level, self.saves = rows, level, saves
         self.spill = self._spill if level >= features.NESTED_TABLES else None
-        self.decode: Callable[[bytes], Any] = partial(_decode, ext_hook=self._reference)
+        self.decode: Callable[[bytes], Any] = partial(decode_with_tables, open=self.open_nested)
         self.edits: RowEdits = {}
-        self._cache, self._name, self._guard = cache, name, guard
-        self._taken: dict[Key, Entry] = {}
-        #: Only the methods of a small object run on the event loop, which must not wait.
-        self._may_wait = len(rows.base) + len(rows.edits) > OBJECT_SMALL_ROWS_MAX
+        self._loan = loan
         #: What each field was loaded from, by stored name: a `KeptValue`, `KeptItems` or a table.
         self._sources: dict[str, Any] = {}
-        #: The containers within values that have tables, by `id`, with name, codec and source.
-        self._nested: dict[int, tuple[Any, str, Codec, Any]] = {}
+        #: The name, the codec and the source of each container within a value that has a table,
+        #: by `id`. Those that no entry keeps alive are in `_containers`.
+        self._nested: dict[int, tuple[str, Codec, Any]] = {}
+        self._containers: list[Any] = []
+        #: The tables of the lazy containers, and the entries whose values the method has got.
+        self._tables: list[StoredTable] = []
+        self._exposed: list[Kept] = []
 
     def close(self) -> None:
         """End the call, and leave no cycle to the garbage collector. Nothing can be loaded now.
@@ -135,42 +139,41 @@ class Fields(Saving):
         The caller must have dropped its own references to the values, or else they are forgotten.
         """
         self.clear()
-        taken, self._taken = self._taken, {}
-        self._sources, self._nested, self.spill, self.decode = {}, {}, None, _ended
-        if taken and (cache := self._cache) is not None:
-            self._paused(cache.give_back, taken)
-            if cache.costs or sum(map(_size, taken.values())) >= OBJECT_COSTLY_BYTES:
-                self._note_costs(cache.costs, [it for it in taken.values() if it.item_count])
+        self.spill, self.decode, self.monitor, self.saves = None, _ended, None, False
+        while self._tables:
+            self._tables.pop().close()
+        self._sources, self._nested, self._containers = {}, {}, []
+        loan, self._loan = self._loan, None
+        exposed, self._exposed = self._exposed, []
+        if loan is not None and exposed:
+            loan.paused(_end_call, exposed)
+            _note_costs(loan, exposed)
 
-    def _note_costs(self, costs: dict[str, Cost], entries: list[Entry]) -> None:
-        """Share the call's time among its plain fields by their sizes, and note the large ones."""
-        total = sum(map(_size, entries))
-        for field in {entry.field for entry in entries}:
-            own = [entry for entry in entries if entry.field == field]
-            if (size := sum(map(_size, own))) >= OBJECT_COSTLY_BYTES:
-                items = sum(entry.item_count for entry in own)
-                costs[field] = Cost(self._name, items, size, self._seconds * size / total)
-            elif (cost := costs.get(field)) is not None and cost.name == self._name:
-                costs.pop(field, None)
-
-    def _paused(self, work: Callable[..., Any], *args: Any) -> Any:
-        """Do some work outside the method's deadline."""
-        if (guard := self._guard) is None:
-            return work(*args)
-        self._guard, began = None, guard.pause()
-        try:
-            return work(*args)
-        finally:
-            self._guard = guard
-            self._seconds += guard.resume(began)
-
-    def lock(self, entry: Entry, head: bytes) -> Any:
-        """Wait for an entry as `Cache.take` does, and return whether this call has its lock now."""
-        wait_s = entry.size / OBJECT_DECODED_BYTES_PER_S
-        may_wait = self._may_wait or len(head) > OBJECT_QUICK_BYTES
-        return may_wait and self._paused(entry.lock.acquire, True, wait_s)
+    def monitored(self) -> Monitor:
+        """Return the monitor of the values that the call has loaded, and will load."""
+        if self.monitor is None:
+            self.monitor = Monitor()
+            for entry in self._exposed:
+                for values, shadows in entry.shadowed():
+                    self.monitor.adopt(values, shadows)
+            for table in self._tables:
+                self.monitor.add(table.values.values())
+        return self.monitor
 
     # --- what tables need ----------------------------------------------------------------------
+
+    def paused(self, work: Callable[..., Any], *args: Any) -> Any:
+        """Do some work outside the method's deadline."""
+        return work(*args) if self._loan is None else self._loan.paused(work, *args)
+
+    def note_damage(self, name: str, damage: Damage) -> None:
+        """Tell the status how many keys a table repeats, which may be none."""
+        if self._loan is None:
+            return
+        noted, key = self._loan.cache.damage, (self._loan.key, name)
+        noted.pop(key, None)
+        if damage.duplicates and len(noted) < OBJECT_DAMAGED_TABLES_MAX:
+            noted[key] = damage
 
     def unreadable(self, name: str, error: Exception) -> BaseException:
         """Return what ends the call, because the class cannot load a stored value."""
@@ -179,12 +182,7 @@ class Fields(Saving):
 
     def kept(self, kind: type[_Entry], name: str, codec: Codec) -> _Entry:
         """Return what earlier calls have decoded of a table. No other call uses that meanwhile."""
-        if self._cache is None or self.decode is _ended:
-            return kind()
-        if (entry := self._taken.get(key := (self._name, name, codec.load, kind))) is None:
-            entry = self._taken[key] = self._cache.take(key, kind, self._may_wait)
-            entry.field = self.field
-        return entry  # type: ignore[return-value]
+        return kind() if self._loan is None else self._loan.take(kind, name, codec)
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
@@ -203,46 +201,52 @@ class Fields(Saving):
         try:
             if head is not None and slot.is_paged:
                 value, self._sources[slot.key] = self._open(slot.key, codec)
-            elif slot.is_paged or self._cache is None:
+            elif slot.is_paged or self._loan is None:
                 value = codec.load(self.decode(head or slot.default))
                 if slot.is_paged and type(value) is defaultdict:
                     value.default_factory = codec.factory
             else:
-                self._may_wait |= len(data := head or slot.default) > OBJECT_QUICK_BYTES
-                kept = self._sources[slot.key] = self._paused(self.kept, KeptValue, slot.key, codec)
-                value = self._paused(kept.load, self, codec, data)
+                kept = self._sources[slot.key] = self.kept(KeptValue, slot.key, codec)
+                value = self.paused(self._expose, kept, codec, head or slot.default)
         except MemoryError:
             raise
         except Exception as error:
             raise self.unreadable(slot.key, error) from None
         return value
 
+    def _expose(self, entry: KeptValue | KeptItems, *args: Any) -> Any:
+        """Return what an entry loads for these arguments, which the method may change."""
+        entry.field, entry.is_exposed = self.field, True
+        value = entry.load(self, *args)
+        self._exposed.append(entry)
+        self._nested.update(entry.inner.sources)
+        if self.monitor is not None:
+            for values, shadows in entry.shadowed():
+                self.monitor.adopt(values, shadows)
+        return value
+
     def _open(self, name: str, codec: Codec) -> tuple[Any, Any]:
         """Return the container for a table, and its source."""
-        if self._cache is None:
+        if self._loan is None:
             return table_of(self, name, codec).detached(), None
         if codec.lazy is None:
-            kept = self._paused(self.kept, KeptItems, name, codec)
-            return self._paused(kept.load, self, name, codec), kept
+            kept = self.kept(KeptItems, name, codec)
+            return self.paused(self._expose, kept, name, codec), kept
         value = object.__new__(codec.lazy)
         value._items = table_of(self, name, codec)
+        self._tables.append(value._items)
         return value, value._items
 
-    def _reference(self, code: int, data: memoryview) -> Any:
-        if code != REFERENCE:
-            return Ext(code, bytes(data))
-        name = _table_name(data)
-
-        def open(codec: Codec) -> Any:
-            self.opened += 1
-            value, source = self._open(name, codec)
-            self._nested[id(value)] = value, name, codec, source
-            return value
-
-        return Reference(open)
+    def open_nested(self, name: str, codec: Codec) -> Any:
+        """Return the container for a table within a value that is not kept."""
+        self.opened += 1
+        value, source = self._open(name, codec)
+        self._nested[id(value)] = name, codec, source
+        self._containers.append(value)
+        return value
 
     def has_default(self, slot: Slot) -> bool:
-        """Return whether a field with a table equals its default. There must be no cache."""
+        """Return whether a field with a table equals its default. There must be no loan."""
         try:
             table = table_of(self, slot.key, slot.codec)
             count = len(slot.codec.load(self.decode(slot.default)))
@@ -258,16 +262,16 @@ class Fields(Saving):
         """Compare the values that are stored whole, while only their attributes refer to them."""
         self.edits = edits
         for name, source in self._sources.items():
-            if type(source) is KeptValue and self._paused(source.is_unchanged):
+            if type(source) is KeptValue and self.paused(source.is_unchanged):
                 self._unchanged += (name,)
 
     def save(self, slot: Slot, value: Any) -> None:
         """Add the rows of a field that may differ to `edits`, or raise `Misfit`."""
         source = self._sources.get(slot.key)
         if slot.is_paged:
-            self._paused(self._save, slot.key, slot.codec, value, source)
+            self.paused(self._save, slot.key, slot.codec, value, source)
         elif slot.key not in self._unchanged or value is not source.value:  # type: ignore[union-attr]
-            self._paused(self._save_value, (slot.key, HEAD), slot.codec, value)
+            self.paused(self._save_value, (slot.key, HEAD), slot.codec, value)
 
     def _save_value(self, row: tuple[str, int], codec: Codec, value: Any) -> None:
         if (data := self.dumped(codec, value)) != self.rows.get(row):
@@ -289,7 +293,7 @@ class Fields(Saving):
         """Save a container within a value in a table, and return the reference, if it needs one."""
         if kind_of(value) is not codec.classes[0]:
             return None
-        _, name, own, source = self._nested.get(id(value), (None, "", codec, None))
+        name, own, source = self._nested.get(id(value), ("", codec, None))
         if own.shape != codec.shape:
             name, own, source = "", codec, None
         if len(value) <= (0 if codec.lazy else OBJECT_INLINE_ITEMS // (4 if name else 1)):
@@ -328,8 +332,27 @@ def _ended(data: bytes) -> Any:
     raise RuntimeError("a container of a replicated object was used after its call had ended")
 
 
-def _table_name(data: memoryview) -> str:
-    return f"@{int.from_bytes(data, 'little')}"
+def _end_call(entries: list[Kept]) -> None:
+    for entry in entries:
+        if entry.is_whole:
+            entry.end_call()
+            entry.is_exposed = False
+
+
+def _note_costs(loan: Loan, entries: list[Kept]) -> None:
+    """Share the call's time among its plain fields by their sizes, and note the large ones."""
+    (kind, name), costs = loan.key, loan.cache.costs
+    total = sum(map(_size, entries))
+    if not costs and total < OBJECT_COSTLY_BYTES:
+        return
+    for field in {entry.field for entry in entries}:
+        own = [entry for entry in entries if entry.field == field and entry.item_count]
+        if (size := sum(map(_size, own))) >= OBJECT_COSTLY_BYTES:
+            items = sum(entry.item_count for entry in own)
+            memory = sum(entry.memory for entry in own)
+            costs[kind, field] = Cost(name, items, size, memory, loan.seconds * size / total)
+        elif (cost := costs.get((kind, field))) is not None and cost.name == name:
+            costs.pop((kind, field), None)
 
 
 def _unopened(code: int, data: memoryview) -> Any:
@@ -345,7 +368,7 @@ def _references(rows: Iterable[tuple[str, int]], contents: Iterable[bytes | None
 
     def note(code: int, data: memoryview) -> None:
         if code == REFERENCE:
-            found.add(_table_name(data))
+            found.add(table_name(data))
 
     for (name, _), data in zip(rows, contents, strict=True):
         if data and REFERENCE_START in data and not is_derived(name):

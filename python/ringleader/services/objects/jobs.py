@@ -301,7 +301,7 @@ class CommandJob:
         if method is model.delete:
             if view is not None:
                 self._record(key, True, None)
-                model.cache.forget(name)
+                model.cache.forget(key)  # on this thread, because it may take long
             if self._view(alarms_key := (ALARMS, rows.owner_of(*key))) is not None:
                 self._record(alarms_key, True, None)
             return method.encode_result(view is not None), True

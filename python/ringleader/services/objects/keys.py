@@ -1,142 +1,35 @@
 """Finds the number of a key among the stored items of a dict or set, by a stored hash index.
 
 The index grows and shrinks by linear hashing (Litwin, 1980), so a change of one key rewrites at
-most a few buckets. Python's own `hash` differs between processes, so `stable_hash` replaces it.
+most a few buckets. `hashes.py` has the hash function.
 """
 
 from __future__ import annotations
 
-import dataclasses
-import enum
-import ipaddress
-import math
-import struct
-from collections.abc import Callable, Iterable, Mapping
-from datetime import UTC, date, datetime, time, timedelta
-from decimal import Decimal
-from fractions import Fraction
-from pathlib import PurePath
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
-from uuid import UUID
 
-from ringleader.kernels import hashing
 from ringleader.limits import OBJECT_BUCKET_KEYS
+from ringleader.services.objects.hashes import LOW_BITS, stable_hash
 from ringleader.services.objects.pages import decode
-from ringleader.services.objects.records import is_generated
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.values import encode
 
 #: What is appended to a table's name for the rows of its index.
 INDEX: Final = "#"
-#: These lowest bits of a hash do not choose its bucket. So consecutive integers share one.
-_LOW_BITS: Final = 4
-_LOW: Final = 2**_LOW_BITS - 1
 #: The bits of a hash that an index keeps.
 _HASH: Final = 2**32 - 1
-_EPOCH: Final = datetime(1970, 1, 1)
-
-
-class NoStableHash(Exception):
-    """A key has an `__eq__` of its own, so nothing is known about the keys that equal it."""
-
-
-_of_bytes: Final[Callable[[bytes], int]] = hashing.xxh3_64
-
-
-def _of_int(number: int, is_checked: bool = False) -> int:
-    if number.bit_length() >= 200 and not is_checked:
-        return _of_number(number)
-    high = number >> _LOW_BITS
-    return _of_bytes(high.to_bytes(high.bit_length() // 8 + 1, signed=True)) & ~_LOW | number & _LOW
-
-
-def _of_number(number: Any) -> int:
-    """Hash a whole number like an int, and any other by its nearest float."""
-    if number.imag:
-        return _of_parts(map(_of_number, (number.real, number.imag)))
-    try:
-        rounded = float(number.real)
-    except OverflowError:
-        rounded = math.inf if number.real > 0 else -math.inf
-    if abs(rounded) >= 2**200 or not rounded.is_integer():
-        return _of_bytes(struct.pack("<d", rounded))
-    return _of_int(int(number.real), True)
-
-
-def _of_parts(hashes: Iterable[int]) -> int:
-    return _of_bytes(b"".join([each.to_bytes(8, "little") for each in hashes]))
-
-
-def _of_span(span: timedelta) -> int:
-    return _of_int(span // timedelta(microseconds=1) << _LOW_BITS)
-
-
-def _of_datetime(value: datetime) -> int:
-    is_aware = (value := value.replace(fold=0)).utcoffset() is not None
-    return _of_span(value - _EPOCH.replace(tzinfo=UTC if is_aware else None))
-
-
-def _of_time(value: time) -> int:
-    naive = datetime.combine(_EPOCH, value, None)
-    return _of_span(naive - _EPOCH - (value.utcoffset() or timedelta()))
-
-
-def _of_text(text: str) -> int:
-    return _of_bytes(str.encode(text, errors="surrogatepass"))
-
-
-#: The hash function for the values of each class, by the `__eq__` that the class has or inherits.
-_BY_EQUALITY: Final[dict[Any, Callable[[Any], int]]] = {
-    str.__eq__: _of_text,
-    int.__eq__: _of_int,
-    bytes.__eq__: lambda data: _of_bytes(bytes(data)),
-    **{kind.__eq__: _of_number for kind in (float, complex, Decimal, Fraction)},
-    tuple.__eq__: lambda items: _of_parts(map(stable_hash, items)),
-    frozenset.__eq__: lambda items: _of_parts(sorted(map(stable_hash, items))),
-    UUID.__eq__: lambda value: _of_bytes(value.bytes),
-    date.__eq__: lambda day: _of_int(day.toordinal()),
-    datetime.__eq__: _of_datetime,
-    time.__eq__: _of_time,
-    timedelta.__eq__: _of_span,
-    PurePath.__eq__: lambda path: _of_text(path.as_posix().lower()),
-    **{
-        getattr(ipaddress, f"IPv{version}{kind}").__eq__: lambda value: _of_text(value.exploded)
-        for version in (4, 6)
-        for kind in ("Network", "Interface")
-    },
-    ipaddress.IPv4Address.__eq__: lambda address: _of_int(int(address)),
-    ipaddress.IPv6Address.__eq__: lambda address: _of_bytes(address.packed),
-}
-
-
-def stable_hash(key: Any) -> int:
-    """Return 64 bits that are the same for equal keys, in every process.
-
-    Raises:
-        NoStableHash: that cannot be promised for this key.
-    """
-    cls: Any = type(key)
-    if (function := _BY_EQUALITY.get(cls.__eq__)) is not None:
-        return function(key)
-    if key is None or cls.__eq__ is object.__eq__:
-        return _of_text(key._name_ or "") if isinstance(key, enum.Enum) else 0
-    if cls.__module__ == "numpy" and getattr(key, "shape", None) == ():
-        return stable_hash(key.item())
-    if dataclasses.is_dataclass(cls) and is_generated(cls.__eq__):
-        fields = dataclasses.fields(cls)
-        if all(field.compare for field in fields):  # their names and their order may change
-            return _of_parts(sorted(stable_hash(getattr(key, field.name)) for field in fields))
-    raise NoStableHash
 
 
 class KeyIndex:
     """The index of one table. It can be changed, but only `write` says how its rows change.
 
     Args:
-        scheme: stands for the type of the keys. An index with another one is not valid.
+        scheme: stands for all that the hashes depend on. An index with another one is not valid.
 
     Attributes:
-        size: the number of keys.
+        size: the number of items.
+        duplicates: how many of them have the same key as a later one.
         is_stored: whether the rows have an index for this type, or say that there can be none.
         is_usable: whether `candidates` may be asked.
     """
@@ -145,6 +38,9 @@ class KeyIndex:
         self._rows, self._name, self._scheme = rows, name + INDEX, scheme
         head = rows.get((self._name, HEAD))
         size, count, stored_scheme = (0, 0, None) if head is None else decode(head)
+        self.duplicates: int = 0
+        if type(stored_scheme) is list:
+            stored_scheme, self.duplicates = stored_scheme
         self.size: int = size
         self._count: int = count
         self._stored_count: int = self._count
@@ -157,7 +53,7 @@ class KeyIndex:
     def _addresses(self, hashes: list[int]) -> list[int]:
         count, mask = self._count, (1 << (self._count - 1).bit_length()) - 1
         return [
-            it if (it := each >> _LOW_BITS & mask) < count else it & mask >> 1 for each in hashes
+            it if (it := each >> LOW_BITS & mask) < count else it & mask >> 1 for each in hashes
         ]
 
     def _bucket(self, address: int) -> list[list[int]]:
@@ -223,7 +119,8 @@ class KeyIndex:
         for address in sorted(self._changed):
             bucket = self._buckets[address]
             out[self._name, address] = encode(bucket) if bucket[0] else None
-        out[self._name, HEAD] = encode((size, self._count, self._scheme))
+        scheme = [self._scheme, self.duplicates] if self.duplicates else self._scheme
+        out[self._name, HEAD] = encode((size, self._count, scheme))
 
     def all_rows(self) -> list[tuple[str, int]]:
         """Return all rows that the stored index may have."""

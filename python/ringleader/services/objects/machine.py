@@ -426,11 +426,19 @@ class ObjectMachine(ReplicaMachine):
             rows.drop(STAGED)
         rows.expire_keys(self._now_ms, len(batch.changes) + OBJECT_RUN_CALLS_MAX)
         rows.apply(batch.changes)
-        for kind, name, _, _ in batch.changes:
-            if is_class(kind) or kind == ALARMS:
-                self.touched[name_of(name) if kind == ALARMS else name] = None
+        cache = self.catalog.cache
+        for kind, name, is_new, edits in batch.changes:
+            if kind == ALARMS:
+                self.touched[name_of(name)] = None
+            elif is_class(kind):
+                self.touched[name] = None
+                if is_new or edits is None:
+                    cache.forget((kind, name))
+                elif None in edits.values():
+                    cache.follow((kind, name), len(rows.tables[kind][name]))
         if batch.promoted is not None:
             rows.promote(batch.promoted)
+            cache.clear()
             self.upgraded_index = index
         if batch.outlines:
             rows.outlines, self._readers = rows.outlines | batch.outlines, None
@@ -516,6 +524,7 @@ class ObjectMachine(ReplicaMachine):
         """
         contents = yield from snapshots.load(self.catalog, source)
         header, version, sessions, changed, objects, rows = contents
+        self.catalog.cache.clear()
         with self.lock:
             self.rows, self.replay, self._readers = rows, None, None
             if version is not None:

@@ -95,7 +95,7 @@ class Model(Declaration):
         SchemaError: the class cannot be replicated safely.
     """
 
-    def __init__(self, cls: type, kind: str) -> None:
+    def __init__(self, cls: type, kind: str, cache: Cache | None = None) -> None:
         super().__init__(cls)
         self.kind = kind
         self.declared = frozenset(self.fields)
@@ -131,7 +131,7 @@ class Model(Declaration):
         self.has_constant_defaults = self.is_custom or _has_constant_defaults(cls)
         self.may_drop = True
         self.live_class: type | None = None
-        self.cache, self._readings = Cache(), dict[bytes, Model]()
+        self.cache, self._readings = cache or Cache(), dict[bytes, Model]()
         older = predecessor(cls)
         outline = Outline(
             self.name,
@@ -180,9 +180,9 @@ class Model(Declaration):
         if shape == self.outline.shape:
             return self
         if (model := self._readings.get(key := encode(shape))) is not None:
-            return model  # commands and queries share its cache
+            return model  # commands and queries share the values that its codecs load
         model, stored = copy.copy(self), shapes.fields_of(shape)
-        model.slots, model.cache = [], Cache()
+        model.slots = []
         vars(model).pop("heads", None)
         for slot, annotation in zip(self.slots, self.annotations.values(), strict=True):
             own, *default = stored[slot.key]
@@ -369,6 +369,7 @@ class Catalog:
         drops_defaults: whether a shard with many objects drops those that equal their defaults.
         choice: the class's `__replay__`, or None if it has none.
         why_replayed: why the class must be replayed although it has not asked for that, or "".
+        cache: the decoded values of all classes.
 
     Raises:
         SchemaError: one of the classes cannot be replicated safely.
@@ -380,6 +381,7 @@ class Catalog:
             raise SchemaError(f"__replay__ must be True or False, not {self.choice!r}")
         if not isinstance(others, Sequence) or not all(isinstance(it, type) for it in others):
             raise SchemaError(f"others must be a list of classes, not {others!r}")
+        self.cache = Cache()
         self.versions: dict[str, tuple[Model, ...]] = {}
         self._schema: Schema | None = None
         self._why_not_replayed = self.why_replayed = ""
@@ -390,7 +392,7 @@ class Catalog:
                 raise
             self._why_not_replayed = str(error)
         try:
-            self.versions[""] = _models_of(cls, "")
+            self.versions[""] = _models_of(cls, "", self.cache)
         except SchemaError as error:
             if self._schema is None or others or self.choice is False:
                 raise
@@ -407,7 +409,7 @@ class Catalog:
         for other in others:
             if self.choice or getattr(other, "__replay__", None):
                 raise SchemaError("a class with `__replay__ = True` must be the cluster's only one")
-            models = _models_of(other, _kind_of(other))
+            models = _models_of(other, _kind_of(other), self.cache)
             if other in self._by_class or models[-1].kind in self.versions:
                 raise SchemaError(
                     f"two classes would be stored as {models[-1].kind}: pass each once"
@@ -527,11 +529,11 @@ def _kind_of(cls: type) -> str:
     return kind or cls.__name__
 
 
-def _models_of(cls: type, kind: str) -> tuple[Model, ...]:
+def _models_of(cls: type, kind: str, cache: Cache) -> tuple[Model, ...]:
     """Return the versions of a class, the oldest first."""
-    models = [Model(cls, kind)]
+    models = [Model(cls, kind, cache)]
     while (older := predecessor(models[-1].cls)) is not None:
-        model = Model(older, kind)
+        model = Model(older, kind, cache)
         for twin in models:
             if twin.outline.is_same_class(model.outline):
                 raise SchemaError(

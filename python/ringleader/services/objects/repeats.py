@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 from ringleader.kernels import hashing
 from ringleader.services.objects import records
 from ringleader.services.objects.codec import codec_of
-from ringleader.services.objects.keys import NoStableHash, stable_hash
+from ringleader.services.objects.hashes import NoStableHash, stable_hash
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
 

@@ -114,11 +114,15 @@ class RowView:
     """The rows of one object as a call sees them: those of `edits`, and else those of `base`.
 
     Another thread may change a row of `base`, once `edits` has that row.
+
+    Attributes:
+        version: two views with the same version have the same rows, unless it is None.
     """
 
-    __slots__ = ("__weakref__", "base", "edits")
+    __slots__ = ("__weakref__", "base", "edits", "version")
 
-    def __init__(self, base: ObjectRows) -> None:
+    def __init__(self, base: ObjectRows, version: object = None) -> None:
+        self.version = version
         self.base = base
         self.edits: RowEdits = {}
 
@@ -239,6 +243,8 @@ class Rows:
         self.schedule = Schedule()
         #: The views of large objects that queries use.
         self._views: WeakSet[RowView] = WeakSet()
+        #: The version of each large object that was viewed since its last change.
+        self._versions: dict[tuple[str, str], object] = {}
         #: The time and the name of each idempotency key, the oldest first.
         self._keys: deque[tuple[int, str]] = deque()
         #: The snapshots that are being read, and the objects whose rows none of them shares.
@@ -261,7 +267,8 @@ class Rows:
             return None
         if len(rows) <= OBJECT_SMALL_ROWS_MAX:
             return RowView(rows.copy())
-        self._views.add(view := RowView(rows))
+        view = RowView(rows, self._versions.setdefault((kind, name), object()))
+        self._views.add(view)
         return view
 
     def end_view(self, view: RowView) -> None:
@@ -272,6 +279,8 @@ class Rows:
         """Create, change and delete objects. Raise FormatError for an invalid key or alarm."""
         for change in changes:
             kind, name, is_new, edits = change
+            if self._versions:
+                self._versions.pop((kind, name), None)
             if (table := self.tables.get(kind)) is None:
                 table = self.tables[kind] = {}
             rows = table.get(name)
@@ -314,6 +323,7 @@ class Rows:
 
     def drop(self, kind: str) -> None:
         """Delete all objects of a kind."""
+        self._versions.clear()
         self.size -= sum(map(size_of, self.tables.pop(kind, {}).values()))
 
     def promote(self, kind: str) -> None:

@@ -1,8 +1,12 @@
 """What one call has read and changed of a container whose items are in pages.
 
-A table never changes its stored rows. It keeps each item that the call has set or read, and `save`
-encodes all of those that can change, so no change of an item can be missed. Its methods for items
-are those of an `OrderedDict` or a `deque`, for the lazy containers of `containers.py`.
+A table never changes its stored rows. It keeps each item that the call has set or read. `save`
+encodes those that were set, and those whose shadows show a change or a second owner, as in
+`kept.py`. An iteration decodes a page at a time. The methods for items are those of an
+`OrderedDict` or a `deque`, for the lazy containers of `containers.py`.
+
+A *damaged* table has a key more than once, because a change of the class has made two keys equal,
+or release 0.6.0 has missed one. An iteration meets all its items, and a lookup finds the last.
 
 A container that the call has replaced is saved by `assign`, which compares all its items.
 """
@@ -10,19 +14,35 @@ A container that the call has replaced is saved by `assign`, which compares all 
 from __future__ import annotations
 
 import operator
-from collections import OrderedDict, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain, compress, count, repeat
+from sys import getsizeof
 from typing import Any, Final, Protocol, TypeVar
 
 import msgspec
 
 from ringleader._internal import features
 from ringleader.kernels import shadows
-from ringleader.services.objects.cache import Entry
-from ringleader.services.objects.codec import Codec, Misfit, is_native, subscript
-from ringleader.services.objects.keys import KeyIndex, NoStableHash, stable_hash
-from ringleader.services.objects.pages import Edits, Pages, decode
+from ringleader.services.objects.atomic import Monitor
+from ringleader.services.objects.cache import Damage, Entry
+from ringleader.services.objects.codec import (
+    REFERENCE,
+    REFERENCE_START,
+    Codec,
+    Misfit,
+    Reference,
+    is_native,
+    load_all,
+    subscript,
+)
+from ringleader.services.objects.containers import numbers_of
+from ringleader.services.objects.hashes import NoStableHash
+from ringleader.services.objects.keys import KeyIndex
+from ringleader.services.objects.layouts import LAYOUTS
+from ringleader.services.objects.memory import memory_of
+from ringleader.services.objects.pages import Edits, Pages, decode, split
 from ringleader.services.objects.rows import HEAD, NO_ROWS, RowEdits, RowView
 from ringleader.services.objects.values import encode
 
@@ -30,8 +50,9 @@ from ringleader.services.objects.values import encode
 PAIR: Final = b"\x92"
 split_pair: Final = msgspec.msgpack.Decoder(tuple[msgspec.Raw, msgspec.Raw]).decode
 
-#: Stands for the plain form of an item that is not stored.
+#: Stands for a value that is not loaded.
 _ABSENT: Final[Any] = object()
+_TABLE_HAS_CHANGED: Final = "the table has changed during an iteration"
 
 _Entry = TypeVar("_Entry", bound=Entry)
 
@@ -45,6 +66,8 @@ class Owner(Protocol):
         decode: decodes a row, in which references to other tables may occur.
         opened: how many of those references have been followed.
         field: the name of the field whose values are being loaded.
+        saves: whether the changes of the call will be saved.
+        monitor: must learn of each value that is loaded and of each change, unless it is None.
     """
 
     rows: RowView
@@ -53,6 +76,17 @@ class Owner(Protocol):
     decode: Callable[[Any], Any]
     opened: int
     field: str
+    saves: bool
+    monitor: Monitor | None
+
+    def paused(self, work: Callable[..., Any], *args: Any) -> Any:
+        """Do some work outside the method's deadline."""
+
+    def open_nested(self, name: str, codec: Codec) -> Any:
+        """Return the container for a table within a value that is not kept."""
+
+    def note_damage(self, name: str, damage: Damage) -> None:
+        """Tell the status how many keys a table repeats, which may be none."""
 
     def unreadable(self, name: str, error: Exception) -> BaseException:
         """Return what ends the call, because the class cannot load a stored value."""
@@ -67,6 +101,22 @@ class Owner(Protocol):
         """Raise unless an encoding can be loaded."""
 
 
+def table_name(reference: memoryview) -> str:
+    """Return the name of the table that a reference stands for."""
+    return f"@{int.from_bytes(reference, 'little')}"
+
+
+def decode_with_tables(data: bytes, open: Callable[[str, Codec], Any]) -> Any:
+    """Decode a row. When a reference in it is loaded, `open` gets the table's name and codec."""
+
+    def extension(code: int, content: memoryview) -> Any:
+        if code == REFERENCE:
+            return Reference(partial(open, table_name(content)))
+        return msgspec.msgpack.Ext(code, bytes(content))
+
+    return msgspec.msgpack.decode(data, ext_hook=extension)
+
+
 def dumped_items(owner: Owner, codec: Codec, items: dict[int, Any], keys: Any) -> dict[int, bytes]:
     """Check and encode some values. An error names `keys[number]`, or else the number."""
     found = {}
@@ -79,25 +129,47 @@ def dumped_items(owner: Owner, codec: Codec, items: dict[int, Any], keys: Any) -
 
 
 class _KeptKeys(Entry):
-    """The number of each key of a table, for the lookups that no index answers."""
+    """The keys of a table, for the lookups that no index answers.
+
+    Attributes:
+        numbers: those of the items with each key. Only in a damaged table are there several.
+        count: the number of items.
+    """
 
     def __init__(self) -> None:
         super().__init__()
+        self.numbers: dict[Any, tuple[int, ...]] = {}
+        self.count = 0
+        #: The bytes of each page, and the memory for it and its keys.
         self._pages: dict[int, bytes] = {}
-        self._numbers: dict[Any, int] = {}
+        self._memories: dict[int, int] = {}
 
-    def load(self, pages: dict[int, bytes], keys_in: Callable[[bytes], Any]) -> dict[Any, int]:
-        """Return the number of each key in these pages."""
+    def load(self, pages: dict[int, bytes], keys_in: Callable[[bytes], dict[int, Any]]) -> None:
+        """Stand for these pages."""
         self.is_whole, old = False, self._pages
         if old != pages:
-            for page in [page for id, page in old.items() if page != pages.get(id)]:
-                for key in keys_in(page):
-                    del self._numbers[key]
-            for page in [page for id, page in pages.items() if page != old.get(id)]:
-                self._numbers.update(keys_in(page))
-            self.size = sum(map(len, pages.values()))
+            for id in [id for id, page in old.items() if page != pages.get(id)]:
+                self._remove(keys_in(old[id]))
+                del self._memories[id]
+            for id in [id for id, page in pages.items() if page != old.get(id)]:
+                self._memories[id] = len(pages[id]) + self._add(keys_in(pages[id]))
+            self.memory = sum(self._memories.values()) + getsizeof(self.numbers)
         self.is_whole, self._pages = True, pages
-        return self._numbers
+
+    def _add(self, keys: dict[int, Any]) -> int:
+        """Add some keys by number, and return their memory."""
+        self.count += len(keys)
+        added = []
+        for number, key in keys.items():
+            numbers = self.numbers[key] = (*self.numbers.get(key, ()), number)
+            added += [key, numbers]
+        return memory_of(added)
+
+    def _remove(self, keys: dict[int, Any]) -> None:
+        self.count -= len(keys)
+        for number, key in keys.items():
+            if others := tuple(it for it in self.numbers.pop(key) if it != number):
+                self.numbers[key] = others
 
 
 class StoredTable:
@@ -123,14 +195,22 @@ class StoredTable:
         self._head: Any = None if head is None else decode(head)
         #: The number and the plain form of the item that was used last.
         self._last: tuple[int | None, Any] = None, None
-        #: The items that were set or can change, and the others that were read, by number.
-        self._values: dict[int, Any] = {}
-        self._sealed: dict[int, Any] = {}
+        #: The plain forms of the values around an iteration, which are loaded together.
+        self._run: dict[int, Any] = {}
+        #: The values that were read or set, by number.
+        self.values: dict[int, Any] = {}
+        #: The shadow of each value that may need saving. It is False if the value certainly does.
+        self._shadows: dict[int, Any] = {}
 
-    def _loaded(self, codec: Codec, plain: Any) -> Any:
+    def close(self) -> None:
+        """Drop the shadows, because the garbage collector could not free a cycle through them."""
+        self._shadows = {}
+
+    def _loaded(self, load: Callable[..., Any], *args: Any) -> Any:
+        """Load something, and end the call if the class cannot."""
         self._owner.field = self._field
         try:
-            return codec.load(plain)
+            return load(*args)
         except MemoryError:
             raise
         except Exception as error:
@@ -141,13 +221,51 @@ class StoredTable:
             self._last = number, self._owner.decode(self._pages.item(number))
         return self._last[1]
 
-    def _value(self, number: int, *, is_pair: bool) -> Any:
+    def _value(self, number: int) -> Any:
         """Return the value of an item, which stays the same object for the whole call."""
-        if (value := self._values.get(number, self._sealed.get(number, _ABSENT))) is _ABSENT:
-            codec, plain = self.codec.parts[-1], self._plain(number)
-            value = self._loaded(codec, plain[1] if is_pair else plain)
-            (self._sealed if codec.is_sealed else self._values)[number] = value
-        return value
+        if number in self.values:
+            return self.values[number]
+        if number in self._run:
+            plains, self._run = self._run, {}
+            for loaded in self.values.keys() & plains.keys():
+                del plains[loaded]
+        else:
+            plain = self._plain(number)
+            plains = {number: plain if self._item is None else plain[1]}
+        owner, codec, opened = self._owner, self.codec.parts[-1], self._owner.opened
+        values = self._loaded(load_all, codec, [*plains.values()])
+        self.values.update(zip(plains, values, strict=True))
+        if owner.opened != opened:  # the tables within the values find their own changes
+            self._shadows.update(dict.fromkeys(plains, False))
+        elif owner.saves and not codec.is_sealed:
+            self._shadows.update(zip(plains, shadows.take(values, LAYOUTS), strict=True))
+        if owner.monitor is not None:
+            owner.monitor.add(values)
+        return self.values[number]
+
+    def _set(self, number: int, value: Any) -> None:
+        if self._owner.monitor is not None:
+            self._owner.monitor.note_assignment(self.values.get(number, _ABSENT), value)
+        self.values[number], self._shadows[number] = value, False
+
+    def _drop(self, number: int) -> None:
+        self.values.pop(number, None)
+        self._shadows.pop(number, None)
+        self._resized()
+
+    def _resized(self) -> None:
+        """Note that items have come or gone."""
+        self._version += 1
+        self._run = {}
+        if self._owner.monitor is not None:
+            self._owner.monitor.note_change()
+
+    def _unsaved(self) -> dict[int, Any]:
+        """Return the values that were set, have changed or are shared, in order and by number."""
+        owners = 0 if self.codec.parts[-1].is_immutable else 1
+        numbers = [*self._shadows]
+        positions = shadows.changed([*self._shadows.values()], owners)
+        return {number: self.values[number] for number in sorted(numbers[at] for at in positions)}
 
     def _write(self, edits: Edits, head: Any) -> bool:
         """Add the rows for some edits of items, and return whether the table has a directory."""
@@ -171,8 +289,9 @@ class KeyedTable(StoredTable):
     def _open(self, rows: RowView) -> None:
         super()._open(rows)
         self._next: int = self._head or 0
-        shape = "" if len(self._key.shape) == 1 else repr(self._key.shape)
-        self._index = KeyIndex(rows, self.name, stable_hash(shape) if "record" in shape else 0)
+        self._index = KeyIndex(rows, self.name, self.codec.scheme)
+        if self._index.is_stored and self._index.duplicates:
+            self._note_damage(self._index.duplicates)
         #: The number of each key that was found or added, and the reverse.
         self._numbers: dict[Any, int] = {}
         self._keys: dict[int, Any] = {}
@@ -183,25 +302,41 @@ class KeyedTable(StoredTable):
         self._back: OrderedDict[int, None] = OrderedDict()
         #: No stored item is left before the first of these numbers, or after the second.
         self._ends: list[int | None] = [None, None]
-        self._all_numbers: dict[Any, int] | None = None
+        self._kept_keys: _KeptKeys | None = None
 
     def _key_of(self, plain: Any) -> Any:
-        return self._loaded(self._key, plain if self._item is None else plain[0])
+        return self._loaded(self._key.load, plain if self._item is None else plain[0])
 
-    def _keys_in(self, page: bytes) -> dict[Any, int]:
+    def _keys_of(self, plains: list[Any]) -> Any:
+        own = plains if self._item is None else [pair[0] for pair in plains]
+        return self._loaded(load_all, self._key, own)
+
+    def _keys_in(self, page: bytes) -> dict[int, Any]:
         numbers, plains = self._owner.decode(page)
-        return dict(zip(map(self._key_of, plains), numbers, strict=True))
+        return dict(zip(numbers, self._keys_of(plains), strict=True))
 
-    def _stored_numbers(self) -> dict[Any, int]:
-        if self._all_numbers is None:
+    def _stored_keys(self) -> _KeptKeys:
+        if self._kept_keys is None:
             kept = self._owner.kept(_KeptKeys, self.name, self.codec)
-            self._all_numbers = kept.load(self._pages.all_data(), self._keys_in)
-        return self._all_numbers
+            self._owner.paused(kept.load, self._pages.all_data(), self._keys_in)
+            self._kept_keys = kept
+            self._note_damage(kept.count - len(kept.numbers))
+        return self._kept_keys
 
     def _stored_count(self) -> int:
         if self._head is None or self._index.is_stored:
             return self._index.size
-        return len(self._stored_numbers())
+        return self._stored_keys().count
+
+    def _is_damaged(self) -> bool:
+        if self._head is None or self._index.is_stored:
+            return self._index.duplicates > 0
+        kept = self._stored_keys()
+        return kept.count > len(kept.numbers)
+
+    def _note_damage(self, duplicates: int) -> None:
+        if self.codec.lazy is not None:  # a plain container merges equal keys
+            self._owner.note_damage(self.name, Damage(self._field, duplicates, self.codec.scheme))
 
     # --- items ---------------------------------------------------------------------------------
 
@@ -212,45 +347,58 @@ class KeyedTable(StoredTable):
         return self._find(key) is not None
 
     def __getitem__(self, key: Any) -> Any:
-        return self._value(self._number_of(key), is_pair=True)
+        if (number := self._numbers.get(key)) is None:
+            number = self._number_of(key)
+        return self.values[number] if number in self.values else self._value(number)
 
     def __setitem__(self, key: Any, value: Any) -> None:
         if (number := self._find(key)) is None:
-            self._back[self._next] = None
-            self._add(self._next, key, value)
-            self._next += 1
+            self._append(key, value)
         else:
-            self._values[number] = value
+            self._set(number, value)
 
     def __delitem__(self, key: Any) -> None:
         key = self._keys.pop(number := self._number_of(key))
         del self._numbers[key]
-        self._values.pop(number, None)
         if self._front.pop(number, True) and self._back.pop(number, True):
             self._gone[number] = key
-        self._version += 1
+        self._drop(number)
 
     def __iter__(self) -> Iterator[Any]:
-        return self._walk(self._version, backwards=False)
+        return self._walk(self._version, backwards=False, with_values=False)
 
     def __reversed__(self) -> Iterator[Any]:
-        return self._walk(self._version, backwards=True)
+        return self._walk(self._version, backwards=True, with_values=False)
+
+    def pairs(self, backwards: bool) -> Iterator[tuple[Any, Any]]:
+        """Return an iterator over the keys and their values."""
+        return self._walk(self._version, backwards=backwards, with_values=True)
+
+    def numbered(self, start: int | None) -> Iterator[tuple[int, Any, Any]]:
+        """Yield the number, the key and the value of each item, from a number on."""
+        for numbers, keys in self._runs(False, start):
+            for number, key in zip(numbers, keys, strict=True):
+                if start is None or number >= start:
+                    yield number, key, None if self._item is None else self._value(number)
 
     def clear(self) -> None:
         """Remove all items. No number is used again, on which replicas of release 0.4.0 rely."""
-        number = self._next
-        self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
-        self._open(NO_ROWS)
-        self._next, self._version = number, self._version + 1
+        if self._front or self._back or next(self._pages.ids(), None) is not None:
+            number = self._next
+            self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
+            self._open(NO_ROWS)
+            self._next = number
+            self._resized()
 
     def move_to_end(self, key: Any, last: bool) -> None:
         """Make an item the last one, or the first."""
         number = self._number_of(key)
-        if (end := next(self._entries(bool(last)))[0]) != number:
+        [end], _ = next(self._runs(bool(last)))
+        if end != number:
             key, value = self._keys[number], self[key]
             del self[key]
             if last:
-                self[key] = value
+                self._append(key, value)
             else:
                 self._add(number := min(end, self._first_stored()) - 1, key, value)
                 self._front[number] = None
@@ -269,67 +417,88 @@ class KeyedTable(StoredTable):
     def _find(self, key: Any) -> int | None:
         if (number := self._numbers.get(key)) is not None or self._head is None:
             return number
-        for number in self._candidates(key):
+        for number in sorted(self._candidates(key), reverse=True):
             if number not in self._gone and (own := self._key_of(self._plain(number))) == key:
-                self._numbers[own], self._keys[number] = number, own
+                self._numbers[self._keys.setdefault(number, own)] = number
                 return number
         return None
 
-    def _candidates(self, key: Any) -> list[int]:
+    def _candidates(self, key: Any) -> Iterable[int]:
         if self._index.is_usable:
             try:
                 return self._index.candidates(key)
             except NoStableHash:
                 pass
-        number = self._stored_numbers().get(key)
-        return [] if number is None else [number]
+        return self._stored_keys().numbers.get(key, ())
+
+    def _append(self, key: Any, value: Any) -> None:
+        self._back[self._next] = None
+        self._add(self._next, key, value)
+        self._next += 1
 
     def _add(self, number: int, key: Any, value: Any) -> None:
-        self._numbers[key], self._keys[number], self._values[number] = number, key, value
-        self._version += 1
+        self._numbers[key], self._keys[number] = number, key
+        self._set(number, value)
+        self._resized()
 
-    def _stored_runs(self, backwards: bool) -> Iterator[Iterable[tuple[int, Any]]]:
-        """Yield for each page the number and the plain form of each of its items that is left."""
+    def _stored_runs(self, backwards: bool, start: int | None) -> Iterator[tuple[Any, Any]]:
+        """Yield the numbers and the plain forms of the stored items that are left, page by page.
+
+        The first item comes alone, because many calls want no other. So do items with tables.
+        """
         is_first = True
-        for id in self._pages.ids(self._ends[backwards], backwards=backwards):
-            run: list[Any] = [*zip(*self._owner.decode(self._pages.data(id)), strict=True)]
-            if is_first:
+        for id in self._pages.ids(
+            self._ends[backwards] if start is None else start, backwards=backwards
+        ):
+            numbers, plains = self._owner.decode(page := self._pages.data(id))
+            if is_first and start is None:
                 self._ends[backwards] = id
             if self._gone:
-                run = [entry for entry in run if entry[0] not in self._gone]
-            if run:
+                are_left = [number not in self._gone for number in numbers]
+                numbers, plains = [*compress(numbers, are_left)], [*compress(plains, are_left)]
+            if backwards:
+                numbers, plains = numbers[::-1], plains[::-1]
+            has_tables = REFERENCE_START in page
+            while numbers and (is_first or has_tables):
                 is_first = False
-                yield reversed(run) if backwards else run
+                yield [numbers.pop(0)], [plains.pop(0)]
+            if numbers:
+                yield numbers, plains
 
-    def _entries(self, backwards: bool) -> Iterator[tuple[int, Any]]:
-        """Return the same for all items. A new item has no plain form."""
-        before, after = (self._back, self._front) if backwards else (self._front, self._back)
-        order: Any = reversed if backwards else iter
-        stored = chain.from_iterable(self._stored_runs(backwards))
-        return chain(
-            zip(order(before), repeat(_ABSENT)), stored, zip(order(after), repeat(_ABSENT))
-        )
+    def _runs(self, backwards: bool, start: int | None = None) -> Iterator[tuple[Any, Any]]:
+        """Yield the numbers and the keys of the items, without the pages before `start`."""
+        for number in reversed(self._back) if backwards else self._front:
+            yield [number], [self._keys[number]]
+        is_damaged = self._is_damaged()
+        for numbers, plains in self._stored_runs(backwards, start):
+            keys = [*map(self._keys.setdefault, numbers, self._keys_of(plains))]
+            if not is_damaged:
+                self._numbers.update(zip(keys, numbers, strict=True))
+            if self._item is not None:
+                self._run = dict(zip(numbers, map(operator.itemgetter(1), plains), strict=True))
+            yield numbers, keys
+        for number in reversed(self._front) if backwards else self._back:
+            yield [number], [self._keys[number]]
 
-    def _walk(self, version: int, *, backwards: bool) -> Iterator[Any]:
-        keys = self._keys
-        for number, plain in self._entries(backwards) if version == self._version else ():
-            if plain is not _ABSENT:
-                self._last = number, plain  # its value is likely to be looked up next
-            if (key := keys.get(number, _ABSENT)) is _ABSENT:
-                key = keys[number] = self._key_of(plain)
-                self._numbers[key] = number
-            yield key
-            if version != self._version:
-                break
+    def _walk(self, version: int, *, backwards: bool, with_values: bool) -> Iterator[Any]:
         if version != self._version:
-            raise RuntimeError("the table has changed during an iteration")
+            raise RuntimeError(_TABLE_HAS_CHANGED)
+        values = self.values
+        for numbers, keys in self._runs(backwards):
+            for number, key in zip(numbers, keys, strict=True):
+                if with_values:
+                    yield key, values[number] if number in values else self._value(number)
+                else:
+                    yield key
+                if version != self._version:
+                    raise RuntimeError(_TABLE_HAS_CHANGED)
 
     def detached(self) -> Any:
         """Return a container of the annotated type with all stored items."""
         kind, item = self.codec.lazy or self.codec.classes[0], self._item
         if item is None:
             return kind(map(self._key_of, self._plains()))
-        items = {self._key_of(plain): self._loaded(item, plain[1]) for plain in self._plains()}
+        items = {self._key_of(plain): self._loaded(item.load, plain[1]) for plain in self._plains()}
         return kind(self.codec.factory, items) if kind is defaultdict else kind(items)
 
     # --- saving --------------------------------------------------------------------------------
@@ -354,13 +523,13 @@ class KeyedTable(StoredTable):
             KeyedTable(self._owner, self.name, self.codec).assign({key: self[key] for key in self})
             return
         used, added = {}, {}
-        for number, value in sorted(self._values.items()):
+        for number, value in self._unsaved().items():
             if number in self._back or number in self._front:
                 added[number] = self._new_item(self._keys[number], value)
             else:
                 used[number] = value
         changed = dumped_items(self._owner, self.codec.parts[-1], used, self._keys)
-        self._write_keyed(changed, self._gone, added, self._next, self._stored_count)
+        self._write_keyed(changed, self._gone, added, self._next)
 
     def assign(self, value: Any) -> None:
         """Add the rows that may differ if the table holds these items, or raise `Misfit`.
@@ -368,24 +537,35 @@ class KeyedTable(StoredTable):
         The keys of any container but a set keep their places until one is out of line.
         """
         is_ordered, item = not isinstance(value, set | frozenset), self._item
-        pages = (self._keys_in(page).items() for page in self._pages.all_data().values())
-        stored = {key: (number, key) for key, number in chain.from_iterable(pages)}
+        if self._head is None and (numbers := numbers_of(value)) and self.name[0] == "@":
+            # A cursor from `scan` stays valid when a lazy container first gets rows of its own.
+            added = {
+                number: self._new_item(key, None if item is None else value[key])
+                for key, number in numbers.items()
+            }
+            self._write_keyed({}, {}, added, max(added) + 1)
+            return
+        gone: dict[int, Any] = {}
+        for page in self._pages.all_data().values():
+            gone |= self._keys_in(page)
+        stored = {key: number for number, key in gone.items()}
         used, keys = {}, {}
         new: list[tuple[Any, Any]] = []
-        size, last = len(stored), None
+        last = None
         for key, own in zip(value, repeat(None)) if item is None else value.items():
-            number, stored_key = stored.get(key) or (None, None)
+            number = stored.pop(key, None)
             if (
                 number is None
                 or (is_ordered and (new or (last is not None and number < last)))
-                or self._differs(key, stored_key)
+                or self._differs(key, gone[number])
             ):
                 new.append((key, own))
             else:
-                last = stored.pop(key)[0]
+                last = number
+                del gone[number]
                 used[number], keys[number] = own, key
         changed = {} if item is None else dumped_items(self._owner, item, used, keys)
-        self.write(changed, dict(stored.values()), new, size, is_sorted=not is_ordered)
+        self.write(changed, gone, new, is_sorted=not is_ordered)
 
     def _differs(self, key: Any, equal: Any) -> bool:
         """Return whether two equal keys are stored differently, as `1.0` and `1.00` are."""
@@ -401,7 +581,6 @@ class KeyedTable(StoredTable):
         changed: dict[int, bytes],
         gone: dict[int, Any],
         new: Iterable[tuple[Any, Any]],
-        count: int,
         *,
         is_sorted: bool,
         front: int = 0,
@@ -409,7 +588,6 @@ class KeyedTable(StoredTable):
         """Add the rows for encoded values and lost keys, both by number, and for new items.
 
         Args:
-            count: the number of stored items.
             is_sorted: order the new items by their encodings.
             front: how many of the new items come before the stored ones.
         """
@@ -418,7 +596,7 @@ class KeyedTable(StoredTable):
             items.sort(key=operator.itemgetter(0))
         added = dict(enumerate(items[:front], self._first_stored() - front)) if front else {}
         added.update(enumerate(items[front:], self._next))
-        self._write_keyed(changed, gone, added, self._next + len(items) - front, lambda: count)
+        self._write_keyed(changed, gone, added, self._next + len(items) - front)
 
     def _write_keyed(
         self,
@@ -426,7 +604,6 @@ class KeyedTable(StoredTable):
         gone: dict[int, Any],
         added: dict[int, tuple[bytes, Any]],
         head: int,
-        count: Callable[[], int],
     ) -> None:
         index, out = self._index, self._owner.edits
         out.update(dict.fromkeys(self._erased))
@@ -438,20 +615,51 @@ class KeyedTable(StoredTable):
                 edits[number] = b"".join((PAIR, key_data, data))
         if not self._write(edits, head) or (index.is_stored and not gone and not added):
             return
-        size = (index.size if index.is_stored else count()) - len(gone) + len(added)
+        keys = {number: key for number, (_, key) in added.items()}
+        if not index.is_stored:
+            self._build_index(gone, keys)
+            return
+        size = index.size - len(gone) + len(added)
+        if index.duplicates:
+            index.duplicates += self._further_duplicates(gone, keys)
         try:
-            if not index.is_stored:
-                index.reset(size)
-                for id in self._pages.ids():
-                    stored = self._keys_in(self._pages.data(id))
-                    index.add(dict(zip(stored.values(), stored, strict=True)))
             if index.is_usable:
-                index.add({number: item[1] for number, item in added.items()})
+                index.add(keys)
                 for number, key in gone.items():
                     index.remove(key, number)
         except NoStableHash:
             index.reset(None)
         index.write(size, out)
+
+    def _build_index(self, gone: dict[int, Any], added: dict[int, Any]) -> None:
+        """Add the rows of a new index, given the keys that go and come by number."""
+        index, distinct = self._index, set[Any]()
+        pages = self._pages.all_data().values()
+        size = sum(len(split(page)[0]) for page in pages) - len(gone) + len(added)
+        index.reset(size)
+        stored = (
+            {number: key for number, key in self._keys_in(page).items() if number not in gone}
+            for page in pages
+        )
+        for keys in chain(stored, [added]):
+            distinct.update(keys.values())
+            try:
+                if index.is_usable:
+                    index.add(keys)
+            except NoStableHash:
+                index.reset(None)
+        index.duplicates = size - len(distinct)
+        index.write(size, self._owner.edits)
+
+    def _further_duplicates(self, gone: dict[int, Any], added: dict[int, Any]) -> int:
+        """Return by how much the duplicates of a damaged table change, as keys go and come."""
+        steps = Counter(added.values())
+        steps.subtract(gone.values())
+        change = 0
+        for key, step in steps.items():
+            before = sum(self._key_of(self._plain(it)) == key for it in self._candidates(key))
+            change += max(before + step - 1, 0) - max(before - 1, 0)
+        return change
 
 
 def checked_key(key: Any, loaded: Any) -> Any:
@@ -478,34 +686,50 @@ class SequenceTable(StoredTable):
         return self._first + at % self._size  # type: ignore[no-any-return]
 
     def __getitem__(self, index: Any) -> Any:
-        return self._value(self._number_at(index), is_pair=False)
+        return self._value(self._number_at(index))
 
     def __setitem__(self, index: Any, value: Any) -> None:
-        self._values[self._number_at(index)] = value
+        self._set(self._number_at(index), value)
 
     def __iter__(self) -> Iterator[Any]:
-        return self._walk(self._version, range(self._size))
+        return self._walk(self._version, range(self._first, self._first + self._size))
 
     def __reversed__(self) -> Iterator[Any]:
-        return self._walk(self._version, range(self._size)[::-1])
+        return self._walk(self._version, range(self._first, self._first + self._size)[::-1])
 
-    def _walk(self, version: int, positions: range) -> Iterator[Any]:
-        for at in positions:
+    def _read_ahead(self, number: int, wanted: range) -> None:
+        """Let the items of a page be loaded together, unless they have tables."""
+        id = self._pages.find(number)
+        if id is not None and REFERENCE_START not in (page := self._pages.data(id)):
+            items = zip(*self._owner.decode(page), strict=True)
+            self._run = {own: plain for own, plain in items if own in wanted}
+
+    def _walk(self, version: int, numbers: range) -> Iterator[Any]:
+        values = self.values
+        for number in numbers:
             if version != self._version:
                 break
-            yield self[at]
+            if number in values:
+                yield values[number]
+                continue
+            if number != numbers[0]:  # many calls want only the first item
+                self._read_ahead(number, numbers)
+            yield self._value(number)
         if version != self._version:
             raise RuntimeError("the queue has changed during an iteration")
 
     def clear(self) -> None:
         """Remove all items."""
-        self._first += self._size
-        self._size, self._values, self._version = 0, {}, self._version + 1
+        if self._size:
+            self._first += self._size
+            self._size, self.values, self._shadows = 0, {}, {}
+            self._resized()
 
     def append(self, value: Any, end: int = -1) -> None:
         """Add an item at the right end, or with an `end` of 0 at the left."""
         self._first -= end == 0
-        self._size, self._version = self._size + 1, self._version + 1
+        self._size += 1
+        self._resized()
         self[end] = value
         if self.maxlen is not None and self._size > self.maxlen:
             self.pop(-1 - end)
@@ -513,9 +737,9 @@ class SequenceTable(StoredTable):
     def pop(self, end: int = -1) -> Any:
         """Remove and return the item at the right end, or with an `end` of 0 at the left."""
         value = self[end]
-        self._values.pop(self._number_at(end), None)
+        self._drop(self._number_at(end))
         self._first += end == 0
-        self._size, self._version = self._size - 1, self._version + 1
+        self._size -= 1
         return value
 
     def appendleft(self, value: Any) -> None:
@@ -529,7 +753,7 @@ class SequenceTable(StoredTable):
     def detached(self) -> Any:
         """Return a container of the annotated type with all stored items."""
         kind, item = self.codec.lazy or self.codec.classes[0], self.codec.parts[0]
-        items = [self._loaded(item, plain) for plain in self._plains()]
+        items = [self._loaded(item.load, plain) for plain in self._plains()]
         return items if kind is list else kind(items, self.maxlen)
 
     def save(self) -> None:
@@ -538,7 +762,7 @@ class SequenceTable(StoredTable):
         if first < self._head[0] and self._owner.level < features.NEGATIVE_POSITIONS:
             self.assign(deque(self, self.maxlen))
             return
-        items = {number - first: it for number, it in sorted(self._values.items())}
+        items = {number - first: it for number, it in self._unsaved().items()}
         used = dumped_items(self._owner, self.codec.parts[0], items, None)
         stored = self._pages.item
         changed = {

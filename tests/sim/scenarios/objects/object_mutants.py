@@ -146,7 +146,7 @@ MUTANTS = {
     ),
     "a change inside a dict's value is missed": _bug(
         5,
-        KeptItems.save,
+        KeptItems._save_keyed,
         "self._values[at] for at in suspects}",
         "0 for at in ()}",
         "raft, changes",
@@ -154,7 +154,7 @@ MUTANTS = {
     "a call gets kept items although their rows have changed": _bug(
         5,
         KeptItems.load,
-        "not contents or contents != self._contents",
+        "not self._rows or not self._stands_for(owner.rows, name)",
         "not self._ids",
         "raft, changes",
     ),

@@ -54,6 +54,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         on_fatal: is called on the loop with an error that must stop the member.
         make_workers: takes the arguments of `Workers`. The simulator's start no threads.
         asks_for_replicas: the owner's test of whether this new member still asks for replicas.
+        cache_bytes: replaces the setting `limits.object_cache_bytes_max`.
 
     Attributes:
         ready: is set while the member has caught up, reaches all leaders and has not diverged.
@@ -74,7 +75,9 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         on_fatal: Callable[[Exception], None] = lambda error: None,
         make_workers: Callable[..., Workers] = Workers,
         asks_for_replicas: Callable[[], bool] = lambda: False,
+        cache_bytes: int | None = None,
     ) -> None:
+        self._cache_bytes = cache_bytes
         self._make_workers = make_workers
         self.catalog = catalog
         self.calls = LocalDispatcher()
@@ -130,6 +133,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         """Forget a replica that has moved to another member, or has failed."""
         if (machine := self.calls.machines.pop(group, None)) is not None:
             status.add_counters(self._dropped, machine)
+            self.catalog.cache.clear()
         if (timer := self._alarm_timers.pop(group, None)) is not None:
             timer.cancel()
         self._caught_up.discard(group)
@@ -166,6 +170,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         """Bind the service to its runtime, and start the watchdog before any command is applied."""
         super().attach(runtime)
         self.calls.attach(runtime)
+        configured = runtime.config.limits.object_cache_bytes_max
+        self.catalog.cache.memory_max = self._cache_bytes or configured
         self.inputs = self.calls.due, self.claim.listeners
         runtime.router.forwarder.read_ms_max = round(1000 * self.catalog.query_s_max)
         self.members = MemberTable(runtime)
@@ -409,6 +415,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         found += [
             f"{name} has exceeded its deadline, and still occupies a thread" for name in stuck
         ]
+        found += status.damaged_tables(self.catalog, self.calls.machines)
         return found + status.warnings(self.catalog, self.calls.machines)
 
     def metrics(self, status: LocalNodeStatus) -> Iterator[Metric]:

@@ -13,9 +13,10 @@ from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.health import MethodStatus, ObjectShardStatus
 from ringleader.runtime.monitor.verdict import describe_groups
 from ringleader.services.objects.hosting.local import LocalDispatcher
+from ringleader.services.objects.keys import KeyIndex
 from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.models import Catalog
-from ringleader.services.objects.rows import Schedule, name_of
+from ringleader.services.objects.rows import HEAD, RowView, Schedule, name_of
 
 _ERRNO = re.compile(r"\[Errno (\d+)\] ")
 _REFUSED = os.strerror(errno.ECONNREFUSED).lower()
@@ -54,13 +55,40 @@ def shard_warnings(shard: ObjectShardStatus, machine: ObjectMachine) -> Iterator
     for kind, model in machine.binding.models.items():
         if problem := model.stranded(schedule.commands_of(kind)):
             yield f"in {where}, {problem}"
-        for field, cost in sorted(model.cache.costs.copy().items()):
+        for (own_kind, field), cost in sorted(model.cache.costs.copy().items()):
+            if own_kind != kind:
+                continue
+            if cost.memory > model.cache.memory_max:
+                yield (
+                    f"{model.name}.{field} of the object {cost.name!r} takes {cost.memory} bytes "
+                    "of memory, which is more than the cache holds, so each call decodes it anew: "
+                    "raise cache_bytes=, or the setting limits.object_cache_bytes_max"
+                )
             yield (
                 f"{model.name}.{field} of the object {cost.name!r} has {cost.item_count} items in "
                 f"{cost.size // 1024} KiB, and the last call that used it spent "
                 f"{cost.seconds * 1000:.1f} ms on it: keep that data in a Table, TableSet or "
                 "TableQueue, of which a call loads only the items that it uses"
             )
+
+
+def damaged_tables(catalog: Catalog, machines: Mapping[int, ObjectMachine]) -> Iterator[str]:
+    """Yield a sentence on each table in which a call has met repeated keys, until it is mended."""
+    for ((kind, name), table), damage in sorted(catalog.cache.damage.copy().items()):
+        found = (it.rows.get(kind, name) for it in machines.values() if it.rows is not None)
+        rows = RowView(next(filter(None, found), {}))
+        index = KeyIndex(rows, table, damage.scheme)
+        count = index.duplicates if index.is_stored else damage.duplicates
+        if not count or rows.get((table, HEAD)) is None:
+            catalog.cache.damage.pop(((kind, name), table), None)
+            continue
+        yield (
+            f"{catalog.versions[kind][-1].name}.{damage.field} of the object {name!r} has a "
+            f"damaged table, in which {count} items have the same key as a later one since a "
+            "change of the keys' class. A lookup finds the last, and an iteration all of them: "
+            "have a command choose among them and assign a new table, such as its copy(), which "
+            "keeps the last of each"
+        )
 
 
 def _version_name(machine: ObjectMachine) -> str | None:

@@ -1,0 +1,87 @@
+"""Finds out whether an atomic command that another method has called has changed anything.
+
+A call is undone by not saving it, which cannot undo a part of it: the outer method may hold any
+value of the state in a variable. So if an inner atomic command raises after a change, the whole
+call is refused. If it has changed nothing, its exception is an ordinary one.
+
+The outer method may have made changes before. So from the first such call on, a `Monitor` keeps a
+shadow of each value that is loaded, and renews those of the changed values at each look.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from ringleader.kernels import shadows
+from ringleader.services.objects.layouts import Layouts
+
+#: This looks into a lazy container that is not stored yet. A stored one reports its own changes.
+_LAYOUTS: Final = Layouts(of_lazy=lambda container: (container._items,))
+
+
+class Monitor:
+    """Counts the changes of the values of one call."""
+
+    def __init__(self) -> None:
+        self._changes = 0
+        #: The value of each field at the last look, or when it was loaded.
+        self._fields: dict[str, Any] = {}
+        #: The values, their shadows in the same order, and their ids.
+        self._values: list[Any] = []
+        self._shadows: list[Any] = []
+        self._ids: set[int] = set()
+
+    def add(self, values: Iterable[Any]) -> None:
+        """Monitor some values as they are now, and all within them."""
+        pending = [value for value in values if id(value) not in self._ids]
+        while pending:
+            if id(value := pending.pop()) in self._ids:
+                continue
+            shadow, inner = shadows.take_flat(value, _LAYOUTS)
+            if shadow is not None:
+                self._ids.add(id(value))
+                self._values.append(value)
+                self._shadows.append(shadow)
+                pending += [part for part in inner if id(part) not in self._ids]
+
+    def adopt(self, values: list[Any], their_shadows: list[Any]) -> None:
+        """Do the same as `add` for kept values, whose shadows serve until they change."""
+        first = len(self._values)
+        self._ids.update(map(id, values))
+        self._values += values
+        self._shadows += their_shadows
+        for at in shadows.changed(their_shadows, 0):
+            self._renew(first + at)
+
+    def add_field(self, name: str, value: Any) -> None:
+        """Monitor a field that was just loaded."""
+        self._fields[name] = value
+        self.add([value])
+
+    def note_change(self) -> None:
+        """Count a change that no shadow shows."""
+        self._changes += 1
+
+    def note_assignment(self, old: Any, new: Any) -> None:
+        """Count a change unless a value replaces itself, or an equal integer or text."""
+        is_scalar = type(old) is type(new) and type(new) in (int, str, bytes)
+        if not (old is new or (is_scalar and old == new)):
+            self._changes += 1
+            self.add([new])
+
+    def look(self, fields: dict[str, Any]) -> int:
+        """Return a number that rises if anything has changed. `fields` are the loaded ones."""
+        before, self._fields = self._fields, fields
+        if before.keys() != fields.keys():
+            self._changes += 1
+        for name, value in fields.items():
+            self.note_assignment(before.get(name), value)
+        for at in shadows.changed(self._shadows, 0):
+            self._changes += 1
+            self._renew(at)
+        return self._changes
+
+    def _renew(self, at: int) -> None:
+        self._shadows[at], inner = shadows.take_flat(self._values[at], _LAYOUTS)
+        self.add(inner)
