@@ -12,7 +12,7 @@ import subprocess
 import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
@@ -37,19 +37,20 @@ CASES = [
     ("change", MANY, "A command that changes one of {} records", False),
 ]
 
-Ask = Callable[[str, int, int], float]
+Ask = Callable[..., float]
 
 
-@pytest.fixture(scope="module")
-def contestants() -> Iterator[dict[str, Ask]]:
+@contextmanager
+def programs(file: str, release: str, commit: str) -> Iterator[dict[str, Ask]]:
+    """Run a file of this folder with this checkout, and with a release."""
     environments = {OURS: dict(os.environ)}
-    if wanted(RELEASE) and not SMALL:
-        builds.ensure(build := builds.locate(COMMIT))
-        environments[RELEASE] = os.environ | {"PYTHONPATH": str(build.path)}
+    if wanted(release) and not SMALL:
+        builds.ensure(build := builds.locate(commit))
+        environments[release] = os.environ | {"PYTHONPATH": str(build.path)}
     with ExitStack() as stack:
 
         def start(environment: dict[str, str]) -> Ask:
-            line = [sys.executable, "-P", str(Path(__file__).with_name("plain_members.py"))]
+            line = [sys.executable, "-P", str(Path(__file__).with_name(file))]
             process = subprocess.Popen(
                 line,
                 env=environment,
@@ -67,6 +68,12 @@ def contestants() -> Iterator[dict[str, Ask]]:
             return ask
 
         yield {name: start(environment) for name, environment in environments.items()}
+
+
+@pytest.fixture(scope="module")
+def contestants() -> Iterator[dict[str, Ask]]:
+    with programs("plain_members.py", RELEASE, COMMIT) as started:
+        yield started
 
 
 @pytest.mark.parametrize(

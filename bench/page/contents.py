@@ -143,6 +143,7 @@ SECTIONS = (
 SEPARATE = {
     "sizes": "Large objects",
     "plain": "Plain types",
+    "cache": "The cache and sweeps",
     "transactions": "Transactions across shards",
     "transfer": "Importing from Redis",
 }

@@ -53,6 +53,7 @@ SERVICES = {
     "objects": "Replicated objects",
     "sizes": "Large replicated objects",
     "plain": "Replicated objects with plain types",
+    "cache": "The cache of replicated objects, and sweeps",
     "wan": "Datacenters apart",
     "databases": "Databases with a home datacenter",
     "queues": "The commands of task queues",
