@@ -18,7 +18,7 @@ from bench.support.cases import scaled
 from bench.support.harness import Record
 
 RELEASE, COMMIT = "ringleader 0.6.0", "8da516cc"
-ROUNDS = scaled(5, 1)
+ROUNDS = scaled(3, 1)
 OBJECTS, ORDERS = scaled(100, 2), scaled(30_000, 100)
 SETS, RECORDS = scaled(1000, 10), scaled(100_000, 1000)
 
@@ -92,7 +92,7 @@ def test_cpu_time(record: Record, name: str) -> None:
 
 def test_deleted_objects(record: Record) -> None:
     values = defaultdict(list)
-    for _ in range(min(ROUNDS, 3)):  # only a new process shows its growth
+    for _ in range(ROUNDS):  # only a new process shows its growth
         with programs("cache_member.py", RELEASE, COMMIT) as contestants:
             for own, ask in contestants.items():
                 values[own].append(ask("deleted", OBJECTS))

@@ -24,7 +24,7 @@ from ringleader import HashRing
 from ringleader._native import shadows as native
 from ringleader._reference import shadows as reference
 from ringleader.services.objects.containers import Table
-from ringleader.services.objects.kept import LAYOUTS
+from ringleader.services.objects.layouts import LAYOUTS
 
 
 @pytest.fixture(params=["native", "reference"])
@@ -220,3 +220,25 @@ def test_a_shadow_outlives_the_entry_of_its_layout(shadows: ModuleType) -> None:
     assert shadows.changed(found, 0) == [0]
     del found
     assert alive() is None
+
+
+def test_a_shadow_holds_only_the_pointers_of_a_border(shadows: ModuleType) -> None:
+    values = [[{1: Job()}]]
+    borders = {id(values[0][0]): 0, 0: 0}
+    found = shadows.take(values, LAYOUTS, borders)
+    values[0][0][1].notes.append("beyond the border")
+    assert (shadows.changed(found, 1), borders) == ([], {0: 0})
+    values[0][0][1] = Job()
+    assert shadows.changed(found, 1) == [0]
+
+
+def test_a_flat_shadow_accepts_a_cycle_and_hides_nothing(shadows: ModuleType) -> None:
+    value: list[Any] = ["text", job := Job()]
+    value.append(value)
+    shadow, inner = shadows.take_flat(value, LAYOUTS)
+    assert [*map(id, inner)] == [id(job), id(value)]
+    job.rank = 0
+    assert (shadows.changed([shadow], 0), gc.is_tracked(value)) == ([], True)
+    value.pop()
+    assert shadows.changed([shadow], 0) == [0]
+    assert shadows.take_flat("text", LAYOUTS) == (None, [])

@@ -18,7 +18,7 @@ from functools import partial
 from itertools import compress
 from operator import ne
 from sys import getsizeof
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, TypeAlias
 
 from ringleader.kernels import shadows
 from ringleader.limits import OBJECT_CACHE_ENTRY_BYTES
@@ -28,8 +28,8 @@ from ringleader.services.objects.memory import memory_of
 from ringleader.services.objects.rows import RowView
 from ringleader.services.objects.tables import Owner, decode_with_tables
 
-if TYPE_CHECKING:
-    from ringleader.services.objects.kept import KeptItems
+#: A `KeptItems`, whose module imports this one.
+_Items: TypeAlias = Any
 
 
 class _Table(NamedTuple):
@@ -37,7 +37,7 @@ class _Table(NamedTuple):
 
     name: str
     codec: Codec
-    kept: KeptItems
+    kept: _Items
     rows: list[tuple[str, int]]
     ids: list[int]
     size: int
@@ -54,24 +54,24 @@ class InnerTables:
         size, memory, item_count: the sums of those of the tables, as in `Entry`.
     """
 
-    def __init__(self, new_entry: Callable[[], KeptItems]) -> None:
+    def __init__(self, new_entry: Callable[[], _Items]) -> None:
         self.contents: dict[tuple[str, int], Any] = {}
         self.sources: dict[int, tuple[str, Codec, Any]] = {}
         self.size = self.memory = self.item_count = 0
         self._new_entry = new_entry
         #: The tables of each value that has any, and those of them whose items can change.
         self._tables: dict[int, list[_Table]] = {}
-        self._mutable: dict[int, list[KeptItems]] = {}
+        self._mutable: dict[int, list[_Items]] = {}
         #: The value that depends on each row.
         self._numbers: dict[tuple[str, int], int] = {}
         self._spare: dict[tuple[str, Any], _Table] = {}
         #: The containers of the value that is being loaded. A lazy one has no `KeptItems`.
-        self._opened: list[tuple[Any, str, Codec, KeptItems | None]] = []
+        self._opened: list[tuple[Any, str, Codec, _Items | None]] = []
 
     def __contains__(self, number: int) -> bool:
         return number in self._tables
 
-    def __iter__(self) -> Iterator[KeptItems]:
+    def __iter__(self) -> Iterator[_Items]:
         return (table.kept for tables in self._tables.values() for table in tables)
 
     # --- loading -------------------------------------------------------------------------------
@@ -118,7 +118,7 @@ class InnerTables:
         memory = memory_of([*values, *keys, shadow], excluded=map(id, containers))
         return [shadow], memory + sum(map(getsizeof, containers))
 
-    def _add(self, number: int, container: Any, name: str, codec: Codec, kept: KeptItems) -> None:
+    def _add(self, number: int, container: Any, name: str, codec: Codec, kept: _Items) -> None:
         contents = kept.contents() | kept.inner.contents
         sources = {id(container): (name, codec, kept)} | kept.inner.sources
         memory = kept.memory + OBJECT_CACHE_ENTRY_BYTES
@@ -158,7 +158,7 @@ class InnerTables:
             if not kept.is_intact()
         ]
 
-    def release(self, numbers: Iterable[int]) -> list[KeptItems]:
+    def release(self, numbers: Iterable[int]) -> list[_Items]:
         """Make the tables of some values spare, and return them."""
         released = []
         for number in numbers if self._tables else ():
