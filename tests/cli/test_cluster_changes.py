@@ -336,7 +336,7 @@ def test_settings_of_a_database(words, admin_request):
         ("set memory 2GB", "name a database with --db"),
         ("set replicas 3 memory 2GB", "name a database with --db"),
         ("set --db 0 leaders us", "leave out --db"),
-        ("set --db 16 leaders us", "from 1 to 15"),
+        ("set --db 16 leaders us", "from 0 to 15"),
         ("set --db 1 leader us", "did you mean 'leaders'"),
         ("set --db 1 lock-leaders us", "without --db"),
         ("set --db 1 memory 2G", "GB for powers of 1000"),

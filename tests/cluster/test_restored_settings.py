@@ -15,6 +15,7 @@ def test_changed_settings_are_kept_or_named(tmp_path: Path) -> None:
         for words in ("replicas 2", "eu-2 zone=b weight=2", "moves 5 repair-after never"):
             old.healthy("eu-1")
             old.admin("eu-1", "set", *words.split())
+        old.admin("eu-1", "set", "redis-mode", "cluster", "notify-keyspace-events", "Ex")
         old.healthy("eu-1")
         assert old.run("backup", saved)[0] == 0
     with CellCluster(tmp_path / "new", {"eu": 2}, settings) as new:
@@ -27,3 +28,4 @@ def test_changed_settings_are_kept_or_named(tmp_path: Path) -> None:
         new.start()
         policy = new.healthy("eu-1")["policy"]
         assert (policy["replicas"], policy["moves"], policy["repair_after_s"]) == (1, 5, 0)
+        assert (policy["redis_mode"], policy["keyspace_events"]) == ("cluster", "xE")

@@ -23,6 +23,7 @@ from ringleader.runtime.membership.planner.requests import AdminReply
         ("CLIENT TRACKING ON", "client|tracking"),
         ("CONFIG SET requirepass secret", "config|set"),
         ("MULTI; CLIENT UNBLOCK 1; EXEC", "client|unblock"),
+        ("OBJECT FREQ a", "object|freq"),
         ("RENAME a b", "rename"),
         ("CLIENT MAINT_NOTIFICATIONS ON", None),  # clients try this on every connection
         ("SET a b; INCR a", None),

@@ -886,6 +886,7 @@ class TestTls:
                 async with wire(server) as plain:
                     await plain.send(encoded("PING"))
                     assert b"PONG" not in await plain.rest()
+                await until(lambda: server.state.misfits.handshakes == {"no TLS": 1}, seconds=20)
                 async with wire(server, ssl=trusting) as client:
                     await client.send(encoded("PING"))
                     assert await client.line() == b"+PONG\r\n"

@@ -264,6 +264,7 @@ def memory(store: Keys, args: list[bytes]) -> Reply:
     return None if value is None else size_of(args[2], value)
 
 
+NOT_TRACKED: Final = "ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked"
 #: For each type, the encoding that Redis gives to a large value.
 _ENCODINGS: Final = {
     "string": b"raw",
@@ -279,9 +280,7 @@ def object_(store: Keys, args: list[bytes]) -> Reply:
     """Run OBJECT ENCODING or OBJECT REFCOUNT for a key, and refuse the other subcommands."""
     asked = args[1].upper()
     if asked not in (b"ENCODING", b"REFCOUNT"):
-        raise UnsupportedError(
-            "ERR OBJECT has only ENCODING and REFCOUNT: accesses are not tracked"
-        )
+        raise UnsupportedError(NOT_TRACKED)
     value = store.data.get(args[2])
     if value is None:
         return None

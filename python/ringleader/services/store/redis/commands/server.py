@@ -30,6 +30,7 @@ from ringleader.services.store.machine.commands import (
     keys_of,
 )
 from ringleader.services.store.machine.globs import matcher
+from ringleader.services.store.machine.internal import NOT_TRACKED
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.redis.commands.acl import submit_change
 from ringleader.services.store.redis.commands.connection import is_cluster, text_of
@@ -406,6 +407,11 @@ def route_internal(session: RedisSession, args: list[bytes], waiter: ReplyWaiter
     return session.route(data, args, waiter)
 
 
+def object_refused(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Refuse OBJECT FREQ and OBJECT IDLETIME on the client's node, which counts such refusals."""
+    raise UnsupportedError(NOT_TRACKED)
+
+
 _MEMORY: Final = Subcommands(
     "MEMORY",
     {"USAGE": (-3, route_internal)},
@@ -416,7 +422,8 @@ _MEMORY: Final = Subcommands(
 )
 _OBJECT: Final = Subcommands(
     "OBJECT",
-    dict.fromkeys(("ENCODING", "FREQ", "IDLETIME", "REFCOUNT"), (3, route_internal)),
+    dict.fromkeys(("ENCODING", "REFCOUNT"), (3, route_internal))
+    | dict.fromkeys(("FREQ", "IDLETIME"), (3, object_refused)),
     (
         "ENCODING <key>",
         "    Return the encoding that Redis has for a large value of the key's type.",
