@@ -199,7 +199,9 @@ def test_any_way_to_write_the_file_keeps_its_comments(text):
     ],
 )
 def test_each_node_that_may_lead_gets_one_shard(run, words, shards):
-    assert f"and {shards} shard" in run("init", "orders", *words, "--dry-run").stdout
+    said = run("init", "orders", *words, "--dry-run").stdout
+    assert f"and {shards} shard" in said
+    assert ("task queues" in said) == (shards > 1)
 
 
 def test_several_nodes_share_a_machine_but_no_shard(run, tmp_path):
