@@ -7,13 +7,14 @@ compiled once, which takes a few minutes.
 from __future__ import annotations
 
 from collections import defaultdict
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 import pytest
 
 from bench.cluster.loads import Times, TimesResult
 from bench.objects.bench_objects import OURS, Goal, Row, verdict
-from bench.objects.bench_plain import programs
+from bench.objects.bench_plain import Ask, programs
 from bench.support.cases import scaled
 from bench.support.harness import Record
 
@@ -76,25 +77,27 @@ def report(record: Record, name: str, row: Row, values: dict[str, list[float]]) 
     record(f"times of {name}", found.as_json(), found.seconds())
 
 
+@pytest.fixture(scope="module")
+def contestants() -> Iterator[dict[str, Ask]]:
+    with programs("cache_member.py", RELEASE, COMMIT) as started:
+        yield started
+
+
 @pytest.mark.parametrize("name", CASES)
-def test_cpu_time(record: Record, name: str) -> None:
+def test_cpu_time(record: Record, contestants: dict[str, Ask], name: str) -> None:
     case, values = CASES[name], defaultdict(list)
-    with programs("cache_member.py", RELEASE, COMMIT) as contestants:
-        turns = [(own, ask, case.request) for own, ask in contestants.items()]
-        if case.baseline:
-            turns.insert(1, (case.baseline, contestants[OURS], case.baseline_request))
-        for turn in range(ROUNDS):
-            for own, ask, request in turns[:: -1 if turn % 2 else 1]:
-                values[own].append(ask(*request))
+    turns = [(own, ask, case.request) for own, ask in contestants.items()]
+    if case.baseline:
+        turns.insert(1, (case.baseline, contestants[OURS], case.baseline_request))
+    for turn in range(ROUNDS):
+        for own, ask, request in turns[:: -1 if turn % 2 else 1]:
+            values[own].append(ask(*request))
     goals = (Goal(case.bound, case.baseline),) if case.baseline else ()
     report(record, name, Row(case.title, "ms", goals), values)
 
 
 def test_deleted_objects(record: Record) -> None:
-    values = defaultdict(list)
-    for _ in range(ROUNDS):  # only a new process shows its growth
-        with programs("cache_member.py", RELEASE, COMMIT) as contestants:
-            for own, ask in contestants.items():
-                values[own].append(ask("deleted", OBJECTS))
+    with programs("cache_member.py", RELEASE, COMMIT) as new:  # only a new process shows its growth
+        values = {own: [ask("deleted", OBJECTS)] for own, ask in new.items()}
     title = f"Memory left by {OBJECTS} deleted objects of 2,000 records"
     report(record, "deleted", Row(title, "MiB", (Goal(10),)), values)

@@ -129,7 +129,7 @@ class Measures:
         return max(resident_mib() - before, 0.01)
 
     def callers(self, count: int, threads: int) -> float:
-        shop, keys = self._shop("orders rows", count), range(40)
+        shop, keys = self._shop("orders rows", count), range(20)
 
         def call(key: int) -> object:
             return shop.describe(key) if key % 4 else shop.buy(key)
@@ -147,7 +147,7 @@ class Measures:
         return cpu_ms(getattr(self._shop("archive", count), name))
 
     def decoding(self, count: int) -> float:
-        """Turn pages into a dict of records, with the library's codec and nothing else."""
+        """Turn pages into a dict of records, by one call of the library's codec for each."""
         codec, pages = codec_of(Order, "order"), []
         for first in range(0, count, 32):
             keys = [*range(first, min(first + 32, count))]

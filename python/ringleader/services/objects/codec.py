@@ -23,6 +23,7 @@ import typing
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -121,6 +122,7 @@ class Codec(NamedTuple):
         factory: the `default_factory` of a defaultdict.
         lazy: the class of the values if that is a lazy container. `classes` has its plain type.
         scheme: for a mapping or a set, the scheme of the index of its keys (`hashes.py`).
+        load_many: does the same as `load` for a list, but faster. It may be None.
     """
 
     shape: list[Any]
@@ -133,6 +135,7 @@ class Codec(NamedTuple):
     factory: Any = None
     lazy: Any = None
     scheme: int = 0
+    load_many: Callable[[list[Any]], list[Any]] | None = None
 
     @property
     def is_sealed(self) -> bool:
@@ -475,6 +478,8 @@ def load_all(codec: Codec, plains: list[Any]) -> list[Any]:
     """Load the items of a container. The result may be the list that was given."""
     if is_native(codec) and {*map(type, plains)} <= {*codec.classes}:
         return plains
+    if codec.load_many is not None and len(plains) > 2:
+        return codec.load_many(plains)
     return [*map(codec.load, plains)]
 
 
@@ -794,12 +799,28 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
                     unset.add(field.name)
         return record.build(values, unset)
 
+    def load_many(plains: list[Any]) -> list[Any]:
+        """Check the plain forms of a simple dataclass all at once."""
+        keys, classes = simple[: len(loads)], simple[len(loads) :]
+        if {*map(type, plains)} != {dict} or [*chain(*plains)] != keys * len(plains):
+            return [*map(load, plains)]
+        items = [*chain(*map(dict.values, plains))]
+        if [*map(type, items)] != classes * len(plains):
+            return [*map(load, plains)]
+        values: list[Any] = [*map(object.__new__, [cls] * len(plains))]
+        attributes = [*map(vars, values)]
+        for at, key in enumerate(keys):
+            for own, item in zip(attributes, items[at :: len(keys)], strict=True):
+                own[key] = item
+        return values
+
     described = {field.key: [codec.shape, *_default_of(field, codec)] for field, codec in pairs}
     described |= dict.fromkeys(record.removed, shapes.REMOVED)
     shape = ["record", dict(sorted(described.items()))]
     is_immutable = record.is_frozen and all(codec.is_immutable for codec in codecs)
     has_records = not issubclass(cls, tuple) or any(codec.has_records for codec in codecs)
-    return Codec(shape, dump, load, (cls,), is_immutable, has_records=has_records)
+    many = load_many if is_simple else None
+    return Codec(shape, dump, load, (cls,), is_immutable, has_records=has_records, load_many=many)
 
 
 def _is_live(value: Any, cls: type) -> bool:
@@ -852,7 +873,9 @@ def _constrained(codec: Codec, metas: list[msgspec.Meta]) -> Codec:
         checked(value)
         return plain
 
-    return codec._replace(dump=dump, load=lambda plain: checked(codec.load(plain)), parts=())
+    return codec._replace(
+        dump=dump, load=lambda plain: checked(codec.load(plain)), parts=(), load_many=None
+    )
 
 
 # --- annotations ----------------------------------------------------------------------------------
