@@ -138,6 +138,8 @@ OVERLOAD_RATIO: Final = 1.1
 #: The status names a shard for this long after an overload, and once a script has run this long.
 OVERLOAD_REPORT_S: Final = 5.0
 HELD_REPORT_S: Final = 1.0
+#: The scripts of which a leader remembers that they take long.
+SHARD_LONG_SCRIPTS_MAX: Final = 2**6
 #: The connections that have given up, which a leader remembers while commands wait for locks.
 SHARD_GONE_CONNECTIONS_MAX: Final = 2**15
 #: Commands that wait for locked slots of one shard. Further ones that would wait are refused.

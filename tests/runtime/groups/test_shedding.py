@@ -120,6 +120,13 @@ def test_the_commands_before_a_long_script_do_not_wait_for_it() -> None:
     assert (answers, group.value()) == ([[1], [2], [3], [4]], 4)
 
 
+def test_a_script_that_is_known_to_be_long_starts_only_once() -> None:
+    group = Group()
+    answers = [group.ask("a", it) for it in (INCR, script(15)) * 10]
+    group.run(200)  # ten more starts would take another 100 ticks
+    assert answers == [[at + 1] for at in range(20)]
+
+
 def test_a_command_that_waits_for_a_leader_is_dropped() -> None:
     group, origin = Group(), client()
     group["a"].up = False

@@ -46,7 +46,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from itertools import islice
-from operator import attrgetter, length_hint
+from operator import attrgetter
 from typing import Any, TypeAlias, cast
 
 from ringleader.consensus.constants import LEADER, NEVER
@@ -83,6 +83,7 @@ from ringleader.runtime.groups.interfaces import (
 )
 from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.machine import ReplicaMachine, RoutedCommand
+from ringleader.runtime.groups.offer import Offer
 from ringleader.runtime.groups.overload import Sample
 from ringleader.runtime.groups.reads import ReadBudget
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
@@ -294,9 +295,7 @@ class Replica:
         self._rewriting_since_s = self._busy_s = -math.inf
         #: The id of the last entry before that rewriting.
         self._rewriting_after = b""
-        #: The commands that the rewriting may take, and those of them that it has yet to take.
-        self._offered: list[Args] = []
-        self._untaken: Iterator[Args] = iter(())
+        self._offer = Offer()
         self.shedder = Shedder(self, lambda: self.on_dirty(self))
         self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
@@ -717,8 +716,8 @@ class Replica:
             chain.time_ms = self.time_ms()
             if self._last_attached > self.sequence - len(self._commands):
                 self._begin_rewriting(SHARD_BATCH_COMMANDS_MAX, now_s)
-        elif self.is_busy and (count := self._begun_count - 1) > 0 and self._may_restart:
-            # The commands before a long script would wait for it, and could not be withdrawn.
+        elif self.is_busy and chain.last_id == self._rewriting_after and self._offer.note_long():
+            count = self._offer.taken_count - 1
             chain.abandon()
             self._begin_rewriting(count, now_s)
         if chain.rewriting is None:
@@ -727,25 +726,18 @@ class Replica:
             return False
         else:
             count, payload = rewritten
-            self._offered.clear()
+            self._offer.end(now_s < self._rewriting_since_s + POLL_PERIOD_S / 2)
         self._propose(now_s, count, payload, True)
         return True
 
     def _begin_rewriting(self, count: int, now_s: float) -> None:
         """Let the machine rewrite a batch of at most `count` queued commands."""
         chain = self.chain
-        self._offered = self._commands[:count]
-        self._untaken = iter(self._offered)
-        chain.rewriting = self.machine.rewrite(chain, chain.time_ms, self._untaken)
+        offered = self._offer.begin(self._commands[:count])
+        chain.rewriting = self.machine.rewrite(chain, chain.time_ms, offered)
         self._rewriting_since_s, self._rewriting_after = now_s, chain.last_id
         for reads in self._waiting:
             self._readers.update(connection_of(*read[2:]) for read in reads)
-
-    @property
-    def _may_restart(self) -> bool:
-        """Return whether the rewriting is at a script, and has proposed no entry yet."""
-        is_at_script = self._offered[self._begun_count - 1][-1] is ATTACHED
-        return is_at_script and self.chain.last_id == self._rewriting_after
 
     def _propose(self, now_s: float, count: int, payload: bytes, is_linked: bool) -> None:
         """Take `count` commands from the queue, and propose `payload` as their log entry."""
@@ -846,7 +838,7 @@ class Replica:
     @property
     def _begun_count(self) -> int:
         """Return how many of the queued commands the rewriting has taken."""
-        return len(self._offered) - length_hint(self._untaken) if self.chain.rewriting else 0
+        return self._offer.taken_count if self.chain.rewriting else 0
 
     @property
     def running(self) -> Queued | None:
@@ -872,8 +864,7 @@ class Replica:
         no_op = self.machine.no_op
         assert no_op is not None
         self._commands[at], self._waiters[at], self._origins[at] = no_op, waiter, None
-        if at < len(self._offered):
-            self._offered[at] = no_op
+        self._offer.replace(at, no_op)
 
     def _shed(self) -> None:
         """Withdraw what a rewriting should not take next, and answer the withdrawn commands."""
