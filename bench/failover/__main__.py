@@ -17,7 +17,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests"))
 
-from bench.failover import trial
+from bench.failover import systems, trial
 from bench.failover.clients import CLIENTS
 from bench.failover.systems import SYSTEMS
 from bench.page.faults import Pauses
@@ -28,7 +28,9 @@ def main() -> int:
     for name, known in {"client": CLIENTS, "fault": trial.FAULTS, "system": SYSTEMS}.items():
         parser.add_argument(f"--{name}", nargs="+", choices=known, default=list(known))
     parser.add_argument("--keep", type=Path, metavar="DIR", help="keep all logs in this folder")
+    parser.add_argument("--election-ms", type=int, default=systems.TIMEOUT_MS)
     options = parser.parse_args()
+    systems.TIMEOUT_MS = options.election_ms
     clients = [name for name in CLIENTS if name in options.client]
     for system in options.system:
         if reason := trial.missing(system, clients):

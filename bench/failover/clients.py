@@ -38,6 +38,7 @@ class Client:
         db: the database that the manual gives it, or None if it is no client of the store.
         has_counterpart: whether it also runs against Redis.
         pops_jobs: whether its worker takes a job with a pop, so that it needs `redeliver on`.
+        must_run: whether a job that has not run counts as lost, although the store still has it.
         needs: the programs and files that it needs, as tests/support/needs.py names them.
     """
 
@@ -48,6 +49,7 @@ class Client:
     proxy: str = ""
     has_counterpart: bool = True
     pops_jobs: bool = False
+    must_run: bool = False
     needs: tuple[str, ...] = ()
 
 
@@ -61,6 +63,14 @@ CLIENTS = {
         2,
         worker=f"{{scripts}}/{manual.worker('celery')} --include celery_job --concurrency 1",
         pops_jobs=True,
+    ),
+    "countdown": Client(
+        "Celery with countdowns",
+        "{scripts}/python -m drive countdown",
+        2,
+        worker=f"{{scripts}}/{manual.worker('celery')} --include celery_job --pool solo -Q later",
+        pops_jobs=True,
+        must_run=True,
     ),
     "rq": Client(
         "RQ",

@@ -207,6 +207,7 @@ def run(
         for each in applications:
             db = each.client.db
             contents = each.read_back(wan.namespace(WITNESS)) if db is None else system.contents(db)
+            contents = "" if each.client.must_run else contents
             until = time.monotonic() + DRAIN_SECONDS * bool(each.client.worker)
             while (judged := outcome(each.progress(), contents, began, ended)).lost:
                 if time.monotonic() >= until:

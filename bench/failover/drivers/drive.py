@@ -59,6 +59,13 @@ def celery() -> Write:
     return task.delay
 
 
+def countdown() -> Write:
+    """The worker holds about 20 such jobs, which Celery keeps in `unacked` meanwhile."""
+    from celery_job import task
+
+    return lambda token: task.apply_async((token,), countdown=4, queue="later", ignore_result=True)
+
+
 def rq() -> Write:
     from rq_settings import queue
 
