@@ -69,7 +69,7 @@ class FakeTransport(asyncio.Transport):
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         if name == "peername":
             return self.host and (self.host, 5)
-        return ("10.0.0.1", 5)
+        return ("10.0.0.1", 5) if name == "sockname" else default
 
     def pause_reading(self) -> None:
         assert self.reading

@@ -9,12 +9,14 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
 from ringleader.limits import (
+    CLIENT_GIVE_UP_SECONDS,
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_PARTIAL_BYTES_PER_SECOND,
     PUBSUB_BUSY_COMMANDS,
     PUBSUB_UNREAD_BYTES_MAX,
 )
 from ringleader.runtime.base.callbacks import ignore
+from ringleader.runtime.net import departure
 from ringleader.services.store.redis.graceful import GracefulClose
 from ringleader.services.store.redis.session import DENIED, Leases, RedisSession
 from ringleader.services.store.redis.turn import TurnBudget
@@ -140,6 +142,9 @@ class RedisConnection:
         server = self._server
         state = server.state
         state.connections_count += 1
+        if server.settings.tls is None and departure.waited_s(sock) >= CLIENT_GIVE_UP_SECONDS:
+            sock.abort()  # it has sent its commands again by now
+            return
         if server.is_draining or not server.has_room():
             state.rejected_connections += 1
             sock.write(_STOPPING if server.is_draining else _FULL)
