@@ -51,7 +51,7 @@ CLIENT_QUEUE_SECONDS: Final = 0.2
 CLIENT_ROUND_SECONDS_MAX: Final = 0.6
 #: A client that closes its connection after it has waited this long for a reply has given up.
 CLIENT_GIVE_UP_SECONDS: Final = 0.1
-#: A client that waits for a reply is read until so many bytes are buffered, to notice its end.
+#: A client whose commands wait is read until so many bytes are buffered, to notice its end.
 CLIENT_READ_AHEAD_BYTES: Final = 2**20
 #: Commands of one connection that are parsed and started at a time. Then other clients may get
 #: their turn.
@@ -137,6 +137,8 @@ CLIENT_STALLED_SECONDS: Final = 60
 CLIENT_PARTIAL_BYTES_PER_SECOND: Final = 2**16
 #: Period in which the node looks for clients that have run out of time.
 CLIENT_SWEEP_SECONDS: Final = 1.0
+#: Connections that an overloaded node closes at a time, without accepting them.
+CLIENTS_REFUSED_PER_POLL: Final = 2**9
 #: Connections that wait to be accepted.
 CLIENT_BACKLOG_MAX: Final = 1024
 #: TCP probes a client that is silent for this time, up to three times.

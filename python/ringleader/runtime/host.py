@@ -32,7 +32,7 @@ from ringleader.limits import (
     SHARD_SNAPSHOT_BYTES_MIN,
     WAL_SEGMENT_BYTES,
 )
-from ringleader.runtime.net import progress, resolver, sockets
+from ringleader.runtime.net import backlog, progress, resolver, sockets
 from ringleader.storage import directory
 
 _T = TypeVar("_T")
@@ -182,6 +182,10 @@ class Host:
                 writer.transport.abort()
             raise
         return reader, made[0]
+
+    def backlog_of(self, listener: asyncio.Server) -> backlog.Backlog | None:
+        """Return the connections that wait to be accepted, as `backlog.backlog_of` does."""
+        return backlog.backlog_of(listener)
 
     def progress_of(self, transport: asyncio.Transport) -> progress.Progress | None:
         """Begin to count the acknowledged bytes of a connection, as `progress.progress_of` does."""

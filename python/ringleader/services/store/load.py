@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from ringleader.limits import HELD_REPORT_S, OVERLOAD_REPORT_S
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, gauges
 from ringleader.runtime.routing.router import Router
+from ringleader.services.store.redis.accept_queue import AcceptQueue
 
 
-def overloaded(router: Router) -> list[str]:
-    """Return the titles of the shards that are overloaded, or were a moment ago."""
+def overloaded(router: Router, ports: Iterable[AcceptQueue] = ()) -> list[str]:
+    """Return the titles of the shards and ports that are overloaded, or were a moment ago."""
     since_s = router.clock.now_s() - OVERLOAD_REPORT_S
     replicas = filter(None, router.local_replicas)
-    return [it.title for it in replicas if it.shedder.detector.overloaded_s > since_s]
+    titles = [it.title for it in replicas if it.shedder.detector.overloaded_s > since_s]
+    if any(it.detector.overloaded_s > since_s for it in ports):
+        titles.append("the client port")
+    return titles
 
 
 def held_s(router: Router) -> dict[str, float]:
@@ -39,7 +43,7 @@ def warnings(overloaded: list[str], held_s: dict[str, float]) -> list[str]:
 
 def metrics(status: LocalNodeStatus) -> Iterator[Metric]:
     """Yield a sample for each such shard."""
-    words = "Is 1 for a shard or database that gets more commands than it can execute."
+    words = "Is 1 for a shard, a database or the client port that gets more than it can serve."
     yield gauges("overloaded", words, ["group"], [(it, 1) for it in status.get("overloaded", ())])
     words = "For how long a running script has held a shard or database, from one second on."
     yield gauges("script_running_seconds", words, ["group"], status.get("held_s", {}).items())

@@ -326,6 +326,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.redirects.poll()
         self.databases.check()
         self._poll_deliveries()
+        if not any(it.is_busy for it in runtime.shards):  # a long script slows accepting too
+            self.server.refuse_late_connections()
         self.runtime.router.scheduler.add(sweeping())
 
     def _poll_deliveries(self) -> None:
@@ -358,7 +360,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def status(self) -> LocalNodeStatus:
         """Return the counters of Redis clients and transactions, for the node's status."""
         state = self.server.state
-        overloaded, held_s = load.overloaded(self.runtime.router), load.held_s(self.runtime.router)
+        overloaded = load.overloaded(self.runtime.router, self.server.accept_queues)
+        held_s = load.held_s(self.runtime.router)
         return LocalNodeStatus(
             overloaded=overloaded,
             held_s=held_s,

@@ -60,6 +60,15 @@ def test_only_a_client_that_has_waited_gives_up(
     assert len(talk.commit()) == (32 if gives_up else 100)
 
 
+def test_a_client_can_give_up_while_it_waits_for_its_turn() -> None:
+    talk = Timed()
+    talk.session.hold(encoded("INCR", "a"))
+    assert not talk.session.must_pause()
+    talk.now_s += 2
+    talk.session.client_left(0)
+    assert (talk.commit(), talk.router.begun_count) == ([], 0)
+
+
 def test_a_waiting_client_is_read_only_a_little_further() -> None:
     talk = Timed()
     talk.session.receive(encoded("GET", "a") * (limits.CLIENT_READ_AHEAD_BYTES // 10))

@@ -1,11 +1,11 @@
 """Serves Redis clients on sockets: asyncio protocols around sessions, with limits and backpressure.
 
 The event loop may deliver a connection's bytes many times in one turn. The session executes them
-while the turn has time for this client (`turn.py`). Then they are buffered, reading pauses, and the
+while the turn has time for this client (`turn.py`). Then they are buffered, and the
 client queues for the next turn. `RedisServer.flush` writes the deferred replies of all connections
 together.
 
-Reading pauses while the client waits for its turn, or has too many unanswered commands. A
+Reading pauses when too much of a client's input waits for its turn, or for earlier replies. A
 connection is closed if its unread replies wait too long, if a command or the password
 does not arrive in time, and after the reply to a protocol error.
 
@@ -47,12 +47,15 @@ from ringleader.limits import (
     CLOSE_IDLE_S,
     CLOSE_POLL_S,
     CLOSE_WAIT_S_MAX,
+    OVERLOAD_TARGET_S,
 )
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.net.backlog import Backlog
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.runtime.net.native_tls import native_accept
 from ringleader.runtime.users import Users
+from ringleader.services.store.redis.accept_queue import AcceptQueue
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.commands.acl import follow_users
 from ringleader.services.store.redis.commands.table import TABLE
@@ -256,6 +259,7 @@ class RedisServer:
         #: The connections with replies for the next `flush`.
         self.woken: list[RedisConnection] = []
         self._listeners: list[asyncio.Server | TlsListener] = []
+        self.accept_queues: dict[AcceptQueue, Backlog] = {}
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
 
@@ -292,9 +296,12 @@ class RedisServer:
         host, tls = self.settings.host, self.settings.tls
         listener: asyncio.Server | TlsListener
         if tls is None:
+            queue = AcceptQueue()
             listener = await self._host.listen(
-                self._accepted, host, port, backlog=CLIENT_BACKLOG_MAX
+                partial(self._accepted, queue), host, port, backlog=CLIENT_BACKLOG_MAX
             )
+            if backlog := self._host.backlog_of(listener):
+                self.accept_queues[queue] = backlog
         else:
             listener = TlsListener(
                 self._accepted,
@@ -322,8 +329,15 @@ class RedisServer:
         state.rejected_connections += 1
         return False
 
-    def _accepted(self) -> asyncio.BaseProtocol:
+    def refuse_late_connections(self) -> None:
+        """Close the connections that an overload keeps waiting. Call this ten times a second."""
+        for queue, backlog in self.accept_queues.items():
+            self.state.rejected_connections += queue.poll(backlog, self.state.router.clock.now_s())
+
+    def _accepted(self, queue: AcceptQueue | None = None) -> asyncio.BaseProtocol:
         """Return the protocol object for a new client's socket."""
+        if queue is not None:
+            queue.accepted_count += 1
         connection = RedisConnection(self)
         if self.state.users.needs_login and self._accept_tls is None:
             return _PreAuthReader(connection, self._preauth_buffer)
@@ -346,6 +360,8 @@ class RedisServer:
 
         At a limit, close the oldest unauthenticated client to make room.
         """
+        if self._is_saturated():
+            return False
         state = self.state
         is_full = len(state.sessions) >= state.clients_max
         if not is_full and len(state.unauthenticated) < self.settings.unauthenticated_max:
@@ -355,6 +371,15 @@ class RedisServer:
             self.connections[number].abort()
             return True
         return not is_full
+
+    def _is_saturated(self) -> bool:
+        """Return whether a port is overloaded, and its clients already wait long for their turns.
+        With more of them, none would be answered in time."""
+        if not any(queue.detector.allowance for queue in self.accept_queues):
+            return False
+        late_s = self.state.clock_s() - OVERLOAD_TARGET_S
+        firsts = [waiting[0].session for waiting in (self._short, self._long) if waiting]
+        return any(session is not None and session.last_s < late_s for session in firsts)
 
     def _call_soon(self, call: Callable[[], None]) -> None:
         self.loop.call_soon(call)

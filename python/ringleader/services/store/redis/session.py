@@ -524,14 +524,13 @@ class RedisSession:
         return self.flow.is_full
 
     def must_pause(self) -> bool:
-        """Return whether the socket should not be read. A client that waits for a reply is read a
+        """Return whether the socket should not be read. A client whose commands wait is read a
         little further, because only reading shows that it has given up."""
         if not self.flow.is_full:
             return False
         if self.flow.is_throttled or self._ending or self.blocker is not None:
             return True
-        is_waiting = self.is_authenticated and self._pending and self._pending[0].reply is PENDING
-        return not is_waiting or self._parser.count_buffered() > CLIENT_READ_AHEAD_BYTES
+        return not self.is_authenticated or self._parser.count_buffered() > CLIENT_READ_AHEAD_BYTES
 
     @property
     def is_finished(self) -> bool:
@@ -610,7 +609,7 @@ class RedisSession:
         A client that has waited for a reply in vain will send its commands again, so those that
         have not begun are dropped. One that sends and closes at once is served.
         """
-        if not (self._pending and self.replying) or self._ending or self.origin.has_given_up:
+        if not (self.unanswered_count and self.replying) or self._ending:
             return
         router = self.state.router
         waited_s = self._clock_s() - max(self.last_s, read_since_s) - router.unpolled_s
