@@ -250,3 +250,13 @@ def test_a_preferred_node_that_hangs_again_and_again_leads_less_and_less(
         assert came_back[-1] > 4 * came_back[0]
     else:
         assert max(came_back) <= settle_ticks + ELECTION_TICKS
+
+
+def test_a_preferred_node_gets_the_lead_only_while_it_is_known_to_be_up(family: str) -> None:
+    down = {1}
+    group = grouped(family, leader=2, priorities={1: 1}, is_up=lambda id: id not in down)
+    group.tick(200)
+    assert leaders(group) == [2]
+    down.clear()
+    group.tick(200)
+    assert leaders(group) == [1]

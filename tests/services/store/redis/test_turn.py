@@ -195,7 +195,7 @@ class TestFloods:
     def test_a_client_gets_a_slice_of_each_turn(self) -> None:
         crowd = Crowd()
         client = crowd.client()
-        count = 20_000
+        count = 80_000  # more than is read ahead
         client.send(encoded("PING") * count)
         slice_max = 12 * CLIENT_STEP_COMMANDS
         assert client.session.taken_count <= slice_max

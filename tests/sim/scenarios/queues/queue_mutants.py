@@ -168,6 +168,21 @@ class LongJob(Recording):
     keeps_job = True
 
 
+class Bystander(Recording):
+    """The node that falls silent has no client, so the worker has recorded its job, and leaves."""
+
+    is_cut = keeps_job = True
+
+    def __init__(self, settings: Settings) -> None:
+        super().__init__(settings)
+        connect = self.clients.connect
+        self.clients.connect = lambda node, *rest: connect(self.site.running()[0], *rest)
+
+    def _strike(self, worker: QueueConnection) -> None:
+        super()._strike(worker)
+        worker.node.later(0, worker.close)
+
+
 class Peak(RetryScenario):
     """The run lasts for the whole overload."""
 

@@ -12,6 +12,7 @@ import pytest
 from sim.scenarios.queues.queue_mutants import (
     MUTANTS,
     TABLE,
+    Bystander,
     CutOff,
     LongJob,
     Peak,
@@ -134,7 +135,7 @@ def test_an_unconfirmed_element_returns_after_all_nodes_have_crashed(seed: int) 
     assert sound(settings(seed), Unconfirmed).coverage["crashes"] > 3
 
 
-@pytest.mark.parametrize("story", [Recording, RecordingCutOff, LongJob])
+@pytest.mark.parametrize("story", [Recording, RecordingCutOff, LongJob, Bystander])
 def test_a_job_returns_only_if_its_worker_leaves_after_another_node_has_failed(story) -> None:
     for seed in seeds(range(1, 3), soak=20):
         sound(settings(seed), story)
