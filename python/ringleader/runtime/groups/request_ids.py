@@ -11,7 +11,7 @@ means that this attempt has executed nothing. docs/formats/wire.md describes the
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Container
+from collections.abc import Callable, Collection
 from typing import Any, Final, NamedTuple
 
 from ringleader.runtime.base import released
@@ -42,7 +42,7 @@ class RequestRules(NamedTuple):
         pack: encodes the commands of a shared request.
     """
 
-    once: Container[Any]
+    once: Collection[Any]
     may_share: Callable[[Any, list[bytes]], bool]
     pack: Callable[[list[list[bytes]]], bytes]
 

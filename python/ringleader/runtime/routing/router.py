@@ -29,6 +29,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import Any
 
 from ringleader._internal import features
@@ -90,6 +91,7 @@ FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'
 _EARLIER = 2**62
 #: A shorter gap between two ticks is no stall, because an idle node sleeps until its next poll.
 _SLEEP_MS_MAX = 1500 * POLL_PERIOD_S
+_name_of = itemgetter(0)
 
 
 class Router:
@@ -164,7 +166,9 @@ class Router:
         self.requests = Requests(self, rules, wake)
         self.shared_gets = SharedGets(self, wake)
         #: The commands and the shards whose writes get a request id.
-        self._once: Container[RoutedCommand] = rules.once if rules else ()
+        self._always_once = frozenset(rules.once if rules else ())
+        self._once: Container[RoutedCommand] = self._always_once
+        self._once_names: frozenset[bytes] = frozenset()
         self._once_shards: set[int] = set()
         self._has_rules = rules is not None
         self._attachments = Attachments()
@@ -228,6 +232,11 @@ class Router:
     def give_ids(self, shard: int) -> None:
         """Give all writes of a shard request ids, as in a database, until the next `use_map`."""
         self._once_shards.add(shard)
+
+    def give_ids_to(self, writes: Mapping[bytes, RoutedCommand]) -> None:
+        """Choose, by name, the writes that get request ids beside those of the service's rules."""
+        self._once = self._always_once.union(writes.values())
+        self._once_names = frozenset(writes)
 
     def add(self, replica: Replica) -> None:
         """Route the commands of a shard to this local replica from now on, whenever it leads."""
@@ -403,6 +412,7 @@ class Router:
         was done, and the caller must call `execute` for each write.
         """
         has_ids = number in self._once_shards and self.relay.level.active >= features.REQUEST_IDS
+        has_ids = has_ids or not self._once_names.isdisjoint(map(_name_of, commands))
         if origin.held is None and not has_ids:
             return self.submit_writes(origin, commands, number, waiters)
         self.requests.hold(origin, (None, commands, number, waiters, self.shard_count))

@@ -41,6 +41,7 @@ from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
 from ringleader.services.store.redis.cut_off import CutOffClients
 from ringleader.services.store.redis.peering import Peering
+from ringleader.services.store.redis.policy import COLLECTION_WRITES
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.redis.state import NodeHooks
@@ -254,6 +255,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         state.stable_shards = stable_shards(map, self.name)
         state.policy.use(map)
         self._notifier.use_map(map, self.runtime.shards)
+        self.runtime.router.give_ids_to(COLLECTION_WRITES if state.policy.has_one_shard else {})
         if state.policy.hides_failover:
             self.runtime.router.give_ids(0)
         own = [n for n, it in map.databases.items() if map.own_policy(it.number).redeliver]

@@ -8,13 +8,25 @@ split. The command does not wait for that record. If a failure loses it, the nex
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import final
+from typing import Final, final
 
 from ringleader._internal import features
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, Policy
 from ringleader.runtime.membership.planner.requests import AdminReply, SetPolicy
+from ringleader.services.store.machine.categories import CATEGORIES
+from ringleader.services.store.machine.commands import COMMANDS
 from ringleader.services.store.redis.cluster_info import ClusterInfo
+
+_COLLECTIONS: Final = frozenset(("hash", "list", "set", "sortedset", "stream"))
+#: Queues add their jobs with these, and their producers exit on UNCERTAIN. So they get request ids
+#: while database 0 has one shard. The writes of strings stay on the cheaper way.
+COLLECTION_WRITES: Final = {
+    spelling: command
+    for name, command in COMMANDS.items()
+    if command.is_write and not _COLLECTIONS.isdisjoint(CATEGORIES[name.decode().lower()])
+    for spelling in (name, name.lower())
+}
 
 
 @final
