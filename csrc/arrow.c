@@ -2,6 +2,8 @@
 
 #include <stdlib.h>
 
+#include "bits.h"
+
 #define VIEW_BYTES 16
 #define VIEW_INLINE_BYTES 12
 
@@ -360,17 +362,6 @@ RL_INLINE void mark_row(uint32_t *out, size_t row, size_t width) {
     for (size_t r = 0; r < width; r++) out[row * width + r] = UINT32_MAX;
 }
 
-/* The place of the lowest bit of `bits`, which is not 0. */
-RL_INLINE size_t lowest_bit(uint64_t bits) {
-#if defined(__GNUC__)
-    return (size_t)__builtin_ctzll(bits);
-#else
-    size_t place = 0;
-    while (!(bits >> place & 1)) place++;
-    return place;
-#endif
-}
-
 RL_INLINE void mark_invalid(const rl_arrow_values *values, size_t count, uint32_t *out,
                             size_t width) {
     size_t i = 0;
@@ -379,7 +370,7 @@ RL_INLINE void mark_invalid(const rl_arrow_values *values, size_t count, uint32_
         if (is_null(values, i)) mark_row(out, i, width);
     for (; count - i >= 64; i += 64) {
         uint64_t nulls = ~rl_load64(values->validity + (values->offset + i) / 8);
-        for (; nulls != 0; nulls &= nulls - 1) mark_row(out, i + lowest_bit(nulls), width);
+        for (; nulls != 0; nulls &= nulls - 1) mark_row(out, i + rl_lowest_bit(nulls), width);
     }
     for (; i < count; i++)
         if (is_null(values, i)) mark_row(out, i, width);

@@ -1,7 +1,9 @@
 /* Memory for keyspaces, which goes back to the system page by page.
  *
  * malloc keeps small freed blocks, and trimming it takes time in proportion to the heap.  Here a
- * page holds blocks of one size, and can be given back once it is empty.  Blocks never move.
+ * page can be given back once it is empty.  Blocks never move.  So there are no size classes, in
+ * which a few old blocks would keep pages from all other sizes: a freed block is joined with the
+ * free space beside it, and a new one takes the smallest gap that fits.
  * There is one pool in a process: callers take turns. */
 #ifndef RL_POOL_H
 #define RL_POOL_H

@@ -79,3 +79,14 @@ def test_a_keyspace_without_memory_changes_nothing(tmp_path: Path) -> None:
     assert built.returncode == 0, built.stderr
     done = run(program)
     assert done.stdout.endswith(": ok\n"), done.stderr
+
+
+@pytest.mark.skipif(CC is None or os.name != "posix", reason="needs a C compiler")
+@pytest.mark.skipif(not CSRC.is_dir(), reason=f"the C sources are not here: {CSRC}")
+@pytest.mark.parametrize("is_sanitized", [False, True])  # the sanitizer's blocks are longer
+def test_the_pool_reuses_gaps_for_other_sizes(tmp_path: Path, is_sanitized: bool) -> None:
+    program, flags = tmp_path / "pool_harness", sanitizers(tmp_path) if is_sanitized else []
+    built = run(str(CC), *FLAGS, *flags, "-o", program, TESTS / "c" / "pool_harness.c")
+    assert built.returncode == 0, built.stderr
+    done = run(program)
+    assert done.stdout.endswith(": ok\n"), done.stderr
