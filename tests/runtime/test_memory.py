@@ -10,7 +10,7 @@ from support.node_group import NodeGroup
 
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.about import About
-from ringleader.runtime.memory import FULL, HAS_ROOM, NEARLY_FULL, MemoryGuard
+from ringleader.runtime.memory import FULL, HAS_ROOM, NEARLY_FULL, PROCESS_FULL, MemoryGuard
 from ringleader.services.store.machine.internal import exec_args
 
 LIMIT = 100_000
@@ -25,6 +25,7 @@ class Leader:
         self.abouts: dict[str, About | None] = dict.fromkeys("bcd", About())
         self.silent: set[str] = set()
         self.announced: list[int] = []
+        self.resident_bytes = 0
         self.logged: list[str] = []
         peers: Any = SimpleNamespace(name="a", abouts=lambda: self.abouts)
         peers.hello = SimpleNamespace(memory=0)
@@ -37,7 +38,9 @@ class Leader:
         )
         logger: Any = SimpleNamespace()
         logger.info = logger.warning = lambda event, **fields: self.logged.append(event)
-        self.guard = MemoryGuard(config, logger, self.group["a"].router, peers)
+        self.guard = MemoryGuard(
+            config, logger, self.group["a"].router, peers, 10**9, lambda: self.resident_bytes
+        )
         self.poll()
 
     def poll(self) -> None:
@@ -80,6 +83,25 @@ def test_a_node_announces_its_state_and_logs_a_busy_queue_once() -> None:
         leader.poll()
     assert leader.announced == [NEARLY_FULL, HAS_ROOM, NEARLY_FULL, FULL, NEARLY_FULL, HAS_ROOM]
     assert len(leader.logged) == 4
+
+
+def test_a_process_near_its_cgroups_limit_refuses_data_and_says_why() -> None:
+    leader = Leader()
+    leader.resident_bytes = 940 * 10**6
+    leader.poll()
+    assert leader.ask("SET", "k", "v") == "OK"
+    leader.resident_bytes = 950 * 10**6
+    leader.guard.before_turn()
+    assert "on a: its process has reached 95 % of its cgroup" in leader.ask("SET", "k", "w")
+    assert (leader.ask("GET", "k"), leader.ask("DEL", "k")) == (b"v", 1)
+    leader.poll()
+    leader.resident_bytes = 0
+    leader.poll()
+    assert leader.ask("SET", "k", "v") == "OK"
+    assert (leader.announced, len(leader.logged)) == ([PROCESS_FULL, HAS_ROOM], 2)
+    leader.abouts["c"] = About(memory=PROCESS_FULL)
+    leader.poll()
+    assert "on c: its process" in leader.ask("SET", "k", "v")
 
 
 def test_only_a_voter_that_answers_makes_its_leader_refuse() -> None:

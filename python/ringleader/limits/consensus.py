@@ -49,12 +49,15 @@ SEGMENT_BYTES: Final = 2**26
 WAL_SEGMENT_BYTES: Final = 2**24
 #: Size of a segment's file. The batch that fills a segment may exceed WAL_SEGMENT_BYTES by 1 MiB.
 WAL_FILE_BYTES: Final = WAL_SEGMENT_BYTES + 2**20
-#: If a group's entries are in a segment older than the last N, the group must take a snapshot.
+#: If a group's entries are in a segment older than the last N, the group is asked for a snapshot.
 WAL_SEGMENTS_MAX: Final = 8
+#: It may decline until the log is this many times its size (`runtime.log_retention`).
+WAL_GROUP_FACTOR: Final = 16
 #: The log's watermark is synced in the background after at most this many batches.
 WAL_WATERMARK_BATCHES: Final = 256
-#: Obsolete segments that are kept for reuse.
+#: Obsolete segments that are kept for reuse, or this part of the free space if that is more.
 WAL_RECYCLED_MAX: Final = 8
+WAL_RECYCLED_FREE_PART: Final = 1 / 16
 #: Segments are kept for reuse only while the file system has free space for this many more.
 WAL_RECYCLE_FREE_SEGMENTS: Final = 64
 #: Highest number of a group in a node's log. A record has 24 bits for it.

@@ -213,6 +213,8 @@ PROBE_CLIENT_NAME: Final = b"ringleader-probe"
 MEMORY_WARNING_PART: Final = 0.8
 #: From this part of its cgroup's memory limit on, a node's process gets a warning.
 PROCESS_MEMORY_WARNING_PART: Final = 0.9
+#: From this part on, the node refuses writes that add data.
+PROCESS_MEMORY_FULL_PART: Final = 0.95
 #: Shortest time between two log lines about slow turns of the event loop.
 SLOW_TURN_LOG_PERIOD_S: Final = 5.0
 #: Time in which a node's `host` must accept or refuse a command's connection, before the command

@@ -87,6 +87,8 @@ MEMORY_BASE_BYTES: Final = 96 * 2**20
 #: The memory that a byte of data may take: with the allocator's waste, the log since the last
 #: snapshot, and the old values that are kept while a snapshot is written or received.
 MEMORY_DATA_FACTOR: Final = 2.5
+#: Of that, the data and the logs that are kept for lagging replicas may take this much.
+MEMORY_WITH_LOGS_FACTOR: Final = 1.75
 #: A node warns if its cgroup allows less memory than this.
 MEMORY_NODE_BYTES_MIN: Final = 2**28
 #: The keys of one blocking command, and their bytes.

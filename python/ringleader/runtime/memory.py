@@ -2,7 +2,8 @@
 
 There are two limits: `limits.memory_bytes_max` for all data of a node, and a database's own. From
 `MEMORY_PUSHES_PART` of either, pushes are refused, so that workers have room to empty their queues.
-At the limit, all writes that add data are refused.
+At the limit, all writes that add data are refused. So they are when the process nears the memory
+limit of its cgroup, whatever takes that memory.
 
 Only a leader refuses, before a write enters the log. Replicas apply whatever was committed. So each
 node announces how full it is, and a leader goes by the fullest voter that it hears from.
@@ -10,15 +11,16 @@ node announces how full it is, and a leader goes by the fullest voter that it he
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Final, final
 
-from ringleader.limits import MEMORY_NEAR_BYTES, MEMORY_PUSHES_PART
+from ringleader.limits import MEMORY_NEAR_BYTES, MEMORY_PUSHES_PART, PROCESS_MEMORY_FULL_PART
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.verdict import PROCESS_IS_FULL
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.router import FULL as FULL_ERROR
 from ringleader.runtime.routing.router import Router
@@ -27,6 +29,7 @@ from ringleader.runtime.routing.router import Router
 HAS_ROOM: Final = 0
 NEARLY_FULL: Final = 1
 FULL: Final = 2
+PROCESS_FULL: Final = 3  # earlier releases take it for `FULL`
 _PERCENT: Final = f"{MEMORY_PUSHES_PART * 100:.0f} %"
 
 
@@ -38,11 +41,13 @@ def fullness(size: int, limit: int) -> int:
 
 
 def _node_error(name: str, state: int) -> ReplyError:
+    if state == PROCESS_FULL:
+        return ReplyError(f"OOM command not allowed on {name}: {PROCESS_IS_FULL}")
     if state == FULL:
         return ReplyError(f"{FULL_ERROR.text} on {name}")
     return ReplyError(
-        f"OOM command not allowed: {name} has reached {_PERCENT} of its memory_bytes_max, so lists "
-        "take no more elements. Let workers empty their queues, or raise the limit"
+        f"OOM command not allowed: {name} has reached {_PERCENT} of its memory_bytes_max, so "
+        "queues take no more elements. Let workers empty their queues, or raise the limit"
     )
 
 
@@ -52,7 +57,7 @@ def _database_error(database: int, limit: int, state: int) -> ReplyError:
     if state == FULL:
         return ReplyError(f"{head} its memory limit of {limit} bytes. Delete keys, {tail}")
     return ReplyError(
-        f"{head} {_PERCENT} of its memory limit of {limit} bytes, so lists take no more elements. "
+        f"{head} {_PERCENT} of its memory limit of {limit} bytes, so queues take no more elements. "
         f"Let workers empty their queues, {tail}"
     )
 
@@ -61,12 +66,27 @@ def _database_error(database: int, limit: int, state: int) -> ReplyError:
 class MemoryGuard:
     """Measures a node's data against its limits, and tells the router what to refuse.
 
+    Args:
+        cgroup_bytes: the memory at which the kernel kills the process, or 0.
+        resident_bytes: returns the memory that the process has now.
+
     Attributes:
         state: how full this node is.
         disk_errors: the replies for the shards without disk space, which come before memory.
     """
 
-    def __init__(self, config: ClusterConfig, logger: Logger, router: Router, peers: Peers) -> None:
+    def __init__(
+        self,
+        config: ClusterConfig,
+        logger: Logger,
+        router: Router,
+        peers: Peers,
+        cgroup_bytes: int = 0,
+        resident_bytes: Callable[[], int] = lambda: 0,
+    ) -> None:
+        self._process_limit = int(PROCESS_MEMORY_FULL_PART * cgroup_bytes)
+        self._resident_bytes = resident_bytes
+        self._process_bytes = 0
         self._logger = logger
         self._router = router
         self._peers = peers
@@ -96,13 +116,14 @@ class MemoryGuard:
         peers = self._peers
         self._sizes = dict(sizes)
         self._peer_states = {
-            name: min(about.memory, FULL)
+            name: min(about.memory, PROCESS_FULL)
             for name, about in peers.abouts().items()
             if about and about.memory and about.state == disks.MEMBER and not peers.silent(name)
         }
         self._measure()
         self._tell_router()
         is_near = 0 < self._limit <= sum(sizes.values()) + self._margin(self._limit)
+        is_near |= 0 < self._process_limit <= self._process_bytes + MEMORY_NEAR_BYTES
         near = {
             it.number
             for it in self._limited
@@ -135,7 +156,7 @@ class MemoryGuard:
                     self._sizes[replica.number] = replica.machine.size
             if self._measure():
                 self._tell_router()
-                if self.state == FULL:  # leaders on other nodes go on writing until they hear it
+                if self.state >= FULL:  # leaders on other nodes go on writing until they hear it
                     self._announce()
 
     def _announce(self) -> None:
@@ -148,6 +169,10 @@ class MemoryGuard:
         """Work out how full this node and its databases are, and return whether that changed."""
         before, sizes = (self.state, self._database_states), self._sizes
         self.state = fullness(sum(sizes.values()), self._limit)
+        if self._process_limit:
+            self._process_bytes = self._resident_bytes()
+            if self.state != FULL and self._process_bytes >= self._process_limit:
+                self.state = PROCESS_FULL
         self._database_states = {
             it.number: state
             for it in self._limited
@@ -186,6 +211,10 @@ class MemoryGuard:
         fields = {"database": database} if database else {}
         if state == FULL:
             self._logger.warning("refusing writes", **fields, why=f"{subject} has reached {limit}")
+        elif state == PROCESS_FULL:
+            self._logger.warning("refusing writes", why=PROCESS_IS_FULL)
+        elif before == PROCESS_FULL:
+            self._logger.info("the process has room in its cgroup again")
         elif before == FULL:
             below = "a database is below its memory limit"
             self._logger.info(below if database else f"the data is below {limit} again", **fields)

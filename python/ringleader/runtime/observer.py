@@ -15,7 +15,7 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import disks
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.memory import MemoryGuard
+from ringleader.runtime.memory import FULL, MemoryGuard
 from ringleader.runtime.monitor import state
 from ringleader.runtime.monitor.health import (
     LocalDatabaseStatus,
@@ -73,7 +73,11 @@ class NodeObserver:
         )
         self._own_absence = ""
         self._cgroup_bytes, self._cgroup_cpus = host.cgroup_limits()
-        self.memory = MemoryGuard(config, logger, router, peers)
+        # The process of an embedded node belongs to the application.
+        cgroup_bytes = 0 if config.is_embedded else self._cgroup_bytes or 0
+        self.memory = MemoryGuard(
+            config, logger, router, peers, cgroup_bytes, lambda: host.usage()[0]
+        )
         # The following hold the state as it was last logged.
         self._disk_state = self._own_disk_state()
         self._faults: dict[int, Fault] = {}
@@ -224,8 +228,8 @@ class NodeObserver:
         """Return the node's status fields on memory, CPU, disk, stalls and certificate."""
         resident_bytes, machine_bytes, cpu_s = self._host.usage()
         status = LocalNodeStatus(
-            refuses_writes=self.router.is_full or bool(self.memory.disk_errors),
-            memory_full=self.router.is_full,
+            refuses_writes=self.memory.state >= FULL or bool(self.memory.disk_errors),
+            memory_full=self.memory.state >= FULL,
             no_room=sorted(self.memory.disk_errors),
             disk_low=self.space.is_low,
             disk_short=self.space.is_short,

@@ -24,6 +24,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from ringleader.limits import (
     MEMORY_WARNING_PART,
+    PROCESS_MEMORY_FULL_PART,
     PROCESS_MEMORY_WARNING_PART,
 )
 from ringleader.runtime.base.reserved import TITLES
@@ -41,6 +42,12 @@ _NO_DATABASES: Final[Mapping[int, int]] = MappingProxyType({})
 
 #: The state of each node, or the words that say why there is none.
 States: TypeAlias = Mapping[str, NodeState | str]
+
+#: Why a node refuses new data although its data is below its limit.
+PROCESS_IS_FULL: Final = (
+    f"its process has reached {PROCESS_MEMORY_FULL_PART * 100:.0f} % of its cgroup's memory limit; "
+    "raise that limit, or delete keys and restart the node"
+)
 
 
 class Severity(IntEnum):
@@ -270,16 +277,21 @@ def _shortages(state: NodeState) -> Iterable[Problem]:
         yield Problem(
             Severity.CLUSTER, text, is_refusal=True, kind=NO_ROOM, groups=(*state.no_room,)
         )
+    is_process_large = (
+        0 < PROCESS_MEMORY_WARNING_PART * state.cgroup_memory_bytes < state.resident_bytes
+    )
     if state.memory_full:
         text = "writes that add data are refused with -OOM in the shards that it holds"
         why = "its data has reached memory_bytes_max; delete keys or raise the limit"
-        if not state.memory_bytes_max:  # an older release does not tell the two causes apart
+        if is_process_large and not 0 < state.memory_bytes_max <= state.data_bytes:
+            why = PROCESS_IS_FULL
+        elif not state.memory_bytes_max:  # an older release does not tell the two causes apart
             why = "memory_bytes_max is reached, or no majority has disk space"
         yield Problem(Severity.CAPACITY, f"{text}: {why}", is_refusal=True)
     elif 0 < MEMORY_WARNING_PART * state.memory_bytes_max <= state.data_bytes:
         text = f"memory is low: its data takes over {MEMORY_WARNING_PART * 100:.0f} % of"
         yield Problem(Severity.WARNING, f"{text} memory_bytes_max; delete keys or raise the limit")
-    if 0 < PROCESS_MEMORY_WARNING_PART * state.cgroup_memory_bytes < state.resident_bytes:
+    if is_process_large:
         text = (
             f"its process takes over {PROCESS_MEMORY_WARNING_PART * 100:.0f} % of its cgroup's "
             "memory limit, at which the kernel kills it; raise that limit or add nodes"

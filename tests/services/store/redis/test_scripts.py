@@ -176,6 +176,19 @@ def test_without_room_only_scripts_that_add_no_data_take_effect(talk: Talk) -> N
     assert (talk.line("LRANGE q 0 -1"), talk.line("DBSIZE")) == ([b"b", b"c"], 1)
 
 
+def test_only_a_script_that_takes_a_job_gets_the_room_for_workers(talk: Talk) -> None:
+    add = "return redis.call('zadd', 'waiting', 1, ARGV[1])"
+    take = "redis.call('zpopmin', ARGV[1]) return redis.call('lpush', 'active', ('x'):rep(999))"
+    assert [talk.ask("EVAL", add, 0, job) for job in "ab"] == [1, 1]
+    refused = "push"
+    talk.router.no_space_error = lambda command, args: OOM if refused in command.flags else None
+    assert talk.ask("EVAL", add, 0, "c") == talk.ask("EVAL", take, 0, "empty") == OOM.text
+    assert talk.ask("EVAL", take, 0, "waiting") == talk.ask("EVAL", INCR, 1, "n") == 1
+    refused = "denyoom"
+    assert talk.ask("EVAL", take, 0, "waiting") == OOM.text
+    assert talk.line("ZRANGE waiting 0 -1") == [b"b"]
+
+
 def test_messages_are_sent_after_the_commit_unless_the_script_is_stopped(talk: Talk) -> None:
     listener = Talk(talk.router, state=talk.state)
     listener.line("SUBSCRIBE c")

@@ -27,6 +27,7 @@ from ringleader.limits import (
     TRANSACTION_BYTES_MAX,
 )
 from ringleader.runtime.base.replies import (
+    NULL_ARRAY,
     CommandError,
     OwnLimitError,
     Reply,
@@ -88,6 +89,13 @@ _DATA: Final = {
 _REWRITTEN: Final = frozenset(
     it for it in _DATA.values() if it in SUCCESSORS or "random" in it.flags
 )
+#: The commands with which the script of a worker takes a job from a queue.
+_TAKING: Final = frozenset(
+    COMMANDS[name]
+    for name in b"BLMOVE BLPOP BRPOP BRPOPLPUSH BZPOPMAX BZPOPMIN LMOVE LPOP LREM RPOP RPOPLPUSH "
+    b"SPOP SREM ZPOPMAX ZPOPMIN ZREM".split()
+)
+_RPUSH, _SET, _ZADD = (COMMANDS[name] for name in (b"RPUSH", b"SET", b"ZADD"))
 #: The commands that need no keys, each with its possible numbers of arguments.
 _LOCAL: Final = {b"PUBLISH": (3,), b"SPUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
 #: The commands of clients that the scripts of Redis cannot call either.
@@ -145,6 +153,7 @@ class ScriptCalls:
     __slots__ = (
         "_begin_call",
         "_bytes",
+        "_has_taken",
         "_is_read_only",
         "_message_bytes",
         "_messages",
@@ -180,6 +189,8 @@ class ScriptCalls:
         self._store = store
         self._refusal_of = refusal_of
         self._is_read_only = False
+        #: Whether one of `_TAKING` has found an element.
+        self._has_taken = False
         self._rights: rights.Rights | None = None
         self.on_denied = on_denied
         #: The only slots that the script may use, or None if it may use all keys.
@@ -222,6 +233,8 @@ class ScriptCalls:
             raise self.stop_error
         except StopIteration as end:
             self._check_outcome(end.value)
+            if self.refusal is not None and self._has_taken:
+                self.refusal = self._refusal_of(_SET, [])  # a worker has the room of other writes
             return scripts.with_messages(end.value, self._messages)
         except Exception:  # the errors of `begin` pass through too
             # The script frees its memory in steps, and then raises this stop, which no client sees.
@@ -245,6 +258,8 @@ class ScriptCalls:
             return self._finishing(args, self._local(args))
         reply = self._begin(command, args)
         kind = type(reply)
+        if command in _TAKING and reply and reply is not NULL_ARRAY and kind is not ReplyError:
+            self._has_taken = True
         is_whole = kind in _WHOLE or (kind is list and not scripts.has_streams_inside(reply))
         if not is_whole or (command.is_write and store.keys.size > self._size_max):
             return self._finishing(args, reply)
@@ -312,7 +327,8 @@ class ScriptCalls:
             self._bytes += size + ARGUMENT_BYTES * len(args)
             self._check_room()
             if self.refusal is None:
-                self.refusal = self._refusal_of(command, args)
+                # Scripts keep jobs with a priority or a delay in sorted sets.
+                self.refusal = self._refusal_of(_RPUSH if command is _ZADD else command, args)
         return self._begin_call(args)
 
     def _check_slots(self, declared: set[int], command: DataCommand, args: list[bytes]) -> None:
