@@ -134,8 +134,8 @@ def test_the_needs_are_the_least_without_a_warning(run, folder, data):
         fitted = sizing.fit(config, round(needs["memory_bytes"] * part * 0.75))
         assert (fitted.chosen["memory_bytes_max"] * MEMORY_WARNING_PART >= data) == is_enough
         total = round(needs["disk_bytes"] * part)
-        low = space.low_bytes(total, space.reserve_bytes(total, [data]))
-        assert (total - forecast.node_used_bytes(data) >= low) == is_enough
+        ample = space.ample_bytes(total, space.reserve_bytes(total, [data]))
+        assert (total - forecast.node_used_bytes(data) >= ample) == is_enough
 
 
 @pytest.mark.parametrize("data", [1000, 4 * 10**9])

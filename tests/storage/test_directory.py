@@ -181,7 +181,24 @@ def test_a_segment_that_goes_is_the_next_one(tmp_path: Path, direct: bool) -> No
         assert (tmp_path / SPARE_NAME).read_bytes() == bytes(SMALL)
 
 
-def test_segments_that_go_together_are_the_next_ones(tmp_path: Path, direct: bool) -> None:
+def test_a_disk_with_much_room_keeps_all_segments_of_a_long_log(tmp_path: Path) -> None:
+    names = [layout.log_name(number) for number in range(1, 3 * WAL_RECYCLED_MAX)]
+    with Directory(tmp_path, segment_bytes=SMALL) as disk:
+        for name in names:
+            disk.create(name)
+            disk.append(name, bytes(SMALL // 2))
+            disk.settle()
+            while disk.wait(5):
+                pass
+        for name in names:
+            disk.delete(name)
+        assert len(kept_in(tmp_path)) == len(names)
+
+
+def test_segments_that_go_together_are_the_next_ones(
+    tmp_path: Path, direct: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ringleader.storage.spares.WAL_RECYCLED_FREE_PART", 0)
     count = WAL_RECYCLED_MAX + 2
     names = [layout.log_name(number) for number in range(1, 2 * count)]
     with Directory(tmp_path, segment_bytes=SMALL, direct=direct) as disk:

@@ -45,6 +45,7 @@ cdef class CoreBase:
     cdef int64_t _random
     cdef public int64_t slack_ticks
     cdef public int64_t disk_slack_ticks
+    cdef public object retention_bytes_max
     cdef int64_t _lot
     cdef int64_t _waits
     cdef int64_t _last

@@ -114,6 +114,8 @@ class CoreBase:
     slack_ticks     added to `Config.election_ticks` for elections and the quorum check, to allow
                     for slow round trips. May change at any time and differ between nodes: leader
                     stickiness and leases do not use it.
+    retention_bytes_max
+                    lowers the size of the log that is kept for lagging members, unless it is None.
     progress        on the leader, the replication state of each other member.
     repairing       this node has lost entries that it acknowledged, and does not vote until it has
                     them back. Invariant: meanwhile `vote` is `ABSTAINS`.
@@ -202,6 +204,7 @@ class CoreBase:
         self.heard = -NEVER
         self._excused = -1
         self.slack_ticks = self.disk_slack_ticks = 0
+        self.retention_bytes_max: int | None = None
         self.seed = seed
         # Mix in the id, so that nodes with the same seed do not campaign in lockstep.
         mixed = hashing.crc32c(f"{id!r} {seed} {self.term}".encode())
@@ -717,12 +720,26 @@ class CoreBase:
         # Keep entries that have not been handed to storage yet.
         wanted = max(self._base, min(keep_from - 1, self._handed))
         unneeded = max(self._base, self._unneeded(wanted))
-        kept_bytes_max = max(limits.CATCH_UP_BYTES, 2 * snapshot.source.total_bytes)
+        kept_bytes_max = self._retention_bytes(snapshot)
         drop = unneeded if self._bytes_between(unneeded, wanted) <= kept_bytes_max else wanted
         if drop > self._base:
             self.log.compact(drop)
             self._base = drop
         self._forget_memberships(self._base)
+
+    def _retention_bytes(self, snapshot: Snapshot) -> int:
+        """The most log before a snapshot that is kept for lagging members."""
+        useful = max(limits.CATCH_UP_BYTES, 2 * snapshot.source.total_bytes)
+        return min(useful, self.retention_bytes_max or useful)
+
+    def retention_used(self, index: int) -> float:
+        """Return which part of the log that may be kept for a member follows entry `index`.
+
+        From 1 on, the next snapshot may drop what that member needs. The result is then 0 again.
+        """
+        if self.snapshot is None or not self._base <= index <= self._last:
+            return 0.0
+        return self._bytes_between(index, self._last) / self._retention_bytes(self.snapshot)
 
     def copying(self, node: NodeId) -> tuple[int, int] | None:
         """Return (bytes received, total) of the snapshot being sent to `node`, or None."""

@@ -272,6 +272,11 @@ class ReplicaRegistry:
         self.sizes.update((number, replica.machine.size) for number, replica in found.items())
         return found
 
+    def retention_used(self, number: int, index: int) -> float:
+        """Return `CoreBase.retention_used` for a group's replica, or 0 if there is none."""
+        replica = self.running.get(number)
+        return 0.0 if replica is None else float(replica.core.retention_used(index))
+
     def shard_bytes(self) -> int:
         """Return the size of this node's shards, which counts towards `memory_bytes_max`."""
         return sum(self.sizes.values()) - sum(self.sizes.get(it, 0) for it in RESERVED_GROUPS)

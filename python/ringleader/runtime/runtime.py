@@ -24,7 +24,7 @@ from ringleader.limits import (
     POLL_PERIOD_S,
     ROUND_TRIP_PERIOD_S,
 )
-from ringleader.runtime import agent_host, founding
+from ringleader.runtime import agent_host, founding, log_retention
 from ringleader.runtime.admission import Admission
 from ringleader.runtime.agent_host import AgentHost
 from ringleader.runtime.base.clock import NodeClock
@@ -278,7 +278,10 @@ class Runtime:
                 self._user_editor.await_spread,
             )
             self.snapshot_sender = ThrottledSender(
-                self.peers, self.metrics.write_counts, self.agent_host.agent.executor.is_voter
+                self.peers,
+                self.metrics.write_counts,
+                self.agent_host.agent.executor.is_voter,
+                self.registry.retention_used,
             )
             #: The handler of each kind of peer data, by its first byte.
             self._receivers: dict[bytes, Callable[[str, bytes], None]] = {
@@ -482,6 +485,8 @@ class Runtime:
                 self.router.remove(replica)
         if self.level.active >= features.LONG_SCRIPTS:
             self.router.busy_notices.send_for_responses()
+        if changed and (limit := self.config.limits.memory_bytes_max):
+            log_retention.share_memory(changed.values(), sum(sizes.values()), limit)
         self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
 
     def _watch_leaders(self) -> None:
@@ -634,10 +639,14 @@ class Runtime:
             replica.allow_for_backlog(peer)
 
     def _on_log_pressure(self, number: int) -> None:
-        """Take a snapshot of a group whose old entries keep the write-ahead log from shrinking."""
+        """Take a snapshot of a group whose old entries keep the write-ahead log too long."""
         replica = self.registry.running.get(number)
         if replica is not None and replica.failed is None:
-            replica.take_snapshot()
+            most = log_retention.pinned_bytes_max(
+                number, self.registry.sizes, self.observer.space.usage
+            )
+            if self.wal.pinned_segments(number) * self.host.sizes.segment_bytes >= most:
+                replica.take_snapshot()
         elif number not in self._stuck:
             self._stuck.add(number)
             self.logger.warning("the log cannot shrink: a shard takes no snapshots", shard=number)

@@ -2,9 +2,9 @@
 
 While one segment fills, the next is prepared in the background as the file `spare`. It is a deleted
 segment with its first block wiped, or else a new file of zeros. Deleted segments are kept for this
-as files `kept.N`: at most `limits.WAL_RECYCLED_MAX`, and only while the disk has room for 64 more.
-They are deleted at each start and stop. The spare is called `spare.part` until it is complete, and
-is made again at each start.
+as files `kept.N`, because zeros would double what the log writes. They take a small part of the
+free space at most, and none of a nearly full disk. They are deleted at each start and stop. The
+spare is called `spare.part` until it is complete, and is made again at each start.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections import deque
 from pathlib import Path
 
 from ringleader.kernels import writer
-from ringleader.limits import WAL_RECYCLE_FREE_SEGMENTS, WAL_RECYCLED_MAX
+from ringleader.limits import WAL_RECYCLE_FREE_SEGMENTS, WAL_RECYCLED_FREE_PART, WAL_RECYCLED_MAX
 from ringleader.storage import durable, freeing
 from ringleader.storage.files import Bytes
 
@@ -106,7 +106,8 @@ class Spares:
             free = found.f_bavail * found.f_frsize // self._segment_bytes
         except OSError:
             free = 0
-        most = min(WAL_RECYCLED_MAX, len(self._kept) + free - WAL_RECYCLE_FREE_SEGMENTS)
+        most = max(WAL_RECYCLED_MAX, int(free * WAL_RECYCLED_FREE_PART))
+        most = min(most, len(self._kept) + free - WAL_RECYCLE_FREE_SEGMENTS)
         while self._kept and len(self._kept) > most:
             if free < WAL_RECYCLE_FREE_SEGMENTS:
                 self._drop(self._kept.pop())  # the next write may need the space

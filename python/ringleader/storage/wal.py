@@ -259,6 +259,11 @@ class Wal:
         """The number of segment files that the log has."""
         return len(self._segments)
 
+    def pinned_segments(self, number: int) -> int:
+        """Return how many segments a group's entries keep from being deleted."""
+        group = self._groups.get(number)
+        return self._segments[-1] - group._live[0][0] if group is not None and group._live else 0
+
     # --- the queues --------------------------------------------------------------------------
 
     def _group(self, number: int) -> GroupLog:

@@ -129,6 +129,26 @@ def test_a_lost_piece_is_sent_again(consensus: str) -> None:
     assert copy.sent_bytes > len(copy.learner.machine.data) == 20 * len(PIECE)
 
 
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("keeps_pace", [True, False])
+def test_a_copy_keeps_pace_with_the_log_that_is_kept_for_it(
+    consensus: str, keeps_pace: bool
+) -> None:
+    copy = Copy(consensus)
+    core = copy.leader.core
+    core.retention_bytes_max = 50_000
+    if keeps_pace:
+        copy.throttle = SnapshotThrottle(never, lambda group, index: core.retention_used(index))
+    copy.throttle.use(moving(0, rate=len(PIECE)))
+    for _ in range(20):
+        copy.leader.propose([bytes(4000)], lambda *outcome: None)
+        copy.leader.take_snapshot()
+        copy.run(0.5)
+        assert 4000 * len(core.log) <= core.retention_bytes_max
+    has_copy = copy.sent_bytes >= len(copy.learner.machine.data) == 20 * len(PIECE)
+    assert has_copy == keeps_pace
+
+
 def test_streams_take_turns_and_end_with_their_moves() -> None:
     throttle = SnapshotThrottle(never)
     throttle.use(moving(0, 1))

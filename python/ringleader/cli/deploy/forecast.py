@@ -30,7 +30,6 @@ from ringleader.limits import (
     MEMORY_DATA_FACTOR,
     MEMORY_NODE_BYTES_MIN,
     MEMORY_WARNING_PART,
-    SHARD_SNAPSHOT_DIVISOR,
 )
 from ringleader.node import sizing
 from ringleader.runtime.config.cluster import ClusterConfig
@@ -154,16 +153,16 @@ def node_memory_bytes(config: ClusterConfig, data_bytes: int) -> int:
 
 
 def node_used_bytes(data_bytes: int) -> int:
-    """Return the room that a node's snapshots and log take."""
-    return data_bytes + data_bytes // SHARD_SNAPSHOT_DIVISOR + space.reserve_bytes(_LARGE_DISK, [])
+    """Return the room that a node's snapshots and log take. The log may be as long as the data."""
+    return 2 * data_bytes + space.reserve_bytes(_LARGE_DISK, [])
 
 
 def node_disk_bytes(data_bytes: int) -> int:
-    """Return the least disk on which a node holds this much data without a warning.
+    """Return the least disk on which a node holds this much data without early snapshots.
 
     At worst, all data is in one database, whose snapshot then needs room beside its predecessor.
     """
-    free = space.low_bytes(0, space.reserve_bytes(_LARGE_DISK, [data_bytes]))
+    free = space.ample_bytes(0, space.reserve_bytes(_LARGE_DISK, [data_bytes]))
     return node_used_bytes(data_bytes) + math.ceil(free)
 
 

@@ -42,6 +42,12 @@ def low_bytes(total: int, reserve: int) -> float:
     return max(total * LOW_PART, 2 * reserve)
 
 
+def ample_bytes(total: int, reserve: int) -> float:
+    """Return the free disk space from which the log may grow with the data. Even the snapshots that
+    shorten it again then cause no warning."""
+    return low_bytes(total, reserve) + reserve
+
+
 class DiskMonitor:
     """Measures the free space on a node's disk, and probes whether the disk still completes writes.
 

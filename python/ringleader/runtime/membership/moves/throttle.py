@@ -7,6 +7,10 @@ Only chunks for the target of a move wait here. Heartbeats and entries overtake 
 causes no election. A snapshot for a voter that has fallen behind is never slowed down or paused,
 because its group may need that voter to commit. That includes a target that already votes.
 
+The target also needs the entries that are written meanwhile, and the leader keeps only so many. So
+once a quarter of those has been written, the snapshot keeps pace with them, whatever the rate. It
+has been sent by the half, which leaves the target time to load it.
+
 A consensus core resends its window of chunks when it sees no progress. A resent chunk replaces the
 one that is waiting, so each stream holds one window, and the network carries each chunk once.
 """
@@ -33,9 +37,13 @@ _UNDER_WAY_S = 0.5
 _SAMPLES_MIN = 100
 #: The factor by which the baseline of latencies decays at each observation.
 _MEMORY = 0.95
+#: The parts of the retained log at which the first and the last chunk of a snapshot are due.
+_FIRST_DUE, _LAST_DUE = 0.25, 0.5
 
 #: Returns whether a member votes in a group. Only the group's log knows that, and not the map.
 IsVoter: TypeAlias = Callable[[int, NodeId], bool]
+#: Returns `CoreBase.retention_used` for a group and an index.
+RetentionUsed: TypeAlias = Callable[[int, int], float]
 
 
 @dataclass(slots=True)
@@ -55,7 +63,10 @@ class SnapshotThrottle:
     Concurrent snapshots are served round-robin.
     """
 
-    def __init__(self, is_voter: IsVoter) -> None:
+    def __init__(
+        self, is_voter: IsVoter, retention_used: RetentionUsed = lambda group, index: 0.0
+    ) -> None:
+        self._retention_used = retention_used
         self._is_voter = is_voter
         #: The rate that the policy allows, and the current rate, which high latencies may lower.
         #: Both are in bytes per second.
@@ -118,13 +129,29 @@ class SnapshotThrottle:
         chunks = []
         while self._credit_bytes > 0 and self.has_work:
             key = next(key for key, each in self._streams.items() if each.waiting)
-            stream = self._streams[key] = self._streams.pop(key)
-            chunk = stream.waiting.pop(min(stream.waiting))
-            stream.left_s[chunk.offset] = now_s
+            chunks.append((key[0], chunk := self._take(key, now_s)))
             self._credit_bytes -= len(chunk.data)
-            self._has_sent = True
-            chunks.append((key[0], chunk))
+        room = 0 if self._is_paused else MOVE_BURST_BYTES - sum(len(it.data) for _, it in chunks)
+        while room > 0 and (overdue := next(filter(self._is_overdue, self._streams), None)):
+            chunks.append((overdue[0], chunk := self._take(overdue, now_s)))
+            room -= len(chunk.data)
         return chunks
+
+    def _take(self, key: tuple[int, object], now_s: float) -> SnapshotChunk:
+        """Dequeue the first chunk of a stream, which is then served last."""
+        stream = self._streams[key] = self._streams.pop(key)
+        chunk = stream.waiting.pop(min(stream.waiting))
+        stream.left_s[chunk.offset] = now_s
+        self._has_sent = True
+        return chunk
+
+    def _is_overdue(self, key: tuple[int, object]) -> bool:
+        """Return whether the first chunk of a stream has fallen behind its group's writes."""
+        if not (waiting := self._streams[key].waiting):
+            return False
+        chunk = waiting[min(waiting)]
+        due = _FIRST_DUE + (_LAST_DUE - _FIRST_DUE) * chunk.offset / (chunk.total_bytes or 1)
+        return self._retention_used(key[0], chunk.index) > due
 
     def observe(self, counts: Sequence[int]) -> None:
         """Adapt the snapshot rate to the latency of this node's writes. Call this once a second.
@@ -155,8 +182,14 @@ class ThrottledSender:
         write_counts: the histogram of this node's write latencies, which its owner keeps updating.
     """
 
-    def __init__(self, peers: Peers, write_counts: Sequence[int], is_voter: IsVoter) -> None:
-        self.throttle = SnapshotThrottle(is_voter)
+    def __init__(
+        self,
+        peers: Peers,
+        write_counts: Sequence[int],
+        is_voter: IsVoter,
+        retention_used: RetentionUsed,
+    ) -> None:
+        self.throttle = SnapshotThrottle(is_voter, retention_used)
         self._peers = peers
         self._loop = peers.loop
         self._write_counts = write_counts
