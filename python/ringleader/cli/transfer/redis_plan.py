@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import Final, NamedTuple
 
-from ringleader.cli.transfer import redis_fit, redis_values
+from ringleader.cli.transfer import redis_fit, redis_size, redis_values
 from ringleader.cli.transfer.job import Job, Problem
 from ringleader.cli.transfer.redis_client import Client, has_error
 from ringleader.errors import RefusedError
@@ -51,6 +51,10 @@ async def plan(sides: Sides, named: list[int], job: Job) -> list[Pair]:
     await _compare_clocks(sides, job)
     if sides.target.server.is_ours and not sides.source.server.is_ours:
         await redis_fit.examine(sides.source, job)
+        if new := {
+            it.source: it.source_keys for it in pairs if it.source_keys and not it.target_keys
+        }:
+            await redis_size.announce(sides.source, sides.target, new, job)
     full = [f"database {it.target} has {it.target_keys:,} keys" for it in pairs if it.target_keys]
     job.check_target(not any(it.source_keys for it in pairs), ", ".join(full), _ELSEWHERE)
     return pairs
