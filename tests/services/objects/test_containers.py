@@ -393,3 +393,9 @@ def test_a_scan_goes_on_whatever_is_removed_meanwhile(count: int, is_stored: boo
     assert stored.do(lambda it: it.jobs.scan(cursors[0]), "look") == "(None, [])"
     with pytest.raises(ValueError, match="at least 1"):
         plain.jobs.scan(count=0)
+
+
+def test_a_set_may_stand_to_the_right_of_each_operator() -> None:
+    table, other = TableSet([1, 2]), {2, 3}
+    results = [table | other, table & other, table - other, table ^ other]
+    assert results == [{1, 2, 3}, {2}, {1}, {1, 3}]

@@ -322,6 +322,10 @@ class TableSet(Lazy, MutableSet[K]):
         """Return whether each item of the other is present."""
         return all(item in self for item in other)
 
+    def __xor__(self, other: Iterable[Any]) -> TableSet[Any]:
+        """The inherited method would compute `other - self`, which is refused."""
+        return self.symmetric_difference(other) if isinstance(other, Iterable) else NotImplemented
+
     def _refuse(self, other: Any) -> NoReturn:
         """Python would turn `members -= table` into an assignment, and leave the set as it was."""
         raise TypeError(f"a {type(other).__name__} cannot be combined with a TableSet: use set()")
