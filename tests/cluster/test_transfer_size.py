@@ -37,6 +37,14 @@ def test_the_size_is_announced(tmp_path):
         source.call("EVAL", FILL, 0, 0, 1000)
         assert "It does not fit" in CliRunner().invoke(app, [*command, "--check"]).output
         source.call("FLUSHDB")
+        keys = {b"%d" % number for number in range(1500)}
+        source.call("MSET", *(part for key in keys for part in (key, "x")))
+        unsampled = min(keys.difference(source.call("SCAN", 0, "COUNT", 1200)[1]))
+        source.call("SETRANGE", unsampled, 5_000_000, "x")
+        into_unused = [*command[:-1], urls[1].removesuffix("0") + "2", "--check"]
+        output = CliRunner().invoke(app, into_unused).output
+        assert ("It may not fit" in output, "Stopped" in output) == (True, False), output
+        source.call("FLUSHDB")
         source.call("EVAL", FILL, 0, 0, 300)
         done = CliRunner().invoke(app, command)
         assert (done.exit_code, "It fits" in done.output) == (0, True), done.output

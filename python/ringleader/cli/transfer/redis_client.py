@@ -92,7 +92,8 @@ class Client:
     async def confirm(self) -> None:
         """Raise `RefusedError` if the server has changed, as by becoming a replica. That closes no
         connection."""
-        self._check(examined(await self.run(PROBES)))
+        if not self.server.is_ours:  # a node keeps its role, and an unused database lists no keys
+            self._check(examined(await self.run(PROBES)))
 
     def _check(self, server: Server) -> None:
         if server.obstacle:

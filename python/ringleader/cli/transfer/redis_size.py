@@ -1,6 +1,7 @@
 """Estimates from a sample of keys how much memory the data of a Redis will take in the store.
 
 Redis's own figure does not tell: it packs small collections, which take several times as much here.
+But it shows when the sample has missed a few large keys, such as a long queue.
 """
 
 from __future__ import annotations
@@ -43,20 +44,31 @@ async def announce(source: Client, target: Client, counts: Mapping[int, int], jo
     for number, count in counts.items():
         await source.select(number)
         size += count * await _mean_bytes(source)
-    (info,) = await target.run([(b"INFO", b"memory")])
-    found = re.findall(
-        rb"(?m)^(used_memory|maxmemory):(\d{1,19})\s", b"" if has_error([info]) else info
-    )
-    memory = {name: int(value) for name, value in found}
     text = f"By a sample of its keys, the data takes about {size / 1e6:,.1f} MB in the store."
+    reported = 0
+    if max(counts.values()) > _SAMPLE_KEYS:
+        reported = (await _memory(source)).get(b"used_memory_dataset", 0)
+    if reported > size:
+        text += (
+            " The sample may have missed large keys, because all databases of the source take "
+            f"{reported / 1e6:,.1f} MB there."
+        )
+    memory = await _memory(target)
     if limit := memory.get(b"maxmemory"):
         room = max(0, MEMORY_PUSHES_PART * limit - memory.get(b"used_memory", 0))
-        verdict = "It fits" if size <= room else "It does not fit"
-        text += f" {verdict} into the {room / 1e6:,.1f} MB that one node has left."
-        if size > room:
+        verdict = "does not fit" if size > room else "may not fit" if reported > room else "fits"
+        text += f" It {verdict} into the {room / 1e6:,.1f} MB that one node has left."
+        if max(size, reported) > room:
             text += " Unless it is spread over more nodes, raise limits.memory_bytes_max."
             job.warnings.append(text)
     job.say(text)
+
+
+async def _memory(client: Client) -> dict[bytes, int]:
+    """Return the numbers of INFO memory, or none if the user may not run that."""
+    (info,) = await client.run([(b"INFO", b"memory")])
+    found = re.findall(rb"(?m)^(\w+):(\d{1,19})\s", b"" if has_error([info]) else info)
+    return {name: int(value) for name, value in found}
 
 
 async def _mean_bytes(source: Client) -> float:
