@@ -360,6 +360,7 @@ def test_json_is_read_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
 
 
 LONG_WORK = r"""
+local t = {'a'} for i = 2, 5000 do t[i] = i / 7 end return table.concat(t, ', ', 1, 4999)
 local n = 0 for _ in string.gmatch(string.rep('word,', 20000), '[^,]+') do n = n + 1 end return n
 return string.match(string.rep('x', 100000) .. 'id=12', 'id=(%d+)')
 return #string.match(string.rep('x', 100000) .. ' ', '^%s*(.-)%s*$')

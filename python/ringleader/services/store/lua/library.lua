@@ -133,17 +133,26 @@ function tables.remove(list, position)
   return remove(list, position)
 end
 
--- The loop lets the hook run in proportion to what C then does.
+-- Returns the elements from `from` to `to` as strings, in a new list.
+local function texts(list, from, to)
+  local all = {}
+  for at = from, to do all[#all + 1] = concat(list, "", at, at) end
+  return all
+end
+
+-- C would be slow to format many numbers, so that happens here, where the script can pause.
 function tables.concat(list, separator, first, last)
-  local bytes = 0
+  local from, to, bytes, numbers = tonumber(first) or 1, tonumber(last) or length(list), 0, 0
   if type(list) == "table" then
-    for at = tonumber(first) or 1, tonumber(last) or #list do
+    for at = from, to do
       local value = rawget(list, floor(at))
       if value == nil then break end
+      if type(value) == "number" then numbers = numbers + 1 end
       bytes = bytes + size(value) + (separator and size(separator) or 0)
     end
   end
   if bytes > 4 * STRING_BYTES then guard.too_long("table.concat", 4 * STRING_BYTES) end
+  if numbers > host.PIECE_ITEMS then return concat(texts(list, math.modf(from), to), separator) end
   return concat(list, separator, first, last)
 end
 
