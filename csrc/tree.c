@@ -316,13 +316,13 @@ static rl_node *add_item(rl_node *node, int at, rl_item item) {
 
 /* Most collections have only one leaf, so that grows in small steps. */
 static int grown(int capacity) {
-    capacity += capacity < 12 ? 2 : 4;
+    capacity += capacity < 12 ? 2 - capacity % 2 : 4;
     return capacity < FAN ? capacity : FAN;
 }
 
 void rl_tree_insert(rl_node **root, rl_path *path, uint64_t rank, rl_entry *entry, int owns) {
     if (*root == NULL) {
-        *root = path->nodes[0] = new_node(2, 0, owns);
+        *root = path->nodes[0] = new_node(3, 0, owns);
         path->at[0] = 0;
         path->depth = 1;
     } else if ((*root)->count == (*root)->capacity && (*root)->capacity < FAN) {

@@ -1270,16 +1270,25 @@ def reads(core: MultiPaxos) -> list[tuple[bytes, int]]:
     return found
 
 
+def with_first_slot(core: Any) -> Any:
+    """Have slot 1 chosen, because the read index 0 means a refusal."""
+    core.propose([b"a"])
+    work(core)
+    accepted(core, 2)
+    assert core.commit == 1
+    return core
+
+
 def test_a_read_needs_a_round_of_a_replication_quorum() -> None:
     """D§6.4, FP: it meets every phase-1 quorum, so that no higher ballot had one."""
-    core = leading(5, config=replace(PLAIN, quorum=flexible))
+    core = with_first_slot(leading(5, config=replace(PLAIN, quorum=flexible)))
     core.read_index(b"x")
     work(core)
     round = core.round
-    core.step(Accepted(2, 1, core.term, 0, 0, 0, round - 1))
+    core.step(Accepted(2, 1, core.term, 0, 0, 1, round - 1))
     assert reads(core) == []
-    core.step(Accepted(2, 1, core.term, 0, 0, 0, round))
-    assert reads(core) == [(b"x", 0)]
+    core.step(Accepted(2, 1, core.term, 0, 0, 1, round))
+    assert reads(core) == [(b"x", 1)]
 
 
 def test_a_read_waits_for_what_phase_1_found() -> None:
@@ -1297,10 +1306,10 @@ def test_a_read_waits_for_what_phase_1_found() -> None:
 
 def test_followers_ask_for_a_read_index() -> None:
     """D§6.4."""
-    core = leading()
+    core = with_first_slot(leading())
     answer(core, ReadRequest(3, 1, core.term, b"x"))
-    replies = answer(core, Accepted(2, 1, core.term, 0, 0, 0, core.round))
-    assert replies == [ReadReply(1, 3, core.term, b"x", 0)]
+    replies = answer(core, Accepted(2, 1, core.term, 0, 0, 1, core.round))
+    assert replies == [ReadReply(1, 3, core.term, b"x", 1)]
 
 
 def test_a_deposed_leader_refuses_its_reads() -> None:
@@ -1317,13 +1326,13 @@ LEASE = Config(lease=True)
 
 def test_a_lease_counts_from_when_the_round_was_sent() -> None:
     """D§6.4.1."""
-    core = leading(config=LEASE)
+    core = with_first_slot(leading(config=LEASE))
     core.tick(LEASE.lease_ticks + 1)
     work(core)
-    accepted(core, 2, 0)
+    accepted(core, 2)
     assert core.has_lease
     core.read_index(b"x")
-    assert reads(core) == [(b"x", 0)]
+    assert reads(core) == [(b"x", 1)]
     core.tick(LEASE.lease_ticks)
     assert core.has_lease
     core.tick()
@@ -1437,7 +1446,7 @@ def test_a_group_of_one() -> None:
     core.read_index(b"r")
     group.settle()
     assert group.applied[1] == [(1, b"a")]
-    assert group.reads[1] == [(b"r", 0)]
+    assert group.reads[1] == [(b"r", 1)]
     group.crash(1)
     core = group.start(1)
     group.elect(1)

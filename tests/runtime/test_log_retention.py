@@ -34,9 +34,10 @@ def test_a_long_log_leaves_room_for_a_snapshot_without_a_warning():
 
 
 def shares(log_sizes, data_bytes, limit):
-    cores = [SimpleNamespace(log=SimpleNamespace(nbytes=size)) for size in log_sizes]
-    share_memory([SimpleNamespace(core=core) for core in cores], data_bytes, limit)
-    return [core.retention_bytes_max for core in cores]
+    given = []
+    replicas = [SimpleNamespace(log_bytes=it, limit_retention=given.append) for it in log_sizes]
+    share_memory(replicas, data_bytes, limit)
+    return given
 
 
 def test_logs_get_the_memory_that_data_and_other_logs_leave():

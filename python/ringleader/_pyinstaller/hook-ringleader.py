@@ -11,7 +11,7 @@ from ringleader import kernels
 #: What the kernels in pyx/ import from outside the package.
 IMPORTED_BY_KERNELS = [
     *("collections", "collections.abc", "errno", "functools", "itertools", "numbers", "numpy"),
-    *("numpy.ma", "operator", "os", "random", "sys", "threading"),
+    *("numpy.ma", "operator", "os", "random", "sys", "threading", "types"),
 ]
 
 hiddenimports = [

@@ -29,8 +29,7 @@ def pinned_bytes_max(number: int, sizes: Mapping[int, int], usage: tuple[int, in
 def share_memory(replicas: Collection[Replica], data_bytes: int, memory_bytes_max: int) -> None:
     """Let each replica keep as much log for lagging members as the others' logs leave room for."""
     room = max(CATCH_UP_BYTES, int(MEMORY_WITH_LOGS_FACTOR * memory_bytes_max) - data_bytes)
-    unused = room - sum(replica.core.log.nbytes for replica in replicas)
+    unused = room - sum(replica.log_bytes for replica in replicas)
     for replica in replicas:
         # Many busy shards use up the room with their ordinary logs, so each has a least share.
-        core = replica.core
-        core.retention_bytes_max = max(room // len(replicas), unused + core.log.nbytes)
+        replica.limit_retention(max(room // len(replicas), unused + replica.log_bytes))

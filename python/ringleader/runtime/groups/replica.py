@@ -1137,6 +1137,15 @@ class Replica:
         entry_bytes = log.nbytes // (len(log) or 1) + 1
         driver.keep_entries = min(sizes.keep_entries_max, SHARD_KEEP_BYTES // entry_bytes)
 
+    @property
+    def log_bytes(self) -> int:
+        """Return the memory of the log's entries."""
+        return int(self.core.log.nbytes)
+
+    def limit_retention(self, size: int) -> None:
+        """Keep at most this many bytes of log for members that catch up."""
+        self.core.retention_bytes_max = size
+
     def take_snapshot(self) -> None:
         """Save a snapshot of the state machine, so that the log before it can be deleted."""
         self.driver.take_snapshot()

@@ -166,7 +166,7 @@ class Router:
         self.requests = Requests(self, rules, wake)
         self.shared_gets = SharedGets(self, wake)
         #: The commands and the shards whose writes get a request id.
-        self._always_once = frozenset(rules.once if rules else ())
+        self._always_once = rules.once if rules else ()
         self._once: Container[RoutedCommand] = self._always_once
         self._once_names: frozenset[bytes] = frozenset()
         self._once_shards: set[int] = set()
@@ -235,7 +235,7 @@ class Router:
 
     def give_ids_to(self, writes: Mapping[bytes, RoutedCommand]) -> None:
         """Choose, by name, the writes that get request ids beside those of the service's rules."""
-        self._once = self._always_once.union(writes.values())
+        self._once = {*self._always_once, *writes.values()}
         self._once_names = frozenset(writes)
 
     def add(self, replica: Replica) -> None:
