@@ -178,6 +178,14 @@ def test_scripts_are_measured_beside_redis() -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_size_is_measured_through_a_rebuild_and_a_restart() -> None:
+    command = [sys.executable, "-m", "bench.size", "40", "--no-valkey"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, encoding="utf-8", check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "| 40 MB | ringleader | 3 |" in done.stdout
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_a_split_under_load_loses_nothing() -> None:
     command = [sys.executable, "-m", "bench.split", "--keys=20000", "--election-ms=1000"]
     done = subprocess.run(
