@@ -87,8 +87,6 @@ OBJECT_CACHE_SMALL_BYTES: Final = 2**16
 #: memory a second. Those that wait for it look at this interval.
 OBJECT_DECODED_BYTES_PER_S: Final = 2**26
 OBJECT_SLOW_METHOD_S: Final = 0.025
-#: The comparisons around inner atomic commands count towards a deadline after this time.
-OBJECT_MONITOR_S: Final = 60.0
 #: The damaged tables that a member's status names.
 OBJECT_DAMAGED_TABLES_MAX: Final = 100
 #: With more rows than this, an object is large: each of its tables gets a directory.

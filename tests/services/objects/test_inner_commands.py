@@ -16,15 +16,27 @@ from support.scale import seeds
 
 from ringleader.errors import StateError
 from ringleader.replicated import set_alarm
+from ringleader.services.objects import context
+from ringleader.services.objects.atomic import Monitor
+from ringleader.services.objects.copies import Abandoned
+from ringleader.services.objects.guard import Guard
 from ringleader.services.objects.models import Model
 
 REFUSAL = r"changed nothing: it called the atomic command attempt, which raised ZeroDivisionError"
 
 
+def attempt(state: Any, step: Any) -> None:
+    """Make a step in an inner atomic command."""
+    STEPS.append(step)
+    try:
+        state.attempt()
+    finally:
+        STEPS.pop()
+
+
 def fail(state: Any, step: Any) -> None:
     """Make a step in an inner atomic command, which then raises."""
-    STEPS.append(lambda it: (step(it), 1 / 0))
-    state.attempt()
+    attempt(state, lambda it: (step(it), 1 / 0))
 
 
 def skip(state: Any, step: Any) -> None:
@@ -57,7 +69,7 @@ def on_a_thread(state: State) -> None:
 def test_a_failure_after_a_change_undoes_the_whole_call(step: Any, name: str) -> None:
     (stored := Stored()).do(lambda it: plain.fill(it, 70))
     with pytest.raises(StateError, match=REFUSAL):
-        stored.do(lambda it: (it.seen.add(-1), step(it)), name)
+        stored.do(lambda it: (it.seen.add(-1), step(it), plain.text(it)), name)
     assert stored.edits is None
 
 
@@ -66,6 +78,70 @@ def test_only_an_atomic_outer_command_passes_such_an_exception_on() -> None:
         Stored().do(lambda it: fail(it, rename), "attempt")
     with pytest.raises(StateError, match=REFUSAL):
         Stored().do(lambda it: fail(it, rename))
+
+
+@pytest.mark.parametrize("has_failures", [False, True])
+def test_a_batch_needs_no_comparison(has_failures: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(Monitor, "look")
+    monkeypatch.setattr(context.current, "context", context.CommandContext(0, 0, b""))
+    runs = []
+
+    def batch(state: State) -> None:
+        runs.append(None)
+        state.numbers.append(context.random().getrandbits(60))
+        for _ in range(5):
+            attempt(state, rename)
+            if has_failures:
+                skip(state, lambda it: attempt(it, repr))
+
+    (stored := Stored()).do(batch)
+    assert (stored.loaded().name, len(runs)) == ("xxxxx", 2 if has_failures else 1)
+
+
+@pytest.mark.parametrize("failing", [[0, 0, 0], [0, 1, 2, 3]])
+def test_a_method_that_differs_in_each_run_is_judged_by_its_last(failing: list[int]) -> None:
+    def run(last: Any) -> Stored:
+        left = failing.copy()
+
+        def batch(state: State) -> None:
+            for _ in range(left.pop(0)):
+                attempt(state, repr)
+            state.name += str(len(left))
+            skip(state, repr if left else last)
+
+        (stored := Stored()).do(batch)
+        return stored
+
+    assert run(repr).loaded().name == "0"
+    with pytest.raises(StateError, match=REFUSAL):
+        run(rename)
+
+
+def test_a_change_is_noticed_although_a_later_call_reverses_it() -> None:
+    def batch(state: State) -> None:
+        skip(state, lambda it: it.counts.update({0: it.counts[0] - 1}))
+        attempt(state, lambda it: it.counts.update({0: it.counts[0] + 1}))
+
+    (stored := Stored()).do(lambda it: it.counts.update({0: 5}))
+    with pytest.raises(StateError, match=REFUSAL):
+        stored.do(batch)
+
+
+@pytest.mark.parametrize(("seconds", "expected"), [(4.0, [False, False]), (6.0, [True])])
+def test_each_run_has_one_deadline(seconds: float, expected: list[bool]) -> None:
+    spent, revoked = [0.0], []
+    guard, method = Guard(lambda: sum(spent)), plain.MODEL.methods["run"]
+
+    def batch(state: State) -> None:
+        skip(state, repr)
+        spent.append(seconds)
+        revoked.append(guard.revoke() is not None)
+
+    STEPS[:] = [batch]
+    guard.begin(5.0, "run")
+    with contextlib.suppress(Abandoned):
+        Stored().copy().call(method, method.pack((), {}), guard)
+    assert revoked == expected
 
 
 def test_an_alarm_is_a_change() -> None:
@@ -110,8 +186,7 @@ def test_each_change_is_noticed_and_no_read_is(seed: int, module: Any) -> None:
 
         def batch(state: Any, last: Any = show, first: Any = first, second: Any = second) -> None:
             first(state)
-            STEPS.append(second)
-            state.attempt()
+            attempt(state, second)
             skip(state, last)
 
         batch(expected)

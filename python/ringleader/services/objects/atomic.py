@@ -4,14 +4,22 @@ A call is undone by not saving it, which cannot undo a part of it: the outer met
 value of the state in a variable. So if an inner atomic command raises after a change, the whole
 call is refused. If it has changed nothing, its exception is an ordinary one.
 
-The outer method may have made changes before. So from the first such call on, a `Monitor` keeps a
-shadow of each value that is loaded, and renews those of the changed values at each look.
+Comparing the state around each inner call would be too slow for a batch. So a call has up to four
+runs, each on a new live copy, and ends with the first that settles the question:
+
+1. The first run only notes which inner calls raise. Usually none does.
+2. The second skips those calls, and raises their exceptions in their place. If no other one raises
+   and the outcome is the same, they have left nothing in it.
+3. Otherwise they have changed something, or the method depends on something like the clock. The
+   third run has a `Monitor` compare the state before and after each of those calls.
+4. If other calls have raised in that run, the fourth compares around all inner calls.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, Final
+from collections.abc import Container, Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
 
 from ringleader.kernels import shadows
 from ringleader.services.objects.layouts import Layouts
@@ -20,8 +28,43 @@ from ringleader.services.objects.layouts import Layouts
 _LAYOUTS: Final = Layouts(of_lazy=lambda container: (container._items,))
 
 
+class Failure(NamedTuple):
+    """The exception of an inner call, and the number of inner calls that had begun by its end."""
+
+    error: BaseException
+    begun: int
+
+
+@dataclass(slots=True)
+class InnerCalls:
+    """The inner atomic calls of one run, which are numbered as they begin.
+
+    Attributes:
+        skipped: the calls that raise the exception of an earlier run instead of running.
+        compared: the calls around which the state is compared, or None for all.
+        unchecked: the calls that have raised without a comparison.
+        problem: a clause on a call that has raised after a change, or None.
+    """
+
+    skipped: dict[int, Failure] = field(default_factory=dict)
+    compared: Container[int] | None = ()
+    begun: int = 0
+    unchecked: dict[int, Failure] = field(default_factory=dict)
+    problem: str | None = None
+
+
+def without_frames(error: BaseException) -> BaseException:
+    """Copy an exception if possible, because its traceback would make all values seem shared."""
+    try:
+        copy = type(error).__new__(type(error), *error.args)
+        vars(copy).update(vars(error))
+    except Exception:
+        return error
+    return copy
+
+
 class Monitor:
-    """Counts the changes of the values of one call."""
+    """Counts the changes of the values of one run, with a shadow of each value that is loaded."""
 
     def __init__(self) -> None:
         self._changes = 0

@@ -117,6 +117,10 @@ class CommandContext:
         self.position = 0
         self._generator: Random | None = None
 
+    def rewind(self) -> None:
+        """Let the current command draw the same random numbers again."""
+        self._generator = None
+
     def generator(self) -> Random:
         """Return the generator of the current command, which is made at its first use."""
         if self._generator is None:

@@ -21,7 +21,7 @@ cdef class LiveCopy:
     cdef readonly bint is_unreadable
     cdef public bint saves_queries
     cdef object _state
-    cdef object _inner_failure
+    cdef object _inner
     cdef object _guard
     cdef bint _is_running
     cdef readonly bint is_command
@@ -37,7 +37,12 @@ cdef class LiveCopy:
     cdef _stored(self)
     cdef _row(self, row)
     cpdef load(self, Py_ssize_t at, dict attributes)
+    @cython.locals(copy=LiveCopy)
     cpdef tuple call(self, Signature method, arguments, guard=*)
+    cdef bint _is_settled(self) except -1
+    @cython.locals(copy=LiveCopy)
+    cdef LiveCopy _next_copy(self, alarms, inner)
+    cdef tuple _attempt(self, Signature method, arguments)
     cdef tuple _call(self, Signature method, arguments)
     @cython.locals(running=dict, attributes=dict, has_raised=bint)
     cdef tuple _run(self, Signature method, arguments)

@@ -13,8 +13,9 @@ from typing import Any, Final
 
 from ringleader._internal import features
 from ringleader.errors import RemoteError, SnapshotRefused, StateError, VersionError
-from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_MONITOR_S, OBJECT_RESULT_BYTES_MAX
+from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_RESULT_BYTES_MAX
 from ringleader.services.objects import results
+from ringleader.services.objects.atomic import Failure, InnerCalls, without_frames
 from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, advice
 from ringleader.services.objects.context import current
@@ -144,8 +145,8 @@ class LiveCopy:
         self._only_reads = False
         #: The instance and its dict, only while the method runs, because they make a cycle.
         self._state: Any = None
-        #: A clause on an inner atomic command that has raised after a change, or None.
-        self._inner_failure: str | None = None
+        #: The `InnerCalls` of the method, or None if there are none to check.
+        self._inner: Any = None
         self.alarms: dict[str, bytes | None] | None = None
 
     def _begin(self, attributes: dict[str, Any]) -> Any:
@@ -243,37 +244,82 @@ class LiveCopy:
         """Run an atomic command that the running method has called (`atomic.py`)."""
         if self._state is None:
             return function(*args, **kwargs)
-        before = self._count_changes()
+        with self._lock:
+            if (inner := self._inner) is None:
+                inner = self._inner = InnerCalls()
+            number = inner.begun
+            if number in inner.skipped:
+                inner.begun = inner.skipped[number].begun
+                raise inner.skipped.pop(number).error
+            inner.begun += 1
+        is_compared = not inner.problem and (inner.compared is None or number in inner.compared)
+        before = self._count_changes() if is_compared else None
         try:
             return function(*args, **kwargs)
         except (Abandoned, Interrupted):
             raise
         except BaseException as error:
-            if self._state and not self._inner_failure and self._count_changes() != before:
+            if not is_compared:
+                inner.unchecked[number] = Failure(without_frames(error), inner.begun)
+            elif self._state and not inner.problem and self._count_changes() != before:
                 raised = f"{type(error).__name__} ({results.message_of(error):.200})"
-                self._inner_failure = f"{function.__name__}, which raised {raised}"
+                inner.problem = f"{function.__name__}, which raised {raised}"
             raise
 
     def _count_changes(self) -> Any:
-        with self._lock:
-            loan = self._lent()
-            # An endless loop of inner commands would otherwise hardly come closer to its deadline.
-            return loan.paused(self._look) if loan.seconds < OBJECT_MONITOR_S else self._look()
-
-    def _look(self) -> Any:
         model, (instance, attributes) = self.model, self._state
-        state = {"the alarms": self.alarms}
-        if model.is_custom:
-            state["the state"] = _encoded_state(model, instance)
-        else:
-            state.update({it: attributes[it] for it in model.fields if it in attributes})
-        return self._stored().monitored().look(state)
+        with self._lock:
+            state = {"the alarms": self.alarms}
+            if model.is_custom:
+                state["the state"] = _encoded_state(model, instance)
+            else:
+                state.update({it: attributes[it] for it in model.fields if it in attributes})
+            return self._stored().monitored().look(state)
 
     def call(
         self, method: Signature, arguments: bytes, guard: Any = None
     ) -> tuple[bytes, RowEdits | None]:
         """Run a method. Return its result, and its changes or None if the call has no effect."""
         self._guard = guard
+        alarms = None if self.alarms is None else self.alarms.copy()
+        outcome = self._attempt(method, arguments)
+        if self._is_settled():
+            return outcome
+
+        # An inner atomic command has raised. `atomic.py` explains the further runs.
+        failures, self._inner = self._inner.unchecked, None
+        numbers = set(failures)
+        copy = self._next_copy(alarms, InnerCalls(skipped=failures))
+        is_same = copy._attempt(method, arguments) == outcome and copy.alarms == self.alarms
+        if is_same and copy._is_settled():
+            return outcome
+        for compared in (numbers, None):
+            copy = self._next_copy(alarms, InnerCalls(compared=compared))
+            outcome = copy._attempt(method, arguments)
+            if copy._is_settled():
+                break
+        self.alarms, self.has_run = copy.alarms, copy.has_run
+        self.is_unreadable = copy.is_unreadable
+        return outcome
+
+    def _is_settled(self) -> bool:
+        """Return whether the outcome cannot hold a change of an inner call that has raised."""
+        return self._inner is None or not self._inner.unchecked or self._inner.problem is not None
+
+    def _next_copy(self, alarms: Any, inner: Any) -> LiveCopy:
+        """Return a copy for another run of the call, and restart its deadline and `random()`."""
+        if self._guard is not None:
+            self._guard.restart()
+        if self.is_command and current.context is not None:
+            current.context.rewind()
+        copy = LiveCopy(self.model, self.name, self._rows, self.level)
+        copy._initial, copy._guard, copy._inner = self._initial, self._guard, inner
+        copy.alarm_rows, copy.saves_queries = self.alarm_rows, self.saves_queries
+        copy.alarms = None if alarms is None else alarms.copy()
+        return copy
+
+    def _attempt(self, method: Signature, arguments: bytes) -> tuple[bytes, RowEdits | None]:
+        """Run a method once, and refuse the outcome if it has changed a constant of its class."""
         if (constants := self.model.constants) is None or not method.is_command:
             return self._call(method, arguments)
         before = constants.note()
@@ -337,10 +383,12 @@ class LiveCopy:
             self._state = None
             if self._fields is not None:
                 self._fields.monitor = None  # its references would make all values seem shared
-        if self._inner_failure and not (has_raised and (method.is_atomic or not method.is_command)):
+        if has_raised and (method.is_atomic or not method.is_command):
+            self._inner = None  # the whole call is undone anyway
+        if self._inner is not None and self._inner.problem:
             why = (
                 f"{method.where} changed nothing: it called the atomic command "
-                f"{self._inner_failure} after a change, and only a whole call can be undone. Let "
+                f"{self._inner.problem} after a change, and only a whole call can be undone. Let "
                 "that command make its checks before its changes, or call it through a handle"
             )
             return results.refusal(StateError, why), None

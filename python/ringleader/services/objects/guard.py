@@ -73,6 +73,13 @@ class Guard:
         self._paused_s += seconds - OBJECT_CONVERSION_S
         return seconds
 
+    def restart(self) -> None:
+        """Give the method its whole deadline again, or raise `Abandoned` if it was revoked."""
+        if self.is_revoked:
+            raise Abandoned
+        for began in self._running.copy():
+            self._paused_s = self.timer() - began
+
     def end(self, ticket: Ticket) -> float:
         """Return the time at which a method ends, or raise `Abandoned` if it was revoked."""
         if self._running.pop(ticket[0], None) is None:
