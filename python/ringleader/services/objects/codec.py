@@ -808,7 +808,7 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
         if [*map(type, items)] != classes * len(plains):
             return [*map(load, plains)]
         values: list[Any] = [*map(object.__new__, [cls] * len(plains))]
-        attributes = [*map(vars, values)]
+        attributes: list[Any] = [*map(vars, values)]
         for at, key in enumerate(keys):
             for own, item in zip(attributes, items[at :: len(keys)], strict=True):
                 own[key] = item

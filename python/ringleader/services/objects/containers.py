@@ -137,7 +137,7 @@ class _Keys(_View, KeysView[K]):
         return iter(self._mapping)
 
     def __reversed__(self) -> Iterator[K]:
-        return reversed(self._mapping)
+        return reversed(self._mapping)  # type: ignore[no-any-return]
 
 
 class _Values(_View, ValuesView[V]):
