@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import pytest
 from services.store.redis.conversation import Talk
+from services.store.redis.fake_loop import FakeLoop, FakeTransport
 from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader import limits
+from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
 
 class Timed(Talk):
@@ -58,6 +60,31 @@ def test_only_a_client_that_has_waited_gives_up(
     talk.session.end()
     assert talk.session.origin.has_given_up == gives_up
     assert len(talk.commit()) == (32 if gives_up else 100)
+
+
+@pytest.mark.parametrize(
+    ("silent_s", "has_unread", "gives_up"),
+    [(0.3, False, False), (2, True, False), (2, False, True)],
+)
+def test_a_half_closed_pipeline_goes_on_while_it_is_answered(
+    silent_s: float, has_unread: bool, gives_up: bool
+) -> None:
+    router, now_s = FakeRouter(deferred=True), 1000.0
+    server = RedisServer(ClientSettings(), router, router)
+    server.loop = FakeLoop()  # type: ignore[assignment]
+    server.state.clock_s = lambda: now_s
+    connection = RedisConnection(server)
+    connection.connection_made(FakeTransport(connection))
+    assert (session := connection.session) is not None
+    connection.data_received(encoded("SET", "a", 1, "EX", 9) * 1000)
+    now_s += 2
+    router.commit()
+    connection.flush()
+    if has_unread:
+        connection.pause_writing()
+    now_s += silent_s
+    connection.eof_received()
+    assert session.origin.has_given_up == gives_up
 
 
 def test_a_client_can_give_up_while_it_waits_for_its_turn() -> None:

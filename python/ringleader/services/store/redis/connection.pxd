@@ -37,6 +37,7 @@ cdef class RedisConnection:
     cdef bint _is_paused
     cdef bint _has_left
     cdef double _read_since_s
+    cdef double _served_s
     cdef bint _last_get_waited
     cdef bint _waits
     cdef double _since_s

@@ -12,6 +12,7 @@ from ringleader.limits import (
     CLIENT_GIVE_UP_SECONDS,
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_PARTIAL_BYTES_PER_SECOND,
+    CLIENT_ROUND_SECONDS_MAX,
     PUBSUB_BUSY_COMMANDS,
     PUBSUB_UNREAD_BYTES_MAX,
 )
@@ -91,6 +92,7 @@ class RedisConnection:
         "_partial_count",
         "_partial_s",
         "_read_since_s",
+        "_served_s",
         "_server",
         "_since_s",
         "_stalled_bytes",
@@ -111,6 +113,8 @@ class RedisConnection:
         self._is_paused = self._has_left = False
         #: When reading was last resumed. Before that, the client's end could not be seen.
         self._read_since_s = 0.0
+        #: When replies were last written while a part of their pipeline still waited to begin.
+        self._served_s = 0.0
         self._state, self._stats = server.state, server.state.stats
         self._writes: WriteBatch = server.writes
         self._turn = server.state.turn
@@ -222,6 +226,8 @@ class RedisConnection:
         session = self.session
         if session is None:
             return False
+        if self._is_being_served(session):
+            self._has_left = True  # it has not waited in vain, and may go on reading
         self._note_left(session)
         if self._server.postpones_end(self):
             if session.blocker is not None:
@@ -232,6 +238,11 @@ class RedisConnection:
         self._update_transport(session)
         # Commands in flight are still answered, but TLS has no half-open connections.
         return not session.is_finished and self._server.settings.tls is None
+
+    def _is_being_served(self, session: RedisSession) -> bool:
+        """Return whether a long pipeline is getting its replies, or waits until they are read."""
+        is_recent = self._state.clock_s() < self._served_s + CLIENT_ROUND_SECONDS_MAX
+        return is_recent or session.flow.is_output_blocked
 
     def _note_left(self, session: RedisSession) -> None:
         """Tell the session that its client has gone, if it is known since when, and only once."""
@@ -323,6 +334,8 @@ class RedisConnection:
                 # behind those would miss that result.
                 transport.set_write_buffer_limits(high=PUBSUB_UNREAD_BYTES_MAX)
             transport.write(data)
+            if session.flow.is_full:
+                self._served_s = self._state.clock_s()
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
         if session.can_resume() and not self._waits:
