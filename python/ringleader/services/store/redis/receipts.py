@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import final
 
-from ringleader.limits import CONFIRM_COMMIT_S_MAX
+from ringleader.limits import CONFIRM_AFTER_S, CONFIRM_COMMIT_S_MAX
 from ringleader.runtime.base.replies import NULL_ARRAY, Reply, ReplyError
 from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
 from ringleader.runtime.host import Host
@@ -45,13 +45,15 @@ class Receipts:
     Attributes:
         is_open: False once the connection takes no further reply.
         sent_count: the pops that the client has sent, and its writes while a reply was followed.
-        confirming: the number of the last of those that is a pop, or a write that has succeeded.
     """
 
     def __init__(self, host: Host, clock_s: Callable[[], float]) -> None:
         self._host, self._clock_s = host, clock_s
         self.is_open = True
-        self.sent_count = self.confirming = 0
+        self.sent_count = 0
+        #: The number of the last pop, and when the last write succeeded, if it has.
+        self._last_pop = 0
+        self._succeeded_s = math.inf
         self._asked_s = -math.inf
         self._transport: asyncio.Transport | None = None
         #: It holds a descriptor, and so is kept only while a reply is followed.
@@ -61,7 +63,7 @@ class Receipts:
 
     def note_pop(self) -> None:
         """Note that the client has sent a pop."""
-        self.sent_count = self.confirming = self.sent_count + 1
+        self.sent_count = self._last_pop = self.sent_count + 1
         self._asked_s = self._clock_s()
 
     @property
@@ -72,13 +74,23 @@ class Receipts:
     def following_write(self, waiter: ReplyWaiter) -> ReplyWaiter:
         """Note that the client has sent a write, and return the waiter with which to run it."""
         number = self.sent_count = self.sent_count + 1
+        self._succeeded_s = math.inf
 
         def answered(reply: Reply) -> Reply:
-            if self.is_open and reply is not NULL_ARRAY and type(reply) is not ReplyError:
-                self.confirming = max(self.confirming, number)
+            is_last = self.is_open and number == self.sent_count
+            if is_last and reply is not NULL_ARRAY and type(reply) is not ReplyError:
+                self._succeeded_s = self._clock_s()
             return reply
 
         return MappedWaiter(waiter, answered)
+
+    def has_moved_on(self, receipt: Receipt) -> bool:
+        """Return whether the client has popped again since a reply, or has finished its writes.
+
+        The first write proves nothing, because RQ sends a heartbeat before it records its job.
+        """
+        has_finished = self._clock_s() >= self._succeeded_s + CONFIRM_AFTER_S
+        return (self.sent_count if has_finished else self._last_pop) > receipt.sent_count
 
     def follow(self, position: int) -> Receipt:
         """Follow a reply that is not encoded yet, until `forget` is called."""

@@ -6,8 +6,8 @@ own, and drop it if that write fails. Celery sends that write on another connect
 to another node. So a delivery is confirmed if the client's machine has acknowledged the reply, and
 one of these holds:
 
-    R1  The client has since sent another pop on that connection, or a write that was acknowledged,
-        and so has dealt with this one.
+    R1  The client has since sent another pop on that connection, or writes of which the last was
+        acknowledged `CONFIRM_AFTER_S` ago, and so has dealt with this one.
     R2  Nothing has kept the client from recording its job (`peer_watch.py`). No involved node has
         failed since `CONFIRM_DOUBT_S` before the reply, and each has been heard `CONFIRM_AFTER_S`
         after it. No command of the database has gone unanswered since the reply. And a write that
@@ -225,7 +225,7 @@ class Redelivery:
         if not receipts.has_arrived(receipt):
             is_on_its_way = receipts.is_open or written_s <= now_s < due_s
             return None if is_on_its_way and now_s < popped_s + REDELIVERY_MS / 1000 else False
-        if receipts.confirming > receipt.sent_count:
+        if receipts.has_moved_on(receipt):
             return True
         peers = self._peers
         if (
