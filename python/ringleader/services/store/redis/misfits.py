@@ -1,7 +1,8 @@
 """Counts and logs what clients ask for and Redis would do, but this store does not.
 
 Programs often swallow such errors, so the operator must see them. Neither a label nor a line of the
-log has an argument, or a name that no Redis knows, because those may be secrets.
+log has an argument, or a name that no Redis knows, because those may be secrets. The exception is
+a name with a dot, as the commands of modules have.
 """
 
 from __future__ import annotations
