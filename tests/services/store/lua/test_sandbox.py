@@ -450,5 +450,6 @@ def test_the_log_gets_a_few_lines() -> None:
 
 
 def test_lupa_is_imported_by_the_first_script() -> None:
-    code = f"import sys, {module.__name__} as m; m.Sandbox(); assert 'lupa' not in sys.modules"
+    code = f"import sys, {module.__name__} as m; m.Sandbox()"
+    code += "; assert not {'lupa', 'greenlet'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -16,7 +16,6 @@ from ringleader import kernels, limits
 from ringleader._reference import luabridge as reference
 from ringleader.runtime.base.replies import CommandError, ReplyError
 from ringleader.services.store.lua.bytecode import vararg_parameters
-from ringleader.services.store.lua.stack import Stack
 from ringleader.services.store.lua.values import for_lua
 
 
@@ -33,6 +32,9 @@ class Interpreter:
     __slots__ = ("_compiled", "_compiled_bytes", "collect_above_bytes", "stack", "state")
 
     def __init__(self) -> None:
+        # The simulator imports this module too, and has neither greenlet nor lupa.
+        from ringleader.services.store.lua.stack import Stack
+
         self.stack = Stack()
         self.state = _new_state()
         self.state.run([b"load", _settings(), _dumps()])
