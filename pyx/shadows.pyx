@@ -230,7 +230,7 @@ cdef Shadow _shadow_of(Buffer *buffer, value, layouts):
 
 
 def take_flat(value, layouts, /):
-    """Return a shadow of a value without the values within it, and those of them that have parts."""
+    """Return a shadow of a value without the values within it, and those that have parts."""
     layout = _layout_of(value, layouts)
     if layout is None or layout is False:
         return None, []
