@@ -17,7 +17,7 @@ from ringleader.runtime.groups.routing import PENDING
 from ringleader.services.store.machine import arguments, batches, stepwise
 from ringleader.services.store.machine.internal import exec_args
 from ringleader.services.store.machine.keys import sweeping
-from ringleader.services.store.machine.store import Store, encode_batch
+from ringleader.services.store.machine.store import Store, UnknownCommandError, encode_batch
 
 KEYS = [b"key:%d" % at for at in range(20_000)]
 PAIRS = [item for key in KEYS for item in (key, b"value")]
@@ -63,7 +63,14 @@ def test_the_same_state_and_replies(seed: int, monkeypatch: pytest.MonkeyPatch) 
             at = random.randrange(4, len(payload))
             payload = payload[:at] + random.randbytes(1) + payload[at + 1 :]
         whole.answering = sliced.answering = random.random() < 0.8
-        assert repr([in_steps(sliced, payload)]) == repr(whole.apply([(1, payload)]))
+        try:
+            expected = whole.apply([(1, payload)])
+        except UnknownCommandError:  # a damaged name stops both
+            with pytest.raises(UnknownCommandError):
+                in_steps(sliced, payload)
+            whole, sliced = Store(), Store()
+            continue
+        assert repr([in_steps(sliced, payload)]) == repr(expected)
         assert (sliced.snapshot(), sliced.faults) == (whole.snapshot(), whole.faults)
 
 
