@@ -13,6 +13,7 @@
 #   ARGS="-k ring"      passes arguments to pytest, to the demo or to the benchmarks
 #   WORKERS=0           runs the tests in one process instead of four
 #   MINUTES=10          ends a soak after that time; the next one goes on where it stopped
+#   ARGS=--due          limits a soak to the tests that a release still needs
 #   SCALE=10 SEED=7     makes a search ten times as long, and repeats the search of that seed
 #
 # RINGLEADER_BUILD selects what `make build` compiles:

@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.history import git
 from support.schedule import CI, DAILY, SOAK, TESTS, Schedule, function_of
 from support.scheduler import UNKNOWN
-
-from ringleader import __version__
+from support.soak_record import NATIVE_CODE, NATIVE_TESTS, Code, SoakRecord
 
 SCHEDULE = Schedule()
 #: The folders whose tests start nodes or members as real processes.
@@ -24,7 +24,14 @@ def test_each_line_names_a_test(pytestconfig):
 def test_a_release_has_passed_the_whole_soak():
     changelog = (TESTS.parent / "CHANGELOG.md").read_text("utf-8")
     if re.search(r"^## (\S+)", changelog, re.MULTILINE)[1] != "Unreleased":
-        assert SCHEDULE.due(__version__) == [], "Run `make soak`, and commit schedule.txt."
+        record = SoakRecord(SCHEDULE)
+        assert record.unmended() == [], "Mend these failures, and mark them in soak.txt."
+        assert record.due(Code.of(TESTS.parent)) == [], "Run `make soak ARGS=--due`."
+
+
+def test_the_gate_names_tests_and_sources_that_exist():
+    assert {*NATIVE_TESTS} <= {function_of(name) for name in SoakRecord(SCHEDULE).names}
+    assert [it for it in NATIVE_CODE if not any(TESTS.parent.glob(it))] == []
 
 
 def tiers_below(path):
@@ -57,10 +64,11 @@ def test_make_test_runs_each_scenario():
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("ci test_a.py::test_a", "write TIER SECONDS PASSED TEST"),
-        ("ci soon - test_a.py::test_a", "write TIER SECONDS PASSED TEST"),
-        ("weekly 1 - test_a.py::test_a", "not one of daily, ci, soak"),
-        ("ci 1 - test_a.py::test_a\nsoak 1 - test_a.py::test_a", "two lines"),
+        ("ci test_a.py::test_a", "write TIER SECONDS TEST"),
+        ("ci soon test_a.py::test_a", "write TIER SECONDS TEST"),
+        ("ci 1 - test_a.py::test_a", "write TIER SECONDS TEST"),
+        ("weekly 1 test_a.py::test_a", "not one of daily, ci, soak"),
+        ("ci 1 test_a.py::test_a\nsoak 1 test_a.py::test_a", "two lines"),
     ],
 )
 def test_a_bad_line_is_named(tmp_path, text, said):
@@ -97,15 +105,23 @@ def test_grid(case):
     if case == os.environ.get("SKIPS"):
         pytest.skip("needs Java")
 
-def test_old(): pass
+def test_old():
+    if os.environ.get("CRASHES"):
+        os._exit(1)
+
 def test_not_allowed(): pytest.skip("needs root")
 """
 LINES = """
-ci    1.0 - test_some.py::test_in_ci
-soak  1.0 2020-02-02T00:00/0.1.0 test_some.py::test_grid
-daily 1.0 - test_some.py::test_grid[a]
-soak  1.0 2020-01-01T00:00/0.1.0 test_some.py::test_old
-soak  1.0 2020-03-03T00:00/0.1.0 test_some.py::test_not_allowed
+ci    1.0 test_some.py::test_in_ci
+soak  1.0 test_some.py::test_grid
+daily 1.0 test_some.py::test_grid[a]
+soak  1.0 test_some.py::test_old
+soak  1.0 test_some.py::test_not_allowed
+"""
+RESULTS = """
+passed 2020-02-02T00:00 - 0.1.0 - test_some.py::test_grid
+passed 2020-01-01T00:00 - 0.1.0 - test_some.py::test_old
+passed 2020-03-03T00:00 - 0.1.0 - test_some.py::test_not_allowed
 """
 XDIST = ("-p", "xdist", "-n", "1", "--dist", "loadfile", "--no-loadscope-reorder")
 
@@ -114,9 +130,15 @@ class Project:
     def __init__(self, folder: Path):
         self.folder = folder
         settings = "[pytest]\nschedule = schedule.txt\nmarkers =\n daily\n ci\n soak\n"
-        files = {"pytest.ini": settings, "test_some.py": SOURCE, "schedule.txt": LINES}
-        for name, text in files.items():
-            (folder / name).write_text(text, encoding="utf-8")
+        self.append("pytest.ini", settings)
+        self.append("test_some.py", SOURCE)
+        self.append("schedule.txt", LINES)
+        self.append("soak.txt", RESULTS)
+
+    def append(self, name, text):
+        (self.folder / name).parent.mkdir(exist_ok=True)
+        with (self.folder / name).open("a", encoding="utf-8") as file:
+            file.write(text)
 
     def run(self, *arguments, status=0, **env):
         """Run pytest, and return the names of the tests that have run."""
@@ -133,8 +155,13 @@ class Project:
         return Schedule(self.folder / "schedule.txt")
 
     @property
+    def record(self):
+        return SoakRecord(self.schedule)
+
+    @property
     def due(self):
-        return [name.partition("::test_")[2] for name in sorted(self.schedule.due(__version__))]
+        names = self.record.due(Code.of(self.folder))
+        return [name.partition("::test_")[2] for name in sorted(names)]
 
 
 @pytest.fixture
@@ -164,9 +191,9 @@ def test_pieces_of_the_soak_go_on_where_the_last_one_stopped(project, workers):
 
 
 def test_the_soak_orders_lines_and_not_files(project):
-    (project.folder / "test_more.py").write_text(SOURCE, encoding="utf-8")
-    with project.schedule.path.open("a", encoding="utf-8") as lines:
-        lines.write("soak 1.0 2020-01-15T00:00/0.1.0 test_more.py::test_new\n")
+    project.append("test_more.py", SOURCE)
+    project.append("schedule.txt", "soak 1.0 test_more.py::test_new\n")
+    project.append("soak.txt", "passed 2020-01-15T00:00 - 0.1.0 - test_more.py::test_new\n")
     assert project.run("-m", SOAK, *XDIST)[:3] == ["old", "new", "grid[b c]"]
 
 
@@ -175,6 +202,63 @@ def test_a_line_counts_only_if_all_its_cases_have_run(project):
     assert project.run("-m", SOAK, "--record", "-k", "old or b") == ["old", "grid[b c]"]
     project.run("--record", "test_some.py::test_grid[d]", status=pytest.ExitCode.USAGE_ERROR)
     assert project.due == ["grid", "not_allowed"]
+
+
+def test_a_second_attempt_does_not_clear_a_failure(project):
+    grid, name = ("-m", SOAK, "--record", "-k", "grid"), "test_some.py::test_grid"
+    project.run(*grid)
+    project.run(*grid, status=1, FAILS="d")
+    assert "grid" in project.due
+    project.run(*grid)
+    assert "grid" not in project.due
+    assert project.record.unmended() == [name]
+    path = project.record.path
+    path.write_text(path.read_text("utf-8").replace("\nfailed", "\nmended"), encoding="utf-8")
+    project.record.save()
+    assert project.record.unmended() == []
+    assert [it.outcome for it in project.record.results[name]] == ["mended", "passed"]
+
+
+def test_a_crashed_worker_is_a_failure(project):
+    project.run("-m", SOAK, "--record", *XDIST, "--max-worker-restart=0", status=1, CRASHES="1")
+    assert project.record.unmended() == ["test_some.py::test_old"]
+
+
+def test_a_failure_outlasts_its_test_and_a_misspelt_outcome_is_named(project):
+    project.append("soak.txt", "failed 2020-01-01T00:00 - 0.1.0 - test_some.py::test_renamed\n")
+    project.record.save()
+    assert project.record.unmended() == ["test_some.py::test_renamed"]
+    project.append("soak.txt", "fixed 2020-01-01T00:00 - 0.1.0 - test_some.py::test_old\n")
+    with pytest.raises(ValueError, match=r"soak.txt:\d+: write passed\|failed\|mended"):
+        SoakRecord(project.schedule)
+
+
+def test_a_change_of_native_code_makes_only_its_checks_due(project):
+    project.append("test_other_environments.py", f"{SOURCE}\ndef test_other_platforms(): pass")
+    project.append("schedule.txt", "soak 1.0 test_other_environments.py::test_other_platforms\n")
+    project.append("csrc/ring.c", "int one;")
+    assert project.run("-m", SOAK, "--record")[0] == "other_platforms"
+    project.append("python/node.py", "mended = True")
+    assert project.due == ["not_allowed"]
+    project.append("csrc/ring.c", "int two;")
+    assert project.run("-m", SOAK, "--record", "--due") == ["not_allowed", "other_platforms"]
+    assert project.due == ["not_allowed"]
+
+
+@pytest.mark.needs("git")
+def test_a_result_names_its_commit_and_uncommitted_changes(project):
+    root = project.folder
+    without_git = Code.of(root)
+    assert without_git.commit == "-"
+    subprocess.run(["git", "init", "--quiet", root], check=True)
+    git(root, "add", ".")
+    git(root, "-c", "user.name=a", "-c", "user.email=a@b", "commit", "--no-gpg-sign", "-m", "All")
+    commit = git(root, "rev-parse", "HEAD")[:8]
+    project.append("soak.txt", "# The results of an earlier piece change no code.\n")
+    assert Code.of(root) == without_git._replace(commit=commit)
+    project.append("test_some.py", "# an edit\n")
+    project.run("-m", SOAK, "--record", "-k", "old")
+    assert project.record.results["test_some.py::test_old"][-1].code.commit == f"{commit}+"
 
 
 def test_a_costly_case_moves_to_ci(project):

@@ -23,6 +23,7 @@ PACKAGES = {
     "chromium": "chromium",
     "docker-compose": "docker-compose",  # it must be version 2 or newer, as from Debian 13 on
     "fish": "fish",
+    "git": "git",
     "go": "golang-go",
     "haproxy": "haproxy",
     "ip": "iproute2",

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parents[1]
 DAILY, CI, SOAK = TIERS = ("daily", "ci", "soak")
-NEVER = "-"
 
 HEAD = """\
 # Where each test runs. CONTRIBUTING.md explains this file.
@@ -17,22 +17,16 @@ HEAD = """\
 #   soak    in `make soak`, of which each run of CI does a piece
 #
 # A line names one case, or all cases of a function that have no line of their own.
-# The columns are the tier, the seconds of CPU, the last pass in the soak, and the test.
+# The columns are the tier, the seconds of CPU, and the test.
 """
 
 
 @dataclass
 class Line:
-    """Where some cases run, what they cost together, and when they last passed in the soak."""
+    """Where some cases run, and what they cost together."""
 
     tier: str
     cpu_s: float = 0.0
-    #: The time in UTC and the package's version, such as "2026-01-31T12:00/1.2.3".
-    passed: str = NEVER
-
-    @property
-    def version(self) -> str:
-        return self.passed.partition("/")[2]
 
 
 def function_of(name: str) -> str:
@@ -45,6 +39,13 @@ def file_of(name: str) -> str:
     return name.partition("::")[0]
 
 
+def replace_text(path: Path, text: str) -> None:
+    """Replace a file at once, so that an interrupted run leaves it whole."""
+    draft = path.with_suffix(".new")
+    draft.write_text(text, encoding="utf-8")
+    draft.replace(path)
+
+
 class Schedule(dict[str, Line]):
     """The lines of the file, by the name of their test."""
 
@@ -53,11 +54,10 @@ class Schedule(dict[str, Line]):
         for number, text in enumerate(path.read_text("utf-8").splitlines(), 1):
             if not text.strip() or text.startswith("#"):
                 continue
-            try:
-                tier, cpu_s, passed, name = text.split(maxsplit=3)
-                line = Line(tier, float(cpu_s), passed)
-            except ValueError:
-                raise ValueError(f"{path}:{number}: write TIER SECONDS PASSED TEST") from None
+            if not (match := re.fullmatch(r"(\w+) +(\d+\.?\d*) +(\S+::.+)", text)):
+                raise ValueError(f"{path}:{number}: write TIER SECONDS TEST")
+            tier, cpu_s, name = match.groups()
+            line = Line(tier, float(cpu_s))
             if tier not in TIERS:
                 raise ValueError(f"{path}:{number}: {tier!r} is not one of {', '.join(TIERS)}")
             if self.setdefault(name, line) is not line:
@@ -71,15 +71,6 @@ class Schedule(dict[str, Line]):
         line = self.get(self.line_name(case))
         return line.tier if line else DAILY
 
-    def due(self, version: str) -> list[str]:
-        """Return the tests of the soak that have not passed with this version."""
-        return [name for name, it in self.items() if it.tier == SOAK and it.version != version]
-
     def save(self) -> None:
-        """Replace the file at once, so that an interrupted run leaves it whole."""
-        rows = [
-            f"{it.tier:5} {it.cpu_s:6.1f} {it.passed} {name}\n" for name, it in sorted(self.items())
-        ]
-        draft = self.path.with_suffix(".new")
-        draft.write_text(HEAD + "".join(rows), encoding="utf-8")
-        draft.replace(self.path)
+        rows = [f"{it.tier:5} {it.cpu_s:6.1f} {name}\n" for name, it in sorted(self.items())]
+        replace_text(self.path, HEAD + "".join(rows))

@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from ringleader import __version__
-from support.schedule import CI, DAILY, NEVER, SOAK, Line, Schedule, file_of
+from support.schedule import CI, DAILY, SOAK, Line, Schedule, file_of
+from support.soak_record import FAILED, PASSED, Code, Result, SoakRecord
 
 #: `--record` moves a case that takes more CPU than this from `make test` to CI.
 DAILY_CPU_S_MAX = 0.25
@@ -26,7 +26,8 @@ UNKNOWN = pytest.StashKey[list[str]]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--record", action="store_true", help="note what passes in schedule.txt")
+    parser.addoption("--record", action="store_true", help="update schedule.txt and soak.txt")
+    parser.addoption("--due", action="store_true", help="run only what a release still needs")
     parser.addoption("--minutes", type=float, help="begin no further test after this time")
     parser.addini("schedule", "the file that decides where each test runs", default="")
 
@@ -35,15 +36,16 @@ def pytest_configure(config: pytest.Config) -> None:
     other = config.getini("schedule")
     try:
         schedule = Schedule(config.rootpath / other) if other else Schedule()
+        record = SoakRecord(schedule)
     except ValueError as error:
         raise pytest.UsageError(str(error)) from None
-    config.pluginmanager.register(selector := Selector(config, schedule))
+    config.pluginmanager.register(selector := Selector(config, schedule, record))
     if config.option.record:
         if any("[" in argument for argument in config.args):
             raise pytest.UsageError("--record needs all cases of a test. Select some with -k.")
         config.pluginmanager.register(Meter(selector))
         if not hasattr(config, "workerinput"):
-            config.pluginmanager.register(Recorder(schedule))
+            config.pluginmanager.register(Recorder(selector))
 
 
 class Selector:
@@ -54,10 +56,11 @@ class Selector:
         case_counts: the number of cases for each of those names, selected or not.
     """
 
-    def __init__(self, config: pytest.Config, schedule: Schedule) -> None:
+    def __init__(self, config: pytest.Config, schedule: Schedule, record: SoakRecord) -> None:
         self.config, self.schedule, self.folder = config, schedule, schedule.path.parent
         self.line_names: dict[pytest.Item, str] = {}
         self.case_counts: Counter[str] = Counter()
+        self._record = record
         self._begun: set[str] = set()
         self._has_run = False
         self._end_s = 0.0
@@ -66,6 +69,11 @@ class Selector:
 
     def _below(self, path: Path) -> str:
         return Path(os.path.relpath(path, self.folder)).as_posix()
+
+    def line_name(self, node_id: str) -> str:
+        """Return the name of a test's line, also in the process that only directs the workers."""
+        path, _, rest = node_id.partition("::")
+        return self.schedule.line_name(f"{self._below(self.config.rootpath / path)}::{rest}")
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
         """Import no file that has nothing to run, so that it need not find its libraries."""
@@ -77,12 +85,15 @@ class Selector:
     def pytest_collection_modifyitems(self, session: Any, items: list[pytest.Item]) -> None:
         config, schedule = self.config, self.schedule
         files = {path: self._below(path) for path in {item.path for item in items}}
+        due = self._record.due(Code.of(config.rootpath)) if config.option.due else []
         kept, left = [], []
         for item in items:
             case = f"{files[item.path]}::{item.nodeid.partition('::')[2]}"
             self.line_names[item] = schedule.line_name(case)
             item.add_marker(tier := schedule.tier(case))
             is_kept = config.option.markexpr or tier == DAILY or session.isinitpath(item.path)
+            if config.option.due:
+                is_kept = self.line_names[item] in due
             (kept if is_kept else left).append(item)
         self.case_counts.update(self.line_names.values())
         whole = set() if "::" in "".join(config.args) else {*files.values()}
@@ -95,7 +106,7 @@ class Selector:
         config.hook.pytest_deselected(items=left)
         items[:] = kept
         if config.option.markexpr == SOAK:
-            items.sort(key=lambda item: self._last_pass(self.line_names[item]))
+            items.sort(key=lambda item: self._record.last_pass(self.line_names[item]))
         else:
             # The longest files go first, so that no core idles at the end.
             cpu_s: dict[str, float] = defaultdict(float)
@@ -103,9 +114,6 @@ class Selector:
                 if line.tier == (config.option.markexpr or DAILY):
                     cpu_s[file_of(name)] += line.cpu_s
             items.sort(key=lambda item: -cpu_s[files[item.path]])
-
-    def _last_pass(self, line_name: str) -> str:
-        return self.schedule.get(line_name, Line(DAILY)).passed
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_make_scheduler(self, config: pytest.Config, log: Any) -> Any:
@@ -118,9 +126,8 @@ class Selector:
         from xdist.scheduler import LoadScopeScheduling
 
         def scope_of(node_id: str) -> str:
-            path, _, rest = node_id.partition("::")
-            name = self.schedule.line_name(f"{self._below(config.rootpath / path)}::{rest}")
-            return f"{path} {self._last_pass(name).partition(':')[0]}"
+            name = self.line_name(node_id)
+            return f"{file_of(name)} {self._record.last_pass(name).partition(':')[0]}"
 
         scheduling = LoadScopeScheduling(config, log)
         scheduling._split_scope = scope_of
@@ -162,7 +169,7 @@ def _cpu_s() -> float:
 
 
 class Meter:
-    """Adds to each test's report its line and its CPU time, without the fixtures that it shares."""
+    """Adds to each report its line's number of cases, and its CPU time without shared fixtures."""
 
     def __init__(self, selector: Selector) -> None:
         self._selector = selector
@@ -187,40 +194,51 @@ class Meter:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, Any]:
         report = yield
-        report.line_name = name = self._selector.line_names[item]
-        report.case_count = self._selector.case_counts[name]
+        report.case_count = self._selector.case_counts[self._selector.line_names[item]]
         report.cpu_s = _cpu_s() - self._began_s
         return report
 
 
 class Recorder:
-    """Updates a line as soon as all its cases have passed."""
+    """Notes a line as soon as one of its cases has failed, or all have passed.
 
-    def __init__(self, schedule: Schedule) -> None:
-        self._schedule = schedule
+    It reads the files again each time, because a developer may edit them during a long soak.
+    """
+
+    def __init__(self, selector: Selector) -> None:
+        self._selector = selector
+        self._path = selector.schedule.path
+        self._code = Code.of(selector.config.rootpath)
         self._reports: dict[str, list[Any]] = defaultdict(list)
 
     def pytest_runtest_logreport(self, report: Any) -> None:
-        if not hasattr(report, "line_name"):  # its worker has crashed, so its line never ends
+        name = self._selector.line_name(report.nodeid)
+        (reports := self._reports[name]).append(report)
+        if report.failed and sum(it.failed for it in reports) == 1:
+            self._note_outcome(name, FAILED)
+        if not all(it.passed for it in reports):
             return
-        (reports := self._reports[report.line_name]).append(report)
-        has_ended = sum(it.when == "teardown" for it in reports) == report.case_count
-        if has_ended and all(it.passed for it in reports):
-            self._note(report.line_name, sum(it.cpu_s for it in reports if it.when == "call"))
+        if sum(it.when == "teardown" for it in reports) == report.case_count:
+            self._note_cost(name, sum(it.cpu_s for it in reports if it.when == "call"))
+            self._note_outcome(name, PASSED)
 
-    def _note(self, name: str, cpu_s: float) -> None:
-        if name not in self._schedule and cpu_s <= DAILY_CPU_S_MAX:
-            return
-        # The file is read again, because a developer may edit it during a long soak.
-        self._schedule = Schedule(self._schedule.path)
-        line = self._schedule.setdefault(name, Line(CI))
-        now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M}/{__version__}"
-        line.cpu_s, line.passed = cpu_s, now if line.tier == SOAK else NEVER
-        self._schedule.save()
+    def _note_cost(self, name: str, cpu_s: float) -> None:
+        if name in self._selector.schedule or cpu_s > DAILY_CPU_S_MAX:
+            schedule = Schedule(self._path)
+            schedule.setdefault(name, Line(CI)).cpu_s = cpu_s
+            schedule.save()
+
+    def _note_outcome(self, name: str, outcome: str) -> None:
+        if self._selector.schedule.tier(name) == SOAK:
+            record = SoakRecord(Schedule(self._path))
+            record.add(name, Result(outcome, f"{datetime.now(UTC):%Y-%m-%dT%H:%M}", self._code))
+            record.save()
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
-        count = sum(line.tier == SOAK for line in self._schedule.values())
+        record = SoakRecord(Schedule(self._path))
+        for name in record.unmended():
+            terminalreporter.line(f"{name} has a failure in {record.path.name} that is not mended.")
         terminalreporter.line(
-            f"Of the {count} lines of the soak, {len(self._schedule.due(__version__))} have not "
-            f"passed with version {__version__}. Commit {self._schedule.path.name}."
+            f"Of the {len(record.names)} lines of the soak, {len(record.due(self._code))} are due "
+            f"for version {self._code.version}. Commit {record.path.name} and {self._path.name}."
         )
