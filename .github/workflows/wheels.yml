@@ -1,7 +1,8 @@
 # Wheels for every platform in [tool.cibuildwheel], and the sdist.  Run by hand or by a tag.
 # It runs on real machines what .ci/platforms runs in emulators: each wheel's tests, and then a
-# comparison of the owners, saved rings and logs of all platforms.  If all of that passes for a tag,
-# the wheels and the sdist are attached to the tag's release.
+# comparison of each platform's owners, saved rings and logs with those of Linux on x86-64.
+# A tag's release gets the sdist and the wheels that have passed.  Each job runs even after a failure
+# on another platform, and fails if an artifact that it needs is missing.
 name: wheels
 on:
   workflow_dispatch:
@@ -23,36 +24,45 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: pypa/cibuildwheel@v4.4.0
-      - uses: actions/upload-artifact@v6
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: python -m pip install cibuildwheel==4.4.0
+      - name: Build each wheel, and keep it if its tests pass
+        run: |
+          builds=$(cibuildwheel --print-build-identifiers | tr -d '\r')
+          status=0
+          for build in $builds; do
+            cibuildwheel --only "$build" || { echo "::error::$build has failed."; status=1; }
+          done
+          exit $status
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v6
         with:
           name: wheels-${{ matrix.os }}
           path: wheelhouse/*.whl
-  write:
+  reference:
+    if: ${{ !cancelled() }}
     needs: wheels
-    strategy:
-      fail-fast: false
-      matrix:
-        # A member needs cryptography, whose wheels may be missing for the other two.
-        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest, windows-latest]
-    runs-on: ${{ matrix.os }}
+    runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/install-wheel
         with:
-          os: ${{ matrix.os }}
+          os: ubuntu-latest
       - run: |
-          python .ci/cross/interchange.py write written/${{ matrix.os }}
-          python tests/vectors/digests.py | tr -d '\r' >written/${{ matrix.os }}/digests.txt
-          rm -f written/*/member/log/spare
+          python .ci/cross/interchange.py write reference
+          python tests/vectors/digests.py >reference/digests.txt
+          rm -f reference/member/log/spare
       - uses: actions/upload-artifact@v6
         with:
-          name: written-${{ matrix.os }}
-          path: written
-  read:
-    needs: write
+          name: reference
+          path: reference
+  compare:
+    if: ${{ !cancelled() }}
+    needs: reference
     strategy:
       fail-fast: false
       matrix:
@@ -67,12 +77,52 @@ jobs:
           os: ${{ matrix.os }}
       - uses: actions/download-artifact@v6
         with:
-          pattern: written-*
-          path: written
-          merge-multiple: true
+          name: reference
+          path: reference
       - run: |
-          diff written/ubuntu-latest/digests.txt written/${{ matrix.os }}/digests.txt
-          python .ci/cross/interchange.py read written/*
+          python tests/vectors/digests.py | tr -d '\r' | diff reference/digests.txt -
+          python .ci/cross/interchange.py read reference
+          python .ci/cross/interchange.py write written
+          rm -f written/member/log/spare
+      - uses: actions/upload-artifact@v6
+        with:
+          name: written-${{ matrix.os }}
+          path: written
+  accept:
+    if: ${{ !cancelled() }}
+    needs: compare
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-latest, ubuntu-24.04-arm, macos-latest, windows-latest]
+        compared: [true]
+        # A member needs cryptography, whose wheels may be missing for these two.
+        include:
+          - { os: macos-15-intel, compared: false }
+          - { os: windows-11-arm, compared: false }
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/install-wheel
+        with:
+          os: ubuntu-latest
+      - if: matrix.compared
+        uses: actions/download-artifact@v6
+        with:
+          name: written-${{ matrix.os }}
+          path: written
+      - if: matrix.compared
+        run: python .ci/cross/interchange.py read written
+      - uses: actions/download-artifact@v6
+        with:
+          name: wheels-${{ matrix.os }}
+          path: accepted
+      - uses: actions/upload-artifact@v6
+        with:
+          name: accepted-${{ matrix.os }}
+          path: accepted
   sdist:
     runs-on: ubuntu-latest
     steps:
@@ -85,8 +135,8 @@ jobs:
           name: sdist
           path: dist/*.tar.gz
   release:
-    if: github.ref_type == 'tag'
-    needs: [wheels, read, sdist]
+    if: ${{ !cancelled() && github.ref_type == 'tag' }}
+    needs: [accept, sdist]
     runs-on: ubuntu-latest
     permissions:
       contents: write
@@ -97,7 +147,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v6
         with:
-          pattern: wheels-*
+          pattern: accepted-*
           path: dist
           merge-multiple: true
       - uses: actions/download-artifact@v6
@@ -106,6 +156,8 @@ jobs:
           path: dist
       - name: The tag names the package's version
         run: ls "dist/ringleader-${TAG#v}.tar.gz"
+      - name: Linux on x86-64 has passed
+        run: ls dist/*manylinux*x86_64.whl
       - name: Attach the files, and create the release if there is none
         run: |
           if gh release view "$TAG" >/dev/null; then
