@@ -5,11 +5,13 @@ from __future__ import annotations
 import importlib
 import json
 import re
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from support import recorded_seeds
+from support import recorded_seeds, stale_seeds
+from support.history import git
 from support.injection import changed_sources, changes_in, file_of, load, patched
 from support.mutants import Mutant, Outcome, Table, by_name
 from support.recorded_seeds import with_recorded_seed
@@ -108,6 +110,21 @@ def test_a_seed_that_misses_its_bug_starts_no_search(tmp_path: Path, seeds: dict
     table.save(table.search("a bug"))
     assert table.seeds() == {"a bug": 2}
     assert table.check("a bug") == ""
+
+
+@pytest.mark.needs("git")
+@pytest.mark.parametrize(("seeds", "is_told"), [([3, 3], False), ([1, 3], True)])
+def test_a_seed_that_goes_stale_twice_asks_for_a_script(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: list[int], is_told: bool
+) -> None:
+    monkeypatch.setattr(stale_seeds, "ROOT", tmp_path)
+    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
+    author = "-c", "user.name=a", "-c", "user.email=a@b"
+    for number, seed in enumerate(seeds):
+        table, _ = _table(tmp_path, {"a bug": seed, "another": number}, {1}, set())
+        git(tmp_path, "add", ".")
+        git(tmp_path, *author, "commit", "--no-gpg-sign", "-m", "Seeds")
+    assert ("script its faults" in table.check("a bug")) == is_told
 
 
 def test_a_rare_event_is_searched_for_only_on_request(

@@ -25,6 +25,7 @@ from types import FunctionType
 from typing import Any, NamedTuple
 
 from support.injection import Changes
+from support.stale_seeds import stale_again
 
 
 @dataclass(frozen=True)
@@ -175,7 +176,8 @@ class Table:
             return self.problem(replayed)
         command = shlex.join([".venv/bin/python", os.path.relpath(self.file), "--search", name])
         return (
-            f"{replayed}\nIts recorded seed is outdated or missing. This command searches for one, "
+            f"{replayed}\n{stale_again(self.record, name)}"
+            "Its recorded seed is outdated or missing. This command searches for one, "
             f"and records it:\n    PYTHONPATH=tests {command}"
         )
 

@@ -15,6 +15,8 @@ from typing import TypeVar
 
 import pytest
 
+from support.stale_seeds import stale_again
+
 T = TypeVar("T")
 RECORD = Path(__file__).parents[1] / "sim" / "recorded_seeds.json"
 
@@ -31,6 +33,7 @@ def with_recorded_seed(event: str, find: Callable[[int], T | None], candidates: 
         return found
     if os.environ.get("RINGLEADER_RECORD") != "1":
         pytest.fail(
+            f"{stale_again(RECORD, test, event)}"
             f"No recorded seed shows {event!r}. This command searches for one, and records it:\n"
             f"    RINGLEADER_RECORD=1 make test WORKERS=0 ARGS={shlex.quote(shlex.quote(test))}"
         )
