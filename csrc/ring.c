@@ -89,6 +89,9 @@ static void fill_slices(rl_ring *ring, size_t lo, size_t hi) {
         const uint32_t *owners = ring->owners + first;
         rl_slice made; /* a local: it overlaps nothing, so the loop becomes vector code */
         const uint32_t count = (uint32_t)(end - first);
+#if defined(__GNUC__) && !defined(__clang__)
+#pragma GCC unroll 1 /* GCC does not vectorize a loop that it has unrolled */
+#endif
         for (uint32_t i = 0; i < RL_SLICE_WORDS; i++) {
             uint32_t word = fraction_of(tokens[i], bits) | owners[i];
             uint32_t unused = OWNER_MASK & -(uint32_t)(i >= count + FOLLOWERS);
@@ -106,44 +109,145 @@ static void pad_points(rl_ring *ring) {
     for (size_t i = 0; i < RL_OWNERS_PAD; i++) ring->owners[ring->count + i] = ring->owners[i];
 }
 
-void rl_ring_build(rl_ring *ring, const uint64_t *tokens, const uint32_t *counts) {
-    const size_t count = ring->count, buckets = (size_t)1 << ring->start_bits;
+/* The points are sorted in three steps: into partitions by the top bits of their tokens, then each
+ * partition into the buckets of `starts`, and then within the buckets. The last two steps work in
+ * the cache. A single counting sort into all buckets would miss it several times for each point. */
+enum {
+    BUCKET_BITS = 12,        /* a partition has 2**12 buckets, */
+    PARTITION_BITS_MAX = 10, /* or more if there would be over 2**10 partitions */
+    INSERTION_POINTS_MAX = 64,
+};
+
+/* Set places[0..count) from the sizes in them to where each begins. Returns the largest size. */
+static uint32_t sizes_to_places(uint32_t *places, size_t count, uint32_t first) {
+    uint32_t largest = 0;
+    for (size_t i = 0; i < count; i++) {
+        uint32_t size = places[i];
+        places[i] = first;
+        first += size;
+        largest = size > largest ? size : largest;
+    }
+    return largest;
+}
+
+/* A stable counting sort into the ring, by the top `bits`. Partition p then ends at ends[p]. */
+static void partition_points(rl_ring *ring, const uint64_t *given, const uint32_t *counts,
+                             uint32_t bits, uint32_t *ends) {
+    const size_t count = ring->count;
+    const uint32_t shift = 64 - bits;
+    uint64_t *tokens = ring->tokens;
+    uint32_t *owners = ring->owners;
+    memset(ends, 0, sizeof *ends << bits);
+    for (size_t i = 0; i < count; i++) ends[given[i] >> shift]++;
+    sizes_to_places(ends, (size_t)1 << bits, 0);
+    size_t i = 0;
+    for (uint32_t id = 0; i < count; id++) {
+        for (const size_t end = i + counts[id]; i < end; i++) {
+            size_t place = ends[given[i] >> shift]++;
+            tokens[place] = given[i];
+            owners[place] = id;
+            /* The processor does not follow so many streams by itself. A pad is one cache line. */
+            rl_prefetch(tokens + place + RL_TOKENS_PAD);
+            rl_prefetch(owners + place + RL_OWNERS_PAD);
+        }
+    }
+}
+
+/* Consecutive points of a ring. */
+typedef struct points {
+    uint64_t *tokens;
+    uint32_t *owners;
+    size_t count;
+} points;
+
+static points points_between(const rl_ring *ring, size_t lo, size_t hi) {
+    return (points){ring->tokens + lo, ring->owners + lo, hi - lo};
+}
+
+RL_INLINE int precedes(points p, size_t a, size_t b) {
+    return p.tokens[a] != p.tokens[b] ? p.tokens[a] < p.tokens[b] : p.owners[a] < p.owners[b];
+}
+
+RL_INLINE void swap_points(points p, size_t a, size_t b) {
+    const uint64_t token = p.tokens[a];
+    const uint32_t owner = p.owners[a];
+    p.tokens[a] = p.tokens[b];
+    p.owners[a] = p.owners[b];
+    p.tokens[b] = token;
+    p.owners[b] = owner;
+}
+
+static void sift_down(points heap, size_t parent) {
+    for (size_t child; (child = 2 * parent + 1) < heap.count; parent = child) {
+        if (child + 1 < heap.count && precedes(heap, child, child + 1)) child++;
+        if (!precedes(heap, parent, child)) return;
+        swap_points(heap, parent, child);
+    }
+}
+
+/* For chosen tokens that crowd into one bucket, where an insertion sort takes quadratic time. */
+static void heap_sort(points heap) {
+    for (size_t parent = heap.count / 2; parent-- > 0;) sift_down(heap, parent);
+    while (heap.count > 1) {
+        heap.count--;
+        swap_points(heap, 0, heap.count);
+        sift_down(heap, 0);
+    }
+}
+
+/* Equal tokens keep their order. */
+static void insertion_sort(points p) {
+    for (size_t i = 1; i < p.count; i++) {
+        const uint64_t token = p.tokens[i];
+        if (RL_LIKELY(p.tokens[i - 1] <= token)) continue;
+        const uint32_t owner = p.owners[i];
+        size_t j = i;
+        for (; j > 0 && p.tokens[j - 1] > token; j--) {
+            p.tokens[j] = p.tokens[j - 1];
+            p.owners[j] = p.owners[j - 1];
+        }
+        p.tokens[j] = token;
+        p.owners[j] = owner;
+    }
+}
+
+/* Sort the points [lo, hi), which are those of `buckets` buckets from `first` on, and set the
+ * starts of these buckets and of the next one. `scratch` has room for their tokens. */
+static void sort_partition(rl_ring *ring, uint32_t lo, uint32_t hi, size_t first, size_t buckets,
+                           uint64_t *scratch) {
+    const points own = points_between(ring, lo, hi);
     const uint32_t shift = 64 - ring->start_bits;
     uint32_t *starts = ring->starts;
-    assert(count >= 1 && count < UINT32_MAX);
+    memset(starts + first, 0, buckets * sizeof *starts);
+    for (size_t i = 0; i < own.count; i++) starts[own.tokens[i] >> shift]++;
+    const uint32_t largest = sizes_to_places(starts + first, buckets, lo);
+    starts[first + buckets] = hi;
 
-    /* Counting sort by the top bits; starts[b] moves from b's first place to its last. */
-    memset(starts, 0, (buckets + 1) * sizeof *starts);
-    for (size_t i = 0; i < count; i++) starts[tokens[i] >> shift]++;
-    uint32_t total = 0;
-    for (size_t b = 0; b < buckets; b++) {
-        uint32_t size = starts[b];
-        starts[b] = total;
-        total += size;
-    }
-    uint32_t id = 0;
-    for (size_t i = 0, end = counts[0]; i < count; i++) {
-        while (i == end) end += counts[++id];
-        size_t place = starts[tokens[i] >> shift]++;
-        ring->tokens[place] = tokens[i];
-        ring->owners[place] = id;
-    }
-    for (size_t b = buckets; b > 0; b--) starts[b] = starts[b - 1];
-    starts[0] = 0;
+    /* A stable counting sort, one column at a time. Placing the owners moves each start to the end
+     * of its bucket, and placing the tokens from the last one on moves it back. */
+    for (size_t i = 0; i < own.count; i++) scratch[i] = own.owners[i];
+    for (size_t i = 0; i < own.count; i++)
+        ring->owners[starts[own.tokens[i] >> shift]++] = (uint32_t)scratch[i];
+    memcpy(scratch, own.tokens, own.count * sizeof *scratch);
+    for (size_t i = own.count; i-- > 0;) ring->tokens[--starts[scratch[i] >> shift]] = scratch[i];
 
-    /* Insertion sort: a bucket holds a point or two, and equal tokens keep their order. */
-    for (size_t i = 1; i < count; i++) {
-        uint64_t token = ring->tokens[i];
-        if (RL_LIKELY(ring->tokens[i - 1] <= token)) continue;
-        uint32_t owner = ring->owners[i];
-        size_t j = i;
-        for (; j > 0 && ring->tokens[j - 1] > token; j--) {
-            ring->tokens[j] = ring->tokens[j - 1];
-            ring->owners[j] = ring->owners[j - 1];
-        }
-        ring->tokens[j] = token;
-        ring->owners[j] = owner;
+    if (RL_UNLIKELY(largest > INSERTION_POINTS_MAX)) {
+        for (size_t b = first; b < first + buckets; b++)
+            heap_sort(points_between(ring, starts[b], starts[b + 1]));
+    } else {
+        insertion_sort(own);
     }
+}
+
+void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
+    assert(ring->count >= 1 && ring->count < UINT32_MAX);
+    uint32_t bits = ring->start_bits > BUCKET_BITS ? ring->start_bits - BUCKET_BITS : 1;
+    if (bits > PARTITION_BITS_MAX) bits = PARTITION_BITS_MAX;
+    const size_t buckets = (size_t)1 << (ring->start_bits - bits);
+    uint32_t ends[1 << PARTITION_BITS_MAX];
+    partition_points(ring, tokens, counts, bits, ends);
+    for (size_t p = 0; p < (size_t)1 << bits; p++)
+        sort_partition(ring, p == 0 ? 0 : ends[p - 1], ends[p], p * buckets, buckets, tokens);
     pad_points(ring);
     if (ring->slice_bits != 0) fill_slices(ring, 0, (size_t)1 << ring->slice_bits);
 }

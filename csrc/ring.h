@@ -65,8 +65,8 @@ void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t f
 /* Sort the points into ring->tokens, owners and starts, and fill slices if there are any.  The
  * first counts[0] of tokens[] belong to id 0, the next counts[1] to id 1 and so on, in the order
  * of the nodes' names, which equal tokens keep.  ring->count, the sum of counts, and the bits are
- * set by the caller.  tokens[] may lie in the memory of the slices. */
-void rl_ring_build(rl_ring *ring, const uint64_t *tokens, const uint32_t *counts);
+ * set by the caller.  tokens[] is overwritten, and may lie in the memory of the slices. */
+void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts);
 
 /* Change `old` by `change_count` points of node `id` into the buffers of `ring`, which have
  * room; same start_bits, and all but slices are written.  changes[] is ascending.

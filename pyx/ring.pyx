@@ -230,7 +230,7 @@ cdef class Table:
             self._build(given)
 
     cdef int _build(self, uint64_t[::1] given=None) except -1:
-        """Build from nodes and counts, and from tokens if given."""
+        """Build from nodes and counts, and from tokens if given, which it overwrites."""
         cdef Py_ssize_t node_count = len(self.nodes), position
         cdef size_t total = 0, at = 0
         cdef uint64_t[::1] tokens

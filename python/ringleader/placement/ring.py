@@ -506,7 +506,7 @@ class HashRing(PointRing):
         if saved.kind_of(data) == saved.KIND_BALANCED_RING:
             return cls._from_balanced(saved.load_balanced(data), points_max)
         ring = saved.load(data)
-        total = sum(points_of(node, ring.vnodes) for node in ring.nodes)
+        total = sum(_counts_of(ring.nodes, ring.vnodes))
         if total > points_max:
             raise LimitError(f"the saved ring has {total} points; points_max={points_max}")
         return cls(ring.nodes, vnodes=ring.vnodes, hash=ring.hash, seed=ring.seed)

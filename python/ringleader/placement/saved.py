@@ -163,6 +163,8 @@ class Reader:
 
     def text(self) -> str:
         (size,) = self.take(_LENGTH)
+        if not size:
+            return ""
         if self.end - self.at < size:
             raise FormatError(f"the saved {self.what} ends in the middle of a text")
         raw = self.data[self.at : self.at + size]
@@ -215,7 +217,8 @@ class Reader:
                     raise FormatError("the tags of a saved node are not in order")
                 tags[tag] = self.text()
                 last = tag
-            nodes.append(Node(name, weight, dc, zone, address, tags))
+            fields = name, weight, dc, zone, address
+            nodes.append(Node(*fields, tags) if tags else Node(*fields))  # the default is shared
         return tuple(nodes)
 
 
