@@ -30,10 +30,13 @@ from ringleader.consensus.ready import FoundedState, HardState, Snapshot
 from ringleader.errors import FormatError, LogDamagedError, LogError, LogIndexError, StorageError
 from ringleader.limits import SNAPSHOT_PIECE_BYTES
 from ringleader.storage import layout, record
-from ringleader.storage.files import Bytes, Disk, has_watermark
+from ringleader.storage.files import Bytes, Disk, Reader, has_watermark
 from ringleader.storage.layout import ChunkRecord, NewerVersion, SegmentRecord, SnapshotRecord
 from ringleader.storage.record import LogIdentity, Record
 from ringleader.storage.snapshot import Received, SnapshotFile
+
+#: A piece of this size stays in the processor's cache while it is checked and copied.
+_PIECE_BYTES = 2**18
 
 
 class GroupState:
@@ -335,26 +338,25 @@ class Recovery:
 
     def _read(self, numbers: list[int]) -> str:
         """Replay all segments. Returns where the log ends, as the start of an error message."""
-        following = self._load(numbers[0]) if numbers else b""
         for place, number in enumerate(numbers):
-            data, following = following, b""
-            view = memoryview(data)
-            limit = None
-            if place + 1 < len(numbers):
-                following = self._load(numbers[place + 1])
-                limit = self._first_sequence(numbers[place + 1], following)
-            self.segments.append(number)
-            end = self._read_segment(number, view, limit)
             name = layout.log_name(number)
-            if end:
-                self._last_batch = name, self._batch_at, view[self._batch_at : end]
-            if limit is not None and limit == self.sequence + 1:
-                continue
+            reader = self.disk.open(name)
+            limit = self._first_sequence(numbers[place + 1]) if number != numbers[-1] else None
+            self.segments.append(number)
             if limit is not None:
+                end = self._read_in_pieces(number, reader, limit)
+                if limit == self.sequence + 1:
+                    continue
                 raise LogDamagedError(
                     f"{name}: the log is damaged at byte {end}: record {self.sequence + 1} is "
                     f"missing, and the next segment begins with record {limit}"
                 )
+            # The last segment is read once and kept, to rewrite the very bytes that were replayed.
+            data = reader.read(0, reader.total_bytes)
+            view = memoryview(data)
+            end = self._read_records(number, view, 0, None)
+            if end:
+                self._last_batch = name, self._batch_at, view[self._batch_at : end]
             later = numbers[place + 1 :]
             where = f"{name}: the log is damaged at byte {end}"
             if end == len(data) and later:
@@ -378,9 +380,12 @@ class Recovery:
         reader = self.disk.open(layout.log_name(number))
         return reader.read(0, reader.total_bytes)
 
-    def _first_sequence(self, number: int, data: bytes) -> int | None:
+    def _first_sequence(self, number: int) -> int | None:
         """The sequence of a segment's first record, or None if that record is not intact."""
-        found = record.parse(memoryview(data), 0)
+        piece = self.disk.open(layout.log_name(number)).read(0, _PIECE_BYTES)
+        found = record.parse(memoryview(piece), 0)
+        if found is None:  # it may be longer than the piece
+            found = record.parse(memoryview(self._load(number)), 0)
         if found is None or found.kind != record.SEGMENT:
             return None
         self._own(number, found)
@@ -407,14 +412,32 @@ class Recovery:
             raise LogDamagedError(f"{name}: the file is segment {head.number} under a wrong name")
         return head
 
-    def _read_segment(self, number: int, view: memoryview, limit: int | None) -> int:
-        """Replay a segment's records, up to sequence `limit`; returns where they end."""
+    def _read_in_pieces(self, number: int, reader: Reader, limit: int) -> int:
+        """Replay a segment's records, up to sequence `limit`. Returns where they end.
+
+        The pieces reuse their memory. New pages for a whole segment cost more than reading it.
+        """
+        end, count = 0, _PIECE_BYTES
+        while self.sequence + 1 < limit:
+            piece = reader.read(end, count)
+            used = self._read_records(number, memoryview(piece), end, limit)
+            end += used
+            if len(piece) < count:
+                break
+            # The next piece repeats the record that this one has cut. Keep that a small share.
+            if count - used > count // 4:
+                count *= 2
+        return end
+
+    def _read_records(self, number: int, view: memoryview, offset: int, limit: int | None) -> int:
+        """Replay records up to sequence `limit`, from a view that begins at byte `offset` of their
+        segment. Returns where they end in the view."""
         at = 0
         while limit is None or self.sequence + 1 < limit:
             found = record.parse(view, at)
             if found is None:
                 return at
-            if at == 0:
+            if offset + at == 0:
                 if found.kind != record.SEGMENT:
                     return at
                 self._begin(number, found)
@@ -430,11 +453,11 @@ class Recovery:
                 except (FormatError, LogError, LogIndexError) as error:
                     of = f" (of group {found.group})" if self.shared else ""
                     raise LogDamagedError(
-                        f"{layout.log_name(number)}: record {found.sequence}{of} at byte {at} is "
-                        f"intact but contradicts earlier records: {error}"
+                        f"{layout.log_name(number)}: record {found.sequence}{of} at byte "
+                        f"{offset + at} is intact but contradicts earlier records: {error}"
                     ) from error
             if found.durable == found.sequence - 1:
-                self._batch_at = at
+                self._batch_at = offset + at
             self.sequence = found.sequence
             at = found.end
         return at
@@ -442,6 +465,9 @@ class Recovery:
     def _discard(self, where: str, number: int, data: bytes, start: int) -> None:
         """Note that a segment's bytes from `start` on are cut off. Raise if a record among them
         says that the missing next record was durable."""
+        count = _length_without_zeros(data) - start
+        if count <= 0:
+            return
         missing = self.sequence + 1
         witness = record.find_witness(memoryview(data), start, self.identity.tag, missing)
         if witness is not None:
@@ -449,11 +475,10 @@ class Recovery:
                 f"{where}: record {missing} was durable, says record {witness.sequence} in "
                 f"{layout.log_name(number)}"
             )
-        if (count := len(data.rstrip(b"\0")) - start) > 0:
-            self.notices.append(
-                f"{layout.log_name(number)}: cut off {count} bytes at byte {start}, after record "
-                f"{self.sequence}: they are from an incomplete write or an earlier use of the file"
-            )
+        self.notices.append(
+            f"{layout.log_name(number)}: cut off {count} bytes at byte {start}, after record "
+            f"{self.sequence}: they are from an incomplete write or an earlier use of the file"
+        )
 
     def _begin(self, number: int, found: Record) -> None:
         head = self._own(number, found)
@@ -496,6 +521,15 @@ class Recovery:
             self._begin_group(number, found.group, index, term)
         else:
             raise FormatError("a group record in a log that is not shared")
+
+
+def _length_without_zeros(data: bytes) -> int:
+    """The length up to the last byte that is not zero. `rstrip` alone takes 0.1 s for a segment."""
+    page, end = bytes(4096), len(data)
+    while data.endswith(page, 0, end):
+        end -= len(page)
+    start = max(0, end - len(page))
+    return start + len(data[start:end].rstrip(b"\0"))
 
 
 def _rewrite(disk: Disk, name: str, offset: int, data: Bytes) -> None:
