@@ -22,6 +22,7 @@ import meter
 
 from bench.counts.cluster import Client, Cluster
 from ringleader import HashRing, kernels, limits
+from ringleader.consensus.log import Block, Log
 from ringleader.node.node import Node, replicated_services
 from ringleader.replicated import command
 from ringleader.replicated.handles import Handle
@@ -39,6 +40,7 @@ Load: TypeAlias = Callable[[], int]
 
 KEYS: Final = [b"key:%08d" % number for number in range(100)]
 VALUE: Final = b"v" * 100
+BATCH: Final = [b"%064d" % number for number in range(64)]
 LIMITER: Final = b"""local count = redis.call('INCR', KEYS[1])
 redis.call('PEXPIRE', KEYS[1], ARGV[1])
 return {count > 0, redis.call('PTTL', KEYS[1])}"""
@@ -220,6 +222,28 @@ def _lookup(count: int) -> Load:
     return load
 
 
+def _log(follows: bool, count: int) -> Load:
+    """Append batches as a leader or as a follower does, and compact after every sixteenth."""
+    log = Log()
+
+    def append(blocks: list[Block]) -> None:
+        for number, block in enumerate(blocks):
+            if follows:
+                log.try_append(log.last, log.last_term, block)
+            else:
+                log.append(1, BATCH)
+            if number % 16 == 0:
+                log.compact(log.last)
+
+    def load() -> int:
+        blocks = [Block.pack(log.last + 1 + it * len(BATCH), 1, BATCH) for it in range(count)]
+        meter.counted(partial(append, blocks))()
+        assert (log.last, bytes(log[log.last])) == (blocks[-1].last, BATCH[-1])
+        return count
+
+    return load
+
+
 CASES: Final[dict[str, Callable[[], Load]]] = {
     "set-1": partial(_store, b"SET", 1, 100),
     "set-32": partial(_store, b"SET", 32, 30),
@@ -230,6 +254,8 @@ CASES: Final[dict[str, Callable[[], Load]]] = {
     "idle-second": partial(_idle, 2),
     "proposal": partial(_proposal, 1000),
     "lookup": partial(_lookup, 20_000),
+    "log-append": partial(_log, False, 320),
+    "log-try-append": partial(_log, True, 320),
 }
 
 
