@@ -16,7 +16,7 @@ import pytest
 
 from bench.cluster import heartbeats, loads
 from bench.cluster.generator import KEY_BYTES, KEYS, VALUE_BYTES, Work
-from bench.cluster.lineup import Lineup
+from bench.cluster.lineup import Field, Lineup
 from bench.cluster.loads import AtLeast, AtMost, Times
 from bench.cluster.machine import CpuMeter, resident_bytes
 from bench.cluster.stores.etcd import Etcd
@@ -29,7 +29,6 @@ from bench.cluster.stores.zookeeper import READS, WRITES, ZooKeeper
 from bench.support.cases import ONLY_PAGE, SMALL, scaled
 from bench.support.harness import Absent, Record
 from ringleader.node.local import DCS, Options, plan_config
-from ringleader.runtime.config.timing import HEARTBEAT_MS
 
 #: The time without load before idle nodes are measured, and the time of one round.
 REST_SECONDS, IDLE_SECONDS = scaled((5.0, 2.0), (0.0, 0.3))
@@ -93,14 +92,12 @@ def test_load(
     record("load", result.as_json(), result.seconds())
 
 
-@pytest.mark.usefixtures("tls")
-def test_idle(record: Record, lineup: Lineup) -> None:
+def measure_idle(record: Record, entered: Field, timeouts: str, heartbeat_ms: int) -> None:
     """All stores are measured at once. A value is the mean of a store's three members."""
-    entered = lineup.enter(OURS, VALKEY, ETCD, ZOOKEEPER)
     entries = [Times.of(each, []) for each in entered.present]
-    note = f"three processes that only exchange heartbeats, every {HEARTBEAT_MS} ms"
+    note = f"three processes that only exchange heartbeats, every {heartbeat_ms} ms"
     entries.append(Times("heartbeats alone", [], note, "floor"))
-    with heartbeats.running(HEARTBEAT_MS / 1000) as baseline:
+    with heartbeats.running(heartbeat_ms / 1000) as baseline:
         members = [*(each.pids() for each in entered.present), baseline]
         time.sleep(REST_SECONDS)
         for _ in range(loads.ROUNDS):
@@ -109,9 +106,24 @@ def test_idle(record: Record, lineup: Lineup) -> None:
             for pids, entry, meter in zip(members, entries, meters, strict=True):
                 entry.values.append(100 * meter.share() / len(pids))
     goals = AtMost(1), AtMost(1.1, ETCD.name)
-    title = "CPU of an idle node"
+    title = f"CPU of an idle node, {timeouts} timeouts"
     result = loads.compare_times(title, "% of a core", entries, entered.absent, goals)
     record("times", result.as_json())
+
+
+@pytest.mark.usefixtures("tls")
+def test_idle(record: Record, lineup: Lineup) -> None:
+    entered = lineup.enter(OURS, VALKEY, ETCD, ZOOKEEPER)
+    measure_idle(record, entered, "default", OURS.config.heartbeat_ms)
+
+
+@pytest.mark.usefixtures("tls")
+def test_idle_at_equal_timeouts(record: Record, lineup: Lineup) -> None:
+    """All get etcd's default timeout. At ours, the peers would send more heartbeats than we do."""
+    ours = Deployed(election_ms=ETCD.election_ms, heartbeat_ms=ETCD.heartbeat_ms)
+    entered = lineup.enter(ours, ETCD, SecuredZooKeeper(ETCD.election_ms, WRITES))
+    entered.absent.append(Absent(VALKEY.name, "it detects no failure without Sentinel"))
+    measure_idle(record, entered, "equal", ours.config.heartbeat_ms)
 
 
 @pytest.mark.usefixtures("tls")

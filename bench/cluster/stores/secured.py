@@ -90,14 +90,15 @@ class Machines(Cluster):
 class Deployed(Ringleader):
     """The cluster that `ringleader init` makes for three machines in three datacenters.
 
-    Only its addresses and the folder of its data differ, and its TLS if not `has_tls`.
+    Only its addresses and the folder of its data differ, its TLS if not `has_tls`, and the
+    settings in `timing`.
     """
 
     note = "at the leader"
 
-    def __init__(self, name: str = "ringleader", *, has_tls: bool = True) -> None:
+    def __init__(self, name: str = "ringleader", *, has_tls: bool = True, **timing: int) -> None:
         super().__init__(name, dcs={"eu": 1, "us": 1, "ap": 1})
-        self.has_tls = has_tls
+        self.has_tls, self._timing = has_tls, timing
 
     def settings(self) -> str:
         secured = SECURED if self.has_tls else "a user"
@@ -111,6 +112,8 @@ class Deployed(Ringleader):
         del settings["nodes"]
         if not self.has_tls:
             del settings["tls"]
+        if self._timing:
+            settings.setdefault("timing", {}).update(self._timing)
         settings["data_dir"] = str(directory / "data")
         self.ca = str(folder / "clients/ca.pem")
         self.password = (folder / "password").read_text("utf-8").strip()
