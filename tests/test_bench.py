@@ -29,7 +29,9 @@ FOLDERS = {
 #: The suites of each test. One run of them all would exceed a test's time limit on a busy machine.
 PARTS: dict[str, list[str]] = {}
 for suite, folder in FOLDERS.items():
-    PARTS.setdefault(folder if folder in ("lookups", "consensus") else suite, []).append(suite)
+    PARTS.setdefault(folder if folder in ("paths", "lookups", "consensus") else suite, []).append(
+        suite
+    )
 
 
 def no_load() -> str | None:
@@ -122,6 +124,7 @@ def test_each_suite_runs_and_fills_its_part_of_the_page(tmp_path: Path, part: st
     tables = [each.splitlines() for each in page.split("\n\n") if "| Best peer |" in each]
     peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
     peers -= {"none", "a loop over `ring[key]`"}  # That loop is ringleader's own code.
+    peers = {name for name in peers if not name.startswith("Python list")}
     assert peers or part != "lookups"
     assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
 

@@ -48,7 +48,11 @@ def results(results_of: dict[str, dict[str, Any]] | None = None, **changes: Any)
     """A complete run, in which only the cases of `results_of` have a peer."""
     infos: dict[str, dict[str, Any]] = {}
     for each in contents.HEADLINE_ROWS:
-        infos[each.case] = {each.key: alone(each.case, each.key)}
+        is_variant = contents.is_shown(each.case, each.key)
+        key = "paired" if is_variant else each.key
+        (data,) = infos.setdefault(each.case, {key: alone(each.case, key)}).values()
+        if is_variant:
+            data["scores"].append(data["scores"][0] | {"name": each.key})
     infos["failover/case"] = trial("ringleader", "Killed", kazoo=outcome(1))
     infos["jobs/case"] = jobs("ringleader with Multi-Paxos", 0, 10)
     for name in contents.NEEDED:
@@ -82,8 +86,8 @@ def jobs(broker: str, lost: int, acknowledged: int) -> dict[str, Any]:
 def load(title: str, **rates: list[float]) -> dict[str, Any]:
     common = alone("", "")["scores"][0]
     scores = [
-        common | {"name": name, "kind": "peer" if at else "ours", "rates": own}
-        for at, (name, own) in enumerate(rates.items())
+        common | {"name": name, "kind": "ours" if "ringleader" in name else "peer", "rates": own}
+        for name, own in rates.items()
     ]
     return {"load": {"title": title, "scores": scores}}
 
@@ -115,28 +119,28 @@ def row(unit: str, ours: list[float], theirs: list[float]) -> Comparison:
         ("ns", [10, 100, 10], [30, 290, 32], "lead", "3.00x faster (2.90 to 3.20)"),
         ("ns", [30, 290, 32], [10, 100, 10], "loss", "3.00x slower (2.90 to 3.20)"),
         ("/s", [30, 290, 32], [10, 100, 10], "lead", "3.00x faster (2.90 to 3.20)"),
-        ("s", [10, 10, 10], [20, 20, 9], "tie", "not clearly different: 2.00x (0.90 to 2.00)"),
-        ("s", [20, 20, 9], [10, 10, 10], "tie", "not clearly different: 0.50x (0.50 to 1.11)"),
+        ("s", [10, 10, 10], [20, 20, 9], "noisy", "too noisy to tell: 2.00x (0.90 to 2.00)"),
+        ("s", [20, 20, 9], [10, 10, 10], "noisy", "too noisy to tell: 0.50x (0.50 to 1.11)"),
         (
             "s",
             [100, 100, 100],
             [104, 104, 103],
             "tie",
-            "not clearly different: 1.04x (1.03 to 1.04)",
+            "within 5%: 1.04x (1.03 to 1.04)",
         ),
         (
             "s",
             [104, 104, 103],
             [100, 100, 100],
             "tie",
-            "not clearly different: 0.96x (0.96 to 0.97)",
+            "within 5%: 0.96x (0.96 to 0.97)",
         ),
         ("s", [1, 2, 2], [4, 8], "lead", "4.00x faster (2.00 to 8.00)"),
         ("MB", [3], [2], "loss", "1.50x higher (one round)"),
         ("calls", [0, 0, 0], [7, 16, 3], "lead", "lower"),
         ("calls", [7, 16, 3], [0, 0, 0], "loss", "higher"),
-        ("calls", [0, 0], [0, 0], "tie", "not clearly different: 1.00x (1.00 to 1.00)"),
-        ("calls", [0, 0, 1], [2, 2, 0], "tie", "tied"),
+        ("calls", [0, 0], [0, 0], "tie", "within 5%: 1.00x (1.00 to 1.00)"),
+        ("calls", [0, 0, 1], [2, 2, 0], "noisy", "too noisy to tell"),
     ],
 )
 def test_the_rounds_decide_the_outcome(
@@ -157,16 +161,14 @@ def test_the_summary_and_the_tables_name_the_best_peer() -> None:
     run = joined([results({case: {"paired": it} for case, it in cases.items()})])
     page, short = blocks.of_tables(run), Summary(run).of_page()
     summary, link = page["Summary"], "[Changing a ring](#changing-a-ring)"
-    assert "In 4 comparisons with peers, ringleader leads in 2, ties in 1 and" in short["Headlines"]
-    assert f"- {link}: in 2 of 4 comparisons, from 4.00x over numba to 9.00x over NumPy." in summary
-    assert f"ties**\n\n- {link}\n  - Plan: tied with NumPy." in summary
+    assert "Build" not in summary
+    assert f"too noisy to tell**\n\n- {link}\n  - Plan: beside NumPy." in summary
     assert f"loses**\n\n- {link}\n  - Grow: 2.40x slower than numba." in summary
     lines = page["Changing a ring"].splitlines()
     build = (
         "| Build | 2.00 ns per key | numba 0.1 | 8.00 ns per key | 4.00x faster (4.00 to 4.00) |"
     )
     assert build in lines
-    assert build in short["Headlines"].splitlines()
     assert short["Losses"].splitlines()[2:] == [
         "| Changing a ring | Grow | 6.00 ns per key | numba 0.1 | 2.50 ns per key "
         "| 2.40x slower (2.00 to 3.00) |"
@@ -214,7 +216,7 @@ def test_a_version_follows_the_whole_name_of_its_library() -> None:
         ([results(commit="")], "commit is unknown"),
         ([results(), results(machine=MACHINE | {"cpus": 4})], r"machine .*\(cpus\)"),
         ([only(results(), but="locks")], r"lacks locks/set_data\[1\], .*`make page` again"),
-        ([only(results(), "wal") | {"planned": []}], "lacks scalar.*, failover, "),
+        ([only(results(), "wal") | {"planned": []}], "lacks lookup.*, failover, "),
         ([results(failed=["cluster/other"])], "lacks cluster/other. "),
     ],
 )
@@ -282,7 +284,8 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
         rows((root / name).read_text("utf-8"))
         for name in (contents.README, contents.PAGE, contents.TABLES)
     )
-    compared = [it[-5:] for it in page if re.match(r"not clearly|tied|\S+x \w+er \(", it[-1])]
+    page = [it[:5] if len(it) == 7 else it for it in page]  # A hot path has two more columns.
+    compared = [it[-5:] for it in page if re.match(r"too noisy|within 5%|\S+x \w+er \(", it[-1])]
     for _, ours, peer, _ in readme:
         assert any(it[1].startswith(ours) for it in compared), "The README has drifted."
         assert any(it[2].startswith(peer) for it in compared), "The README has drifted."
@@ -297,13 +300,14 @@ def test_the_readme_has_the_figures_of_the_page() -> None:
     assert len(rows((ROOT / contents.README).read_text("utf-8"))) >= 6
 
 
-def test_the_page_counts_every_comparison_and_names_every_loss_once() -> None:
+def test_the_page_names_every_loss_once() -> None:
     cases = {
         "cluster/load[set-32]": load("SET", ringleader=[7, 7], Valkey=[14, 14], etcd=[1, 1]),
         "cluster/load[get-32]": load("GET", ringleader=[6, 6, 6], Valkey=[9, 9, 5], etcd=[6, 6, 6]),
         "production/other": load("Script", ringleader=[1, 1], Redis=[8, 8]),
         "jobs/ours": jobs("ringleader with Raft", 1, 1300),
-        "jobs/theirs": jobs("Redis with a replica", 5, 50),
+        "jobs/theirs": jobs("Redis with a replica", 20, 60),
+        "jobs/tuned": jobs(contents.TUNED_BROKER, 5, 50),
         "failover/a": trial("ringleader", "Killed", redis_py=outcome(3, lost=1), Celery=outcome(6)),
         "failover/b": trial("Redis", "Killed", redis_py=outcome(2, lost=4), Celery=outcome(6.2)),
         "failover/c": trial("ringleader", "Silent", redis_py=outcome(2.5)),
@@ -313,8 +317,6 @@ def test_the_page_counts_every_comparison_and_names_every_loss_once() -> None:
     }
     summary = Summary(joined([results(cases)]))
     page, readme = summary.of_page(), summary.of_readme()["Figures"]
-    score = "In 13 comparisons with peers, ringleader leads in 5, ties in 4 and loses in 4."
-    assert f"{score} Of these comparisons, 8 are in the tables of faults" in page["Headlines"]
     assert "\n|  |  | etcd 3.4 | 1/s, " in page["Headlines"]
     table, named = page["Losses"].split("\n\n")
     assert [line.split(" | ")[1] for line in table.splitlines()[2:]] == ["Script"]
@@ -332,16 +334,34 @@ def test_the_page_counts_every_comparison_and_names_every_loss_once() -> None:
     assert table.splitlines()[2:] == [
         "| `SET`, 32 clients | 7/s | Valkey | 2.00x slower |",
         "| `SET`, 32 clients | 7/s | etcd | 7.00x faster |",
-        "| `GET`, 32 clients | 6/s | Valkey | 1.50x slower, but not in every round |",
+        "| `GET`, 32 clients | 6/s | Valkey | too noisy to tell (1.50x slower) |",
         "| `GET`, 32 clients | 6/s | etcd | within 5% |",
     ]
     for words in (
-        "ringleader lost 1 of 1,300 acknowledged jobs, and Redis 5 of 50.",
+        "ringleader lost 1 of 1,300 acknowledged jobs, and a tuned Redis 5 of 50.",
         "redis-py paused 2.5 to 3.0 s (with Redis: 2.0 s, or until the fault ended)",
         "Celery 6.0 s (6.2 s).",
-        score,
     ):
         assert words in " ".join(sentences.split())
+
+
+def test_the_headlines_have_what_programs_use() -> None:
+    locks = {"ringleader": [8, 8], "ZooKeeper": [3, 3], "etcd": [5, 5]}
+    locks |= {contents.WITH_KAZOO: [2, 2], "ZooKeeper, with our client": [4, 4]}
+    raft = {"ringleader": [16, 16], contents.WITH_DRIVER: [9, 9], "libraft": [1, 1]}
+    cases = {
+        "locks/lock[32]": load("Lock", **locks),
+        "raft/propose_to_applied[3-1024]": load("Raft", **raft),
+    }
+    summary = Summary(joined([results(cases)]))
+    page = summary.of_page()
+    assert "| Raft, with `Driver` | 9/s" in page["Headlines"]
+    assert "| Raft |" not in page["Headlines"]
+    assert "Lock, with kazoo, to ZooKeeper." in page["Losses"]
+    assert summary.of_readme()["Figures"].splitlines()[2:] == [
+        "| Lock and unlock, 32 clients, with our library | 8/s | ZooKeeper | 2.00x faster |",
+        "| Lock and unlock, 32 clients, with kazoo | 2/s | ZooKeeper | 1.50x slower |",
+    ]
 
 
 @pytest.fixture
@@ -370,6 +390,31 @@ def test_the_same_run_gives_the_same_files(copy: Path) -> None:
     assert command.main(arguments) == 0
     assert written(copy) == first
     assert_the_readme_repeats_the_page(copy)
+
+
+def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
+    copy: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def generated() -> list[dict[str, str]]:
+        return [markers.read(it.decode()) for it in written(copy)[:3]]
+
+    monkeypatch.setattr(command.plot, "drawn", lambda run: b"")
+    case = paired("Look up", ringleader=[2, 2], numba=[8, 8], loop=[1, 1]) | {"others": 0.4}
+    run = results({"lookup/array": {"paired": case}}, commit="ba9876543210")
+    before, options = generated(), ["--root", str(copy), "--hot-paths"]
+    assert command.main([saved(copy, only(run, "lookup")), *options]) == 1
+    assert command.main([saved(copy, only(run, "lookup", "vnodes", "log")), *options]) == 0
+    assert written(copy)[3] == written(ROOT)[3]
+    for old, new in zip(before, generated(), strict=True):
+        assert [name for name in old if old[name] != new[name]] == ["Hot paths"]
+        assert "commit ba987654" in new["Hot paths"]
+    assert "loop: 2.00x slower" in generated()[0]["Hot paths"]
+    assert "took up to 40% of the cores" in generated()[0]["Hot paths"]
+    assert_the_readme_repeats_the_page(copy)
+
+    assert command.main([saved(copy, results()), "--root", str(copy)]) == 0
+    assert set(re.findall(r"commit (\w{8})", str(generated()))) == {COMMIT[:8]}
+    assert "Other processes" not in str(generated())
 
 
 def test_a_refusal_changes_no_file(copy: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -242,14 +242,16 @@ def test_a_wide_table_is_wrapped_and_loses_nothing(support: Load) -> None:
 
 
 @compiled
-def test_about_ten_cases_are_headlines() -> None:
+def test_a_few_cases_are_headlines() -> None:
     done = python("bench", "--list")
     assert done.returncode == 0, done.stdout
     suites = [
         line.strip().split("/")[0] for line in done.stdout.splitlines() if "(headline" in line
     ]
-    assert 8 <= len(suites) <= 12
-    assert {"bulk_u64", "scalar", "change", "raft", "decree", "cluster"} <= set(suites)
+    assert 8 <= len(suites) <= 15
+    assert {"lookup", "vnodes", "log", "scalar", "change", "raft", "decree", "cluster"} <= set(
+        suites
+    )
 
 
 @compiled

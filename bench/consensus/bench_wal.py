@@ -1,4 +1,4 @@
-"""The node's log on the disk that the tests use: entries made durable, and read again.
+"""The node's log on the disk that the tests use: entries made durable.
 
 A lap makes some batches of 100-byte entries durable, one after the other: each is appended to a
 `Log`, taken out of it as a block, written through the `Wal`, flushed, and waited for, so that the
@@ -191,44 +191,3 @@ def test_durable(
         os.close(fd)
         one.close()
         two.close()
-
-
-@pytest.mark.parametrize("batch", [1000, 100, 10])
-def test_restart(compare: Compare, tmp_path: Path, batch: int) -> None:
-    """All of a log is read, checked, and put into the groups' logs again."""
-    count = scaled(10**6, 2_000)
-    log = Log()
-    with Directory(tmp_path) as disk:
-        wal = Wal(disk, IDENTITY)
-        wal.load()
-        payloads = [b"x" * PAYLOAD_BYTES] * batch
-        for _ in range(count // batch):
-            first = log.append(1, payloads)
-            ready = Ready(1)
-            ready.block = log.block(first, log.last + 1)
-            wal.group(0).write(ready, lambda _: None)
-        while not wal.idle:
-            disk.wait()
-    size = sum(path.stat().st_size for path in tmp_path.glob("*.log"))
-
-    def load() -> int:
-        with Directory(tmp_path) as disk:
-            wal = Wal(disk, IDENTITY)
-            wal.load()
-            return wal.group(0).load().log.last
-
-    def read() -> int:
-        return sum(len(path.read_bytes()) for path in tmp_path.glob("*.log")) and count
-
-    assert load() == count
-    compare(
-        Case(
-            f"The log: recover {count:,} entries ({size / 1e6:.0f} MB) in batches of {batch:,}",
-            "entry",
-            [
-                Contestant("ringleader", load, count, "ours"),
-                Contestant("only reading the files", read, count, "floor"),
-            ],
-            [AtMost(1_000)] if not SMALL else (),
-        )
-    )

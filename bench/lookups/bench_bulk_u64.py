@@ -56,7 +56,6 @@ def ours(name: str, on: HashRing, keys: np.ndarray, level: str) -> Contestant | 
 
 
 @pytest.mark.parametrize("size", RINGS)
-@pytest.mark.headline("small")
 def test_bulk_u64(compare: Compare, size: str) -> None:
     node_count, goals = RINGS[size]
     keys = words(KEYS)

@@ -11,35 +11,40 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.page import blocks, markers, plot
-from bench.page.contents import PAGE, PLOT, PLOT_SUITE, README, TABLES
+from bench.page import blocks, markers, paths, plot
+from bench.page.contents import HOT_PATHS, NEEDED, PAGE, PLOT, PLOT_SUITE, README, TABLES
 from bench.page.run import Refused, joined, of_newest_commit
 from bench.page.summary import Summary
 from bench.support.report import ROOT, load, results
 
 
-def write(paths: Sequence[Path], root: Path, is_partial: bool) -> str:
+def write(named: Sequence[Path], root: Path, is_partial: bool, only_hot_paths: bool) -> str:
     """Write the files below `root`, and return the commit that they describe."""
-    files = [load(path) for path in paths] or [it for it in results() if it["selection"] == "page"]
+    files = [load(path) for path in named] or [it for it in results() if it["selection"] == "page"]
     if not files:
         raise Refused("Nothing is measured yet: run `make page`.")
-    files = files if paths else of_newest_commit(files)
+    files = files if named else of_newest_commit(files)
     if root.resolve() == ROOT and any(each["small"] for each in files):
         raise Refused("A small run measures nothing, so it is not published.")
-    run = joined(files, is_partial=is_partial)
+    run = joined(files, is_partial=is_partial, needed=HOT_PATHS.cases if only_hot_paths else NEEDED)
     contents = {PLOT: plot.drawn(run)} if run.cases(PLOT_SUITE) else {}
-    summary = Summary(run)
-    generated = {
-        PAGE: summary.of_page(),
-        TABLES: blocks.of_tables(run),
-        README: summary.of_readme(),
-    }
-    for name, own in generated.items():
+    texts = {name: (root / name).read_text("utf-8") for name in (PAGE, TABLES, README)}
+    if only_hot_paths:
+        others = {name: markers.read(text) for name, text in texts.items()}
+    else:
+        summary = Summary(run)
+        others = {
+            PAGE: summary.of_page(),
+            TABLES: blocks.of_tables(run),
+            README: summary.of_readme(),
+        }
+    for name, own in paths.of_files(run).items():
         try:
-            contents[name] = markers.rewrite((root / name).read_text("utf-8"), own).encode()
+            contents[name] = markers.rewrite(texts[name], others[name] | own).encode()
         except Refused as error:
             raise Refused(f"{name}: {error}") from None
-    (root / PLOT).unlink(missing_ok=True)
+    if not only_hot_paths:
+        (root / PLOT).unlink(missing_ok=True)
     for name, content in contents.items():
         (root / name).write_bytes(content)
     return run.commit
@@ -51,10 +56,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--partial", action="store_true", help="accept a run that lacks cases, and name them"
     )
+    parser.add_argument("--hot-paths", action="store_true", help="write only the hot paths")
     parser.add_argument("--root", type=Path, default=ROOT, help="write into this copy of the files")
     chosen = parser.parse_args(arguments)
     try:
-        commit = write(chosen.files, chosen.root, chosen.partial)
+        commit = write(chosen.files, chosen.root, chosen.partial, chosen.hot_paths)
     except (Refused, OSError) as error:
         print(error, file=sys.stderr)
         return 1

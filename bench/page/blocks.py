@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from math import inf
 
 from bench.page import cells
-from bench.page.comparisons import MARGIN, Comparison, Entry, Outcome, comparisons
+from bench.page.comparisons import Comparison, Entry, Outcome, comparisons
 from bench.page.contents import PLOT, PLOT_SUITE, SECTIONS, Section
 from bench.page.markdown import paragraphs, table
 from bench.page.run import Run
-from bench.support.harness import factor
 from bench.support.peers import LIBRARIES
 
 PEER_HEAD = ("Work", "ringleader", "Best peer", "The peer's result", "ringleader is")
 BASELINE_HEAD = ("Work", "ringleader", "Baseline", "The baseline's result", "ringleader is")
+NOT_MEASURED = "This run did not measure it."
 
 Versions = Mapping[str, str]
 
@@ -57,15 +56,11 @@ def left_out(lacking: Sequence[str]) -> str:
 
 
 def summary(run: Run, rows: Mapping[Section, Sequence[Comparison]]) -> str:
-    leads = [line for section, some in rows.items() if (line := leads_in(section, some))]
     return paragraphs(
         origin(run),
         left_out(run.lacking),
-        listed("Where ringleader leads", leads),
-        listed("Where it ties", each_of(rows, "tie")),
-        listed("Where it loses", each_of(rows, "loss")),
-        f"A lead or a loss has to hold in every round, and to be at least {MARGIN - 1:.0%} in the "
-        "median. Everything else is a tie.",
+        listed("Where ringleader loses", each_of(rows, "loss")),
+        listed("Where it is too noisy to tell", each_of(rows, "noisy")),
     )
 
 
@@ -77,18 +72,6 @@ def link(section: Section) -> str:
     return f"[{section.title}](#{section.title.lower().replace(' ', '-')})"
 
 
-def leads_in(section: Section, rows: Sequence[Comparison]) -> str:
-    """Return how often ours leads in a section, with its smallest and its largest lead."""
-    compared = [(row.ratio(row.best_peer), row.best_peer.name) for row in rows if row.best_peer]
-    leads = sorted((ratio.median, name) for ratio, name in compared if ratio.outcome == "lead")
-    if not leads:
-        return ""
-    finite = [f"{factor(times)} over {name}" for times, name in leads if times < inf]
-    ends = " to ".join(dict.fromkeys(finite[:1] + finite[-1:]))
-    sizes = f", {'from' if len(set(finite)) > 1 else 'by'} {ends}" if finite else ""
-    return f"{link(section)}: in {len(leads)} of {len(compared)} comparisons{sizes}."
-
-
 def each_of(rows: Mapping[Section, Sequence[Comparison]], outcome: Outcome) -> list[str]:
     """Return one item for each section, with a list of its rows that have this outcome."""
     items = []
@@ -97,7 +80,7 @@ def each_of(rows: Mapping[Section, Sequence[Comparison]], outcome: Outcome) -> l
         for row in some:
             if row.best_peer and row.outcome == outcome:
                 size = cells.size(row, row.ratio(row.best_peer))
-                how = "tied with" if outcome == "tie" else f"{size} than"
+                how = f"{size} than" if outcome == "loss" else "beside"
                 lines.append(f"\n  - {row.title}: {how} {row.best_peer.name}.")
         if lines:
             items.append(link(section) + "".join(lines))
@@ -115,6 +98,16 @@ def beside(row: Comparison, other: Entry | None, versions: Versions) -> list[str
     return [*own, name, cells.value(row, other), cells.verdict(row, other)]
 
 
+def readme_head(run: Run) -> list[str]:
+    return [f"Work, at commit {run.commit[:8]}", "ringleader", "Peer", "ringleader is"]
+
+
+def at_a_glance(work: str, row: Comparison, other: Entry) -> list[str]:
+    """Return a row of the README."""
+    name = other.name.partition(",")[0]
+    return [work, cells.amount(row, row.ours), name, cells.glance(row, other)]
+
+
 def the_rest(row: Comparison) -> str:
     return "<br>".join(
         f"{each.name}{' (baseline)' * (each.kind == 'floor')}: "
@@ -126,7 +119,7 @@ def the_rest(row: Comparison) -> str:
 
 def tables(section: Section, rows: Sequence[Comparison], versions: Versions) -> str:
     if not rows:
-        return "This run did not measure it."
+        return NOT_MEASURED
     if section.lists_all:
         lines = ([*beside(row, row.best_peer, versions), the_rest(row)] for row in rows)
         return table((*PEER_HEAD, "Other contestants"), lines)

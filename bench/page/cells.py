@@ -13,7 +13,9 @@ from bench.support.report import figure
 #: Nanoseconds in each unit of time.
 TIMES = {NANOSECONDS: 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
 #: A time says which of these it is for. For other operations, it is the time of the whole work.
-PARTS = {"key", "node", "proposal", "voter", "entry", "message"}
+PARTS = {"key", "node", "point", "proposal", "voter", "entry", "message"}
+#: The words for the outcomes that are neither a lead nor a loss.
+UNDECIDED = {"tie": f"within {MARGIN - 1:.0%}", "noisy": "too noisy to tell"}
 
 
 def amount(row: Comparison, entry: Entry) -> str:
@@ -49,9 +51,9 @@ def size(row: Comparison, ratio: Ratio) -> str:
 def verdict(row: Comparison, other: Entry) -> str:
     """Return the outcome against another contestant, with the least and the most of the rounds."""
     ratio = row.ratio(other)
-    if ratio.outcome == "tie":
+    if ratio.outcome in UNDECIDED:
         shown = ratio
-        text = f"not clearly different: {factor(ratio.median)}" if ratio.most < inf else "tied"
+        text = UNDECIDED[ratio.outcome] + f": {factor(ratio.median)}" * (ratio.most < inf)
     else:
         shown, text = ratio if ratio.outcome == "lead" else ratio.inverse(), size(row, ratio)
     if ratio.rounds == 1:
@@ -62,13 +64,11 @@ def verdict(row: Comparison, other: Entry) -> str:
 
 
 def glance(row: Comparison, other: Entry) -> str:
-    """Return the median ratio alone. A tie does not hide which side was ahead in it."""
+    """Return the median ratio alone. Noise does not hide which side was ahead in it."""
     ratio = row.ratio(other)
-    if ratio.outcome != "tie":
-        return size(row, ratio)
-    if 1 / MARGIN < ratio.median < MARGIN:
-        return f"within {MARGIN - 1:.0%}"
-    return f"{size(row, ratio)}, but not in every round"
+    if ratio.outcome == "noisy":
+        return f"{UNDECIDED['noisy']} ({size(row, ratio)})"
+    return UNDECIDED.get(ratio.outcome) or size(row, ratio)
 
 
 def named_in(contestant: str, names: Mapping[str, object]) -> list[re.Match[str]]:

@@ -1,4 +1,4 @@
-"""The results of all suites in one form, and the rule that decides between lead, tie and loss."""
+"""The results of all suites in one form, and the rule that decides the outcome of a comparison."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from math import inf
 from statistics import median
 from typing import Any, Literal
 
-from bench.page.contents import is_shown
+from bench.page.contents import ONLY_PEER, is_shown
 
-#: A lead or a loss is at least this factor in the median.
+#: A lead or a loss is at least this factor in the median. A tie is within it in every round.
 MARGIN = 1.05
 NANOSECONDS, RATE = "ns", "/s"
 
-Outcome = Literal["lead", "tie", "loss"]
+Outcome = Literal["lead", "tie", "loss", "noisy"]
 
 
 @dataclass(frozen=True)
@@ -55,7 +55,7 @@ class Ratio:
             return "lead"
         if self.most < 1 and self.median <= 1 / MARGIN:
             return "loss"
-        return "tie"
+        return "tie" if self.least > 1 / MARGIN and self.most < MARGIN else "noisy"
 
     def inverse(self) -> Ratio:
         turned = (quotient(1, each) for each in (self.median, self.most, self.least))
@@ -131,10 +131,11 @@ def comparisons(benchmark: dict[str, Any]) -> Iterator[Comparison]:
         per = data["unit"] if key == "paired" else ""
         row = Comparison(case, key, capitalized(data["title"]), unit, ours, others, absent, per)
         yield row
-        rivals = [each for each in others if each.kind == "peer"]
+        peers = [each for each in others if each.kind == "peer"]
         for each in others:
             if is_shown(case, each.name):
                 title = row.title + each.name.removeprefix("ringleader")
+                rivals = [it for it in peers if ONLY_PEER.get(each.name) in (None, it.name)]
                 yield replace(row, key=each.name, title=title, ours=each, others=rivals)
 
 

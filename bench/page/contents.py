@@ -19,6 +19,10 @@ WRITTEN = PAGE, TABLES, README, PLOT = (
 PLOT_SUITE = "curve"
 #: What the performance page shows in tables of their own.
 JOBS_SUITE, PAUSES_SUITE, LATENCY_CASE = "jobs", "failover", "databases/latency[raft]"
+#: Contestants that the pages pick by their names.
+REFERENCE = "ringleader's Python reference"
+RAFT_BROKER, TUNED_BROKER = "ringleader with Raft", "The same with `min-replicas-to-write 1`"
+WITH_DRIVER, WITH_KAZOO = "ringleader, with `Driver`", "ringleader, with kazoo"
 
 
 @dataclass(frozen=True)
@@ -35,6 +39,30 @@ class Section:
     cases: tuple[str, ...]
     lists_all: bool = False
 
+
+#: All three files show these in blocks of their own.
+HOT_PATHS = Section(
+    "Hot paths",
+    (
+        "lookup/array",
+        "vnodes/build",
+        "vnodes/load[10000]",
+        "log/append",
+        "log/try_append[block-1024]",
+        "log/try_append[bytes-1024]",
+        "log/match",
+        "log/recover[file-100]",
+        "log/recover[segments-100]",
+    ),
+    lists_all=True,
+)
+#: The README's words for some of them.
+PATHS_IN_README = {
+    "lookup/array": "Look up an array, 1,000 nodes",
+    "vnodes/build[1000]": "Place their virtual nodes",
+    "log/append[1024]": "Raft log: append a batch",
+    "log/try_append[bytes-1024]": "Check, match and append a received one",
+}
 
 SECTIONS = (
     Section(
@@ -116,7 +144,6 @@ SECTIONS = (
             "paxos/beside_raft[1-3]",
             "decree/one_decree[3]",
             "wal/durable[1]",
-            "wal/restart[100]",
             "sim/messages[none-lan-3]",
         ),
     ),
@@ -157,12 +184,15 @@ VARIANTS = {
     "bulk_u64/bulk_u64[medium]": ("ringleader, without SIMD",),
     "engines/duckdb": ("ringleader, as a SQL function",),
     "imports/adapter": ("ringleader, its own `HashRing`",),
-    "raft/propose_to_applied[3-1]": ("ringleader, with `Driver`",),
+    "raft/propose_to_applied[3-1]": (WITH_DRIVER,),
     "raft/propose_to_applied[3-1024]": (
-        "ringleader, with `Driver`",
+        WITH_DRIVER,
         "ringleader, applying each command as a `bytes` object",
     ),
+    "locks/lock[32]": (WITH_KAZOO,),
 }
+#: The only peer of such a form, which has the same client. Other forms meet all peers.
+ONLY_PEER = {WITH_KAZOO: "ZooKeeper"}
 
 
 @dataclass(frozen=True)
@@ -170,7 +200,7 @@ class Headline:
     """A row of docs/performance.md, which has the best peer and those of `readme`.
 
     Attributes:
-        key: that of one of the case's results.
+        key: that of one of the case's results, or one of its `VARIANTS`.
         readme: the README's words for the work, by how the name of a peer begins. "" is any peer.
     """
 
@@ -180,11 +210,10 @@ class Headline:
 
 
 HEADLINE_ROWS = (
-    Headline("scalar/subscript[arriving]", "paired", {"": "Find one key's server"}),
+    Headline("scalar/subscript[arriving]", "paired"),
     Headline("bulk_u64/bulk_u64[medium]", "paired"),
     Headline("strings/arrow_strings", "paired"),
-    Headline("change/build", "paired"),
-    Headline("raft/propose_to_applied[3-1024]", "paired"),
+    Headline("raft/propose_to_applied[3-1024]", WITH_DRIVER),
     Headline("cluster/load[set-1]", "load"),
     Headline(
         "cluster/load[set-32]", "load", dict.fromkeys(("Valkey", "etcd"), "`SET`, 32 clients")
@@ -195,13 +224,20 @@ HEADLINE_ROWS = (
     ),
     Headline("locks/set_data[1]", "load", {"ZooKeeper": "`setData`, 1 client"}),
     Headline("locks/set_data[32]", "load"),
-    Headline("locks/lock[32]", "load", {"ZooKeeper": "Lock and unlock, 32 clients"}),
+    Headline(
+        "locks/lock[32]",
+        "load",
+        {"ZooKeeper, with our": "Lock and unlock, 32 clients, with our library"},
+    ),
+    Headline(
+        "locks/lock[32]", WITH_KAZOO, {"ZooKeeper": "Lock and unlock, 32 clients, with kazoo"}
+    ),
     Headline("objects/counter", "times of serial", {"": "A replicated object's command"}),
 )
 
 #: All that a run for the page has to measure.
 NEEDED = (
-    *(name for section in SECTIONS for name in section.cases),
+    *(name for section in (HOT_PATHS, *SECTIONS) for name in section.cases),
     *(PLOT_SUITE, JOBS_SUITE, PAUSES_SUITE, LATENCY_CASE),
 )
 #: These suites have no peers, so the performance page shows nothing of them.
@@ -216,6 +252,7 @@ def rank(suite: str) -> int:
     """Return a suite's place in a run for the page: first the headlines and the page's own tables,
     and last what the page does not show."""
     first = [suite_of(row.case) for row in HEADLINE_ROWS]
+    first += map(suite_of, HOT_PATHS.cases)
     first += [PAUSES_SUITE, JOBS_SUITE, suite_of(LATENCY_CASE)]
     return first.index(suite) if suite in first else len(first) + (suite in ONLY_IN_TABLES)
 

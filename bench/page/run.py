@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from bench.page.contents import NEEDED, covers, is_needed
+from bench.page.contents import NEEDED, covers
 
 #: What may differ between the parts of a run without changing the machine.
 PASSING = {"load"}
@@ -38,11 +38,14 @@ def of_newest_commit(files: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     return [each for each in measured if each["commit"] == commit]
 
 
-def joined(files: Sequence[dict[str, Any]], *, is_partial: bool = False) -> Run:
+def joined(
+    files: Sequence[dict[str, Any]], *, is_partial: bool = False, needed: Sequence[str] = NEEDED
+) -> Run:
     """Join the parts of a run. A case that was measured again has its newest result.
 
     Args:
         is_partial: whether cases may be lacking.
+        needed: the cases, tests and suites to keep.
 
     Raises:
         Refused: the files are not of one clean commit and one machine, or a case is lacking.
@@ -51,9 +54,10 @@ def joined(files: Sequence[dict[str, Any]], *, is_partial: bool = False) -> Run:
     commit = _one_commit(files)
     machine = _one_machine([each["machine"] for each in files])
     found = {each["case"]: each for file in files for each in file["benchmarks"]}
-    planned = dict.fromkeys(case for file in files for case in file["planned"] if is_needed(case))
+    every = dict.fromkeys(case for file in files for case in file["planned"])
+    planned = [case for case in every if any(covers(name, case) for name in needed)]
     lacking = [case for case in planned if case not in found]
-    lacking += [name for name in NEEDED if not any(covers(name, case) for case in planned)]
+    lacking += [name for name in needed if not any(covers(name, case) for case in planned)]
     if lacking and not is_partial:
         raise Refused(
             f"The run of commit {commit} lacks {', '.join(lacking)}. Run `make page` again at that "

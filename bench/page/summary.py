@@ -3,20 +3,31 @@
 from __future__ import annotations
 
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import replace
 from statistics import median
 
-from bench.page import cells, faults
-from bench.page.blocks import PEER_HEAD, beside, left_out, origin, rows_of
-from bench.page.comparisons import Comparison, Outcome
+from bench.page import faults
+from bench.page.blocks import (
+    NOT_MEASURED,
+    PEER_HEAD,
+    at_a_glance,
+    beside,
+    left_out,
+    origin,
+    readme_head,
+    rows_of,
+)
+from bench.page.comparisons import Comparison
 from bench.page.contents import (
     HEADLINE_ROWS,
     JOBS_SUITE,
     LATENCY_CASE,
     ONLY_IN_TABLES,
     PAUSES_SUITE,
+    RAFT_BROKER,
     SECTIONS,
+    TUNED_BROKER,
     Headline,
     suite_of,
 )
@@ -24,7 +35,6 @@ from bench.page.markdown import paragraphs, table
 from bench.page.run import Refused, Run
 from bench.support.harness import duration
 
-NOT_MEASURED = "This run did not measure it."
 _LED = "at the leader, in a database led from the client's {}"
 #: The rows of the table of latencies, each with the title of its result in a datacenter.
 LATENCIES = {
@@ -69,25 +79,16 @@ class Summary:
                     "the tables."
                 )
 
-    def _score(self) -> str:
-        rows = [row for _, row in self._rows] + [it for *_, more in self._headlines for it in more]
-        outcomes = [row.outcome for row in rows if row.outcome] + [it for _, it in self._cells]
-        return f"In {len(outcomes)} comparisons with peers, ringleader {_counted(outcomes)}."
-
     def of_page(self) -> dict[str, str]:
         """Return the blocks of docs/performance.md, by the names in their markers."""
         run, lines = self._run, []
         for _, row, more in self._headlines:
             lines.append(beside(row, row.best_peer, self._versions))
             lines += [["", "", *beside(it, it.best_peer, self._versions)[2:]] for it in more]
-        of_faults = (
-            f"Of these comparisons, {len(self._cells)} are in the tables of faults below, where it "
-            f"{_counted([it for _, it in self._cells])}."
-        )
         lacking = [name for name in run.lacking if suite_of(name) not in ONLY_IN_TABLES]
         return {
             "Origin": paragraphs(origin(run), left_out(lacking)),
-            "Headlines": paragraphs(table(PEER_HEAD, lines), f"{self._score()} {of_faults}"),
+            "Headlines": table(PEER_HEAD, lines),
             "Losses": self._losses() or "ringleader lost none in this run.",
             "Jobs": self._jobs.text() or NOT_MEASURED,
             "Latency": self._latency() if run.cases(LATENCY_CASE) else NOT_MEASURED,
@@ -132,17 +133,14 @@ class Summary:
         for headline, row, _ in self._headlines:
             for peer, work in headline.readme.items():
                 if other := (own := _against(row, peer)).best_peer:
-                    name = other.name.partition(",")[0]
-                    lines.append(
-                        [work, cells.amount(own, own.ours), name, cells.glance(own, other)]
-                    )
+                    lines.append(at_a_glance(work, own, other))
         said = []
-        brokers = "ringleader with Raft", "Redis with a replica"
+        brokers = RAFT_BROKER, TUNED_BROKER
         if set(brokers) <= self._jobs.counts.keys():
             own, theirs = map(self._jobs.lost, brokers)
             said.append(
-                f"When a datacenter failed, ringleader lost {own} acknowledged jobs, and Redis "
-                f"{theirs}."
+                f"When a datacenter failed, ringleader lost {own} acknowledged jobs, and a tuned "
+                f"Redis {theirs}."
             )
         spans = [
             self._pauses.span(system, client, ("Killed", "Silent"))
@@ -154,11 +152,5 @@ class Summary:
                 "When their node died or fell silent, redis-py paused {} (with Redis: {}), and "
                 "Celery {} ({}).".format(*spans)
             )
-        text = textwrap.fill(" ".join([*said, self._score()]), 100, break_on_hyphens=False)
-        head = "Work", "ringleader", "Peer", "ringleader is"
-        return {"Figures": paragraphs(table(head, lines), text)}
-
-
-def _counted(outcomes: Sequence[Outcome]) -> str:
-    leads, ties, losses = map(outcomes.count, ("lead", "tie", "loss"))
-    return f"leads in {leads}, ties in {ties} and loses in {losses}"
+        text = textwrap.fill(" ".join(said), 100, break_on_hyphens=False)
+        return {"Figures": paragraphs(table(readme_head(self._run), lines), text)}

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from cluster import wan
 
+from bench.page.contents import RAFT_BROKER, TUNED_BROKER
 from bench.queues import failover
 from bench.queues.application import MISSING, PYTHON, WORKERS
 from bench.support import servers
@@ -17,10 +18,10 @@ from bench.support.cases import scaled, wanted
 from bench.support.harness import Record
 
 TITLES = {
-    "raft": "ringleader with Raft",
+    "raft": RAFT_BROKER,
     "paxos": "ringleader with Multi-Paxos",
     "redis": "Redis with a replica",
-    "redis-min-replicas": "The same with `min-replicas-to-write 1`",
+    "redis-min-replicas": TUNED_BROKER,
 }
 FRAMEWORKS = scaled(list(WORKERS), ["dramatiq"])
 #: The jobs a second of each producer, and the seconds of each of the three phases.

@@ -27,7 +27,7 @@ from dataclasses import asdict, dataclass, field
 from math import ceil
 from pathlib import Path
 from statistics import median, quantiles
-from time import perf_counter
+from time import perf_counter, process_time
 from typing import Any, Literal, Protocol
 
 import numpy as np
@@ -116,12 +116,16 @@ Goal = AtMost | Faster | Within
 
 @dataclass(frozen=True)
 class Case:
-    """What is compared: contestants that do the same work.  The first one is ours."""
+    """What is compared: contestants that do the same work.  The first one is ours.
+
+    With `in_cpu_time`, turns are timed by the CPU time of this process, with all its threads.
+    """
 
     title: str
     unit: str
     contestants: Sequence[Contestant | Absent]
     goals: Sequence[Goal] = ()
+    in_cpu_time: bool = False
 
     @property
     def ours(self) -> Contestant:
@@ -239,7 +243,7 @@ def measure(case: Case) -> Result:
             gc.disable()
             for turn in range(len(entered)):
                 at = (turn + round_number) % len(entered)
-                seconds = _turn(entered[at], laps[at])
+                seconds = _turn(entered[at], laps[at], case.in_cpu_time)
                 times[at].append(seconds / laps[at] / entered[at].ops * 1e9)
             gc.enable()
     finally:
@@ -306,22 +310,23 @@ def _warm_up(entry: Contestant) -> tuple[int, int]:
     return first, min(LAPS_MAX, max(1, ceil(TURN_SECONDS / max(_turn(entry, 1), 1e-9))))
 
 
-def _turn(entry: Contestant, laps: int) -> float:
+def _turn(entry: Contestant, laps: int, in_cpu_time: bool = False) -> float:
+    clock = process_time if in_cpu_time else perf_counter
     run, prepare = entry.run, entry.prepare
     with entry.turn():
         if entry.own_clock:
             return float(sum(run() for _ in range(laps)))
         if prepare is None:
-            began = perf_counter()
+            began = clock()
             for _ in range(laps):
                 run()
-            return perf_counter() - began
+            return clock() - began
         seconds = 0.0
         for _ in range(laps):
             prepare()
-            began = perf_counter()
+            began = clock()
             run()
-            seconds += perf_counter() - began
+            seconds += clock() - began
         return seconds
 
 

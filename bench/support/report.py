@@ -12,6 +12,9 @@ ROOT = Path(__file__).resolve().parents[2]
 RESULTS = ROOT / "build" / "bench"
 
 TITLES = {
+    "lookup": "The ring's lookup",
+    "vnodes": "The placement of virtual nodes",
+    "log": "The Raft log",
     "bulk_u64": "Columns of integers",
     "strings": "Columns of text",
     "scalar": "One key at a time",

@@ -21,7 +21,7 @@ from bench.support.report import ROOT, SUITES
 #: Peers and baselines that are no Python distributions of their own.
 OTHER_PEERS = (
     *("etcd", "libraft", "Valkey", "Redis", "ZooKeeper", "SQLite"),
-    *("NumPy", "bisect", "dict", "hashlib", "zlib", "floor", "ringleader"),
+    *("NumPy", "bisect", "dict", "hashlib", "zlib", "Python", "floor", "ringleader"),
 )
 NO_PEER = "none"
 #: The status of a pytest during which this process was interrupted, as a shell has it.

@@ -1,0 +1,54 @@
+"""The generated blocks of the hot paths. They name their commit, so they can be written alone."""
+
+from __future__ import annotations
+
+from bench.page import blocks, cells
+from bench.page.comparisons import Comparison
+from bench.page.contents import HOT_PATHS, PAGE, PATHS_IN_README, README, REFERENCE, TABLES
+from bench.page.markdown import paragraphs, table
+from bench.page.run import Run
+
+#: The page says so if other processes took more than this share of the CPUs during a case.
+QUIET_SHARE_MAX = 0.1
+
+
+def of_files(run: Run) -> dict[str, dict[str, str]]:
+    """Return the block of each file, by the name in its markers."""
+    rows, versions = blocks.rows_of(run, HOT_PATHS), run.machine["peers"]
+    head = *blocks.PEER_HEAD, "Our reference", "Beside the limit"
+    lines = (
+        [*blocks.beside(row, row.best_peer, versions), _reference(row), _limit(row)] for row in rows
+    )
+    texts = {
+        README: _of_readme(run, rows),
+        PAGE: paragraphs(table(head, lines), _origin(run)),
+        TABLES: paragraphs(blocks.tables(HOT_PATHS, rows, versions), _origin(run)),
+    }
+    return {
+        name: {HOT_PATHS.title: text if rows else blocks.NOT_MEASURED}
+        for name, text in texts.items()
+    }
+
+
+def _origin(run: Run) -> str:
+    results = [it["extra_info"]["paired"] for name in HOT_PATHS.cases for it in run.cases(name)]
+    share = max((it.get("others") or 0 for it in results), default=0)
+    shared = f" Other processes took up to {share:.0%} of the cores meanwhile."
+    return blocks.origin(run) + shared * (share > QUIET_SHARE_MAX)
+
+
+def _reference(row: Comparison) -> str:
+    return next((cells.amount(row, it) for it in row.others if it.name == REFERENCE), "")
+
+
+def _limit(row: Comparison) -> str:
+    return f"{row.baseline.name}: {cells.verdict(row, row.baseline)}" if row.baseline else ""
+
+
+def _of_readme(run: Run, rows: list[Comparison]) -> str:
+    lines = [
+        blocks.at_a_glance(PATHS_IN_README[row.case], row, row.best_peer)
+        for row in rows
+        if row.case in PATHS_IN_README and row.best_peer
+    ]
+    return table(blocks.readme_head(run), lines)

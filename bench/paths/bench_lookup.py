@@ -1,0 +1,41 @@
+"""The ring's lookup. The suites in bench/lookups have its other sizes, keys and instructions."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from bench.lookups import columns
+from bench.page.contents import REFERENCE
+from bench.support import yardstick
+from bench.support.cases import ring, scaled, verify_owners, words
+from bench.support.harness import Case, Compare, Contestant
+from ringleader._reference.keys import Column
+from ringleader._reference.ring import Table
+
+NODES, KEYS = scaled((1_000, 1_000_000), (20, 2_000))
+REFERENCE_KEYS = 2_000
+
+
+@pytest.mark.headline
+def test_array(compare: Compare) -> None:
+    on, keys = ring(NODES), words(KEYS)
+    tokens, owners = on.tokens, on.token_owners
+    out, few = np.empty(KEYS, np.uint32), np.empty(REFERENCE_KEYS, np.uint32)
+    table = Table(0, 0, 0, on.nodes, np.bincount(owners), tokens[np.argsort(owners)])
+
+    def by_reference() -> np.ndarray:
+        table.lookup(Column(keys[: len(few)]), few, 0, len(few))
+        return few
+
+    verify_owners(on, keys, on.lookup(keys, out))
+    assert np.array_equal(by_reference(), out[: len(few)])
+    contestants = [
+        Contestant("ringleader", lambda: on.lookup(keys, out), KEYS, "ours"),
+        columns.NUMBA.enter(tokens, owners, keys),
+        columns.NUMPY.enter(tokens, owners, keys[: KEYS // 4]),
+        Contestant(REFERENCE, by_reference, len(few), "ours"),
+        yardstick.ring_sized(keys, on.point_count),
+    ]
+    title = f"Look up an array of {KEYS:,} integers, {NODES:,} nodes"
+    compare(Case(title, "key", contestants, in_cpu_time=True))
