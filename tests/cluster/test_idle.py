@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -17,6 +18,27 @@ from ringleader.limits import STORE_KEY_BYTES_MAX
 
 def replicas(cluster: Cluster) -> list[dict[str, Any]]:
     return [shard for node in cluster.up() for shard in status(cluster, node.name)["shards"]]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+def test_a_node_sleeps_while_its_shard_is_awake_without_work(tmp_path: Path) -> None:
+    """With this timeout, the shard stays awake for eight seconds after a write."""
+    timing = {"tick_ms": 10, "heartbeat_ms": 200, "election_ms": 2000}
+    with Cluster(tmp_path, {"eu": 1}, {"shards": 1, "timing": timing}) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+
+        def wake_ups() -> int:
+            text = Path(f"/proc/{cluster.nodes['eu-1'].process.pid}/status").read_text("utf-8")
+            return int(text.partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+
+        def skips_most_ticks() -> bool:
+            cluster.call("eu-1", "SET", "k", "v")
+            before = wake_ups()
+            time.sleep(2)
+            return wake_ups() - before < 80
+
+        wait_until(skips_most_ticks, "the node sleeps", 20)
 
 
 def test_idle_shards_rest(tmp_path: Path, consensus: str) -> None:

@@ -26,7 +26,7 @@ a lease. Such a leader quiesces between reads.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
@@ -163,6 +163,11 @@ class Quiescer:
         """Return whether any group is not quiesced."""
         return bool(self._awake)
 
+    @property
+    def awake(self) -> Collection[Driver]:
+        """Return a live view of the drivers that are not quiesced."""
+        return self._awake.values()
+
     def add(self, number: int, driver: Driver) -> None:
         """Tick a group's driver from now on.
 
@@ -214,17 +219,19 @@ class Quiescer:
     def prepare_sleep(self, ticks: int) -> None:
         """Send the next heartbeats within `ticks`, and do now what needs no tick to pass."""
         self._review_used()
-        if not self._awake:
-            latest = self.now + ticks - self._heartbeat_ticks
-            self._heartbeat_tick = min(self._heartbeat_tick, latest)
+        latest = self.now + ticks - self._heartbeat_ticks
+        self._heartbeat_tick = min(self._heartbeat_tick, latest)
 
     def ticks_until_due(self, most: int) -> int:
         """Return the ticks until `tick` has work, or `most` if that is less.
 
         Until then, ticks need only be delivered before any input.
         """
-        if self._awake or self._used:
+        if self._used:
             return 1
+        for driver in self._awake.values():
+            core: Any = driver.core
+            most = min(most, core.deadline - core.now)
         due, patience = self.now + most, self._election_ticks - 1
         heartbeat = self._heartbeat_tick + self._heartbeat_ticks
         for link in self._leaders.values():

@@ -187,6 +187,8 @@ POLL_PERIOD_S: Final = 0.1
 #: A node that has had no work for IDLE_AFTER_S does most periodic work only this often.
 IDLE_POLL_PERIOD_S: Final = 0.5
 IDLE_AFTER_S: Final = 1.0
+#: With more shards awake, a node takes every tick. A sleeping node examines them after each input.
+SLEEP_AWAKE_SHARDS_MAX: Final = 16
 CLAIM_PERIOD_S: Final = 0.25
 #: A node is cut off if it has heard no majority for an election timeout and for this time, or has
 #: reached no leader for this many election timeouts.

@@ -14,7 +14,7 @@ from ringleader._internal import features
 from ringleader.consensus.driver import Driver, StateMachine
 from ringleader.consensus.pacing import Pacer
 from ringleader.errors import RingleaderError
-from ringleader.limits import DRAIN_SECONDS_MAX
+from ringleader.limits import DRAIN_SECONDS_MAX, SLEEP_AWAKE_SHARDS_MAX
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.reserved import RESERVED_GROUPS
@@ -235,18 +235,21 @@ class ReplicaRegistry:
 
     def prepare_sleep(self, ticks: int) -> None:
         """Make all idle leaders send their next heartbeat within `ticks`, so that they share it."""
-        self.quiescence.quiescer.prepare_sleep(ticks)
-        for driver in self._unquiesced.values():
+        quiescer = self.quiescence.quiescer
+        quiescer.prepare_sleep(ticks)
+        awake = quiescer.awake if len(quiescer.awake) <= SLEEP_AWAKE_SHARDS_MAX else ()
+        for driver in (*awake, *self._unquiesced.values()):
             core: Any = driver.core
             if core.leader == core.id and core.deadline > core.now + ticks and driver.is_idle:
                 core.deadline = core.now + ticks
 
     @property
     def is_busy(self) -> bool:
-        """Whether a shard is awake, or another group has work in progress or no leader."""
-        if self.quiescence.quiescer.has_awake:
+        """Whether many shards are awake, or any group has work in progress or no leader."""
+        awake = self.quiescence.quiescer.awake
+        if len(awake) > SLEEP_AWAKE_SHARDS_MAX:
             return True
-        for driver in self._unquiesced.values():
+        for driver in (*awake, *self._unquiesced.values()):
             if not driver.is_idle or driver.core.leader is None:
                 return True
         return False

@@ -217,6 +217,8 @@ class Turn:
         if self._registry.is_busy or self._router.needs_ticks or not self._clock.is_set:
             self.timer.note_work()
             return 1
+        if self._registry.quiescence.quiescer.has_awake:
+            self.timer.note_work()  # the node may sleep, but its lazy jobs keep their period
         for step in self._needs_ticks:
             if step.is_due() and step.call():
                 return 1
