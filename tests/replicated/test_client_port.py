@@ -139,6 +139,8 @@ def test_a_client_that_does_not_read_is_bounded_and_closed(
         RawClient(address, token and credentials_of_token(token)) as raw,
     ):
         port = port_of(member)
+        # Until its first entry is applied, a shard answers a query with an empty "ask again".
+        assert client.get().add(0) == 0
         raw.greet()
         raw.send(*(Execute(id, 0, *zeros(2**20)) for id in range(1000)))
         wait_for(lambda: any(it._is_writing_paused for it in [*port.connections]), "the pause")
