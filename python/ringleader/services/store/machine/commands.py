@@ -479,6 +479,12 @@ def seeded(command: DataCommand, args: list[bytes]) -> list[bytes]:
     return [*args, random.randbytes(8)] if "random" in command.flags else args
 
 
+#: The commands that `as_logged` may change.
+REWRITTEN: Final = frozenset(
+    it for it in COMMANDS.values() if it in SUCCESSORS or "random" in it.flags
+)
+
+
 def as_logged(
     command: DataCommand, args: list[bytes], level: int
 ) -> tuple[DataCommand, list[bytes]]:

@@ -40,7 +40,7 @@ from ringleader.services.store.machine.channels import channel_of
 from ringleader.services.store.machine.commands import (
     COMMANDS,
     INTERNAL,
-    SUCCESSORS,
+    REWRITTEN,
     DataCommand,
     as_logged,
     check_feature,
@@ -85,10 +85,6 @@ _DATA: Final = {
     if command.flags.isdisjoint(("noscript", "pubsub"))
     for spelling in (command.name, command.name.lower())
 }
-#: The commands that `as_logged` may change.
-_REWRITTEN: Final = frozenset(
-    it for it in _DATA.values() if it in SUCCESSORS or "random" in it.flags
-)
 #: The commands with which the script of a worker takes a job from a queue.
 _TAKING: Final = frozenset(
     COMMANDS[name]
@@ -315,7 +311,7 @@ class ScriptCalls:
                 self._check_slots(self._slots, command, args)
         except CommandError as error:
             return error.reply
-        if command in _REWRITTEN:
+        if command in REWRITTEN:
             command, args = as_logged(command, args, self._store.level())
         if command.is_write:
             if self._piece_writes and (
