@@ -1,6 +1,6 @@
 """How much is answered in time during an overload, and how soon service is normal again.
 
-    python -m bench.overload [--load scripts] [--system ringleader] [--follower]
+    python -m bench.overload [--load scripts] [--system ringleader] [--follower] [--tls]
 
 A closed loop first measures a system's capacity. Then requests arrive at 40 % of it, for five
 seconds at 250 %, and again at 40 %, whether or not earlier ones are answered. A request has a
@@ -13,30 +13,35 @@ from __future__ import annotations
 import argparse
 import asyncio
 import base64
+import gc
 import json
 import os
 import random
 import resource
+import socket
+import ssl
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import product
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests"))
 
 import uvloop
 from cluster.processes import Cluster, wait_until
 from kazoo.client import KazooClient
+from support.certificates import Authority
 from support.resp import encoded
 
 from bench.cluster.stores.etcd import Etcd
 from bench.cluster.stores.valkey import Valkey
 from bench.support import servers
 
+HOST = "127.0.0.1"
 USUAL, PEAK = 0.4, 2.5
 #: The seconds at which the peak begins and ends, and at which the last request arrives.
 PEAK_FROM, PEAK_UNTIL, END = 2, 7, 22
@@ -62,6 +67,7 @@ class Target(NamedTuple):
     port: int
     request: bytes
     verdict: Callable[[bytes], bool | None]
+    tls: ssl.SSLContext | None = None
 
 
 def _resp(port: int, system: str, load: str) -> Target:
@@ -121,19 +127,79 @@ def _peer(folder: Path, system: str, load: str) -> Iterator[Target]:
 
 
 @contextmanager
-def _ringleader(folder: Path, load: str, through_follower: bool) -> Iterator[Target]:
+def _ringleader(folder: Path, load: str, through_follower: bool, has_tls: bool) -> Iterator[Target]:
     settings = {"shards": 1, "leaders": ["eu"], "locks": {}, "timing": {"election_ms": 1000}}
-    with Cluster(folder, {"eu": 1, "us": 1, "ap": 1}, settings) as cluster, ExitStack() as stack:
+    tls, for_kazoo = None, {}
+    if has_tls:
+        authority = Authority(folder / "ca")
+        cert = authority.issue("nodes", "subjectAltName=IP:127.0.0.1")
+        settings["tls"] = {"cert": str(cert), "key": str(cert.with_suffix(".key")), "clients": True}
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.load_verify_locations(authority.pem)
+        for_kazoo = {"use_ssl": True, "ca": str(authority.pem)}
+    dcs = {"eu": 1, "us": 1, "ap": 1}
+    with Cluster(folder, dcs, settings, tls=tls) as cluster, ExitStack() as stack:
         cluster.start()
         wait_until(lambda: cluster.call("eu-1", "SET", "key", 1, db=1), "the database is open")
         time.sleep(4)  # its preferred leader takes over
-        locks = KazooClient(f"127.0.0.1:{cluster.nodes['eu-1'].locks_port}", timeout=4)
+        locks = KazooClient(f"127.0.0.1:{cluster.nodes['eu-1'].locks_port}", timeout=4, **for_kazoo)
         locks.start()
         stack.callback(locks.stop)
         locks.create("/held", ephemeral=True)
-        yield _resp(cluster.nodes["us-1" if through_follower else "eu-1"].port, "ringleader", load)
+        port = cluster.nodes["us-1" if through_follower else "eu-1"].port
+        yield _resp(port, "ringleader", load)._replace(tls=tls)
         if not locks.retry(locks.exists, "/held"):
             sys.exit("The overload has ended a session of the lock service.")
+
+
+class Connection:
+    """A socket on the event loop. The loop's own TLS costs too much for thousands of these."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._socket = socket.socket()
+        self._socket.setblocking(False)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._is_open = False
+
+    async def exchange(self) -> bool:
+        """Send the request, and return whether its reply is good."""
+        target, got, is_good = self._target, b"", None
+        if not self._is_open:
+            await self._open()
+        rest = memoryview(target.request)
+        while rest:
+            rest = rest[await self._retry(self._socket.send, rest, writes=True) :]
+        while is_good is None and (data := await self._retry(self._socket.recv, 2**14)):
+            is_good = target.verdict(got := got + data)
+        return bool(is_good)
+
+    def close(self) -> None:
+        self._socket.close()
+
+    async def _open(self) -> None:
+        self._socket.connect_ex((HOST, self._target.port))
+        if tls := self._target.tls:
+            await self._wait(writes=True)
+            self._socket = secure = tls.wrap_socket(
+                self._socket, server_hostname=HOST, do_handshake_on_connect=False
+            )
+            await self._retry(secure.do_handshake)
+        self._is_open = True
+
+    async def _retry(self, call: Callable[..., Any], *args: object, writes: bool = False) -> Any:
+        while True:
+            with suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                return call(*args)
+            await self._wait(writes)
+
+    async def _wait(self, writes: bool) -> None:
+        loop, number, ready = asyncio.get_running_loop(), self._socket.fileno(), asyncio.Event()
+        (loop.add_writer if writes else loop.add_reader)(number, ready.set)
+        try:
+            await ready.wait()
+        finally:
+            (loop.remove_writer if writes else loop.remove_reader)(number)
 
 
 class Application:
@@ -141,26 +207,17 @@ class Application:
 
     def __init__(self, target: Target) -> None:
         self._target = target
-        self._pool: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+        self._pool: list[Connection] = []
 
     async def attempt(self) -> bool:
-        target, writer, got, is_good = self._target, None, b"", None
-        try:
+        connection = self._pool.pop() if self._pool else Connection(self._target)
+        with suppress(OSError):
             async with asyncio.timeout(TIMEOUT_SECONDS):
-                if self._pool:
-                    reader, writer = self._pool.pop()
-                else:
-                    reader, writer = await asyncio.open_connection("127.0.0.1", target.port)
-                writer.write(target.request)
-                while is_good is None and (data := await reader.read(2**16)):
-                    is_good = target.verdict(got := got + data)
-        except OSError:
-            is_good = False
-        if is_good:
-            self._pool.append((reader, writer))
-        elif writer is not None:
-            writer.transport.abort()
-        return bool(is_good)
+                if await connection.exchange():
+                    self._pool.append(connection)
+                    return True
+        connection.close()
+        return False
 
     async def request(self) -> tuple[int, float] | None:
         """Return the number of failed attempts and the time of the answer, or None without one."""
@@ -215,6 +272,7 @@ def main() -> None:
     for name, known in {"load": ["scripts", *WRITES], "system": ["ringleader", *PEERS]}.items():
         parser.add_argument(f"--{name}", nargs="+", choices=known, default=known)
     parser.add_argument("--follower", action="store_true", help="use a follower of ringleader")
+    parser.add_argument("--tls", action="store_true", help="use TLS to ringleader")
     parser.add_argument("--seconds", type=int, default=PEAK_UNTIL - PEAK_FROM, help="of the peak")
     options = parser.parse_args()
     if options.seconds < 1:
@@ -223,6 +281,7 @@ def main() -> None:
         if reason := PEERS[system]().missing():
             sys.exit(reason)
     resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    gc.set_threshold(100_000)  # or the generator spends its time on its thousands of tasks
     print("| load | system | capacity per second | sent | answered in time | normal after |")
     print("| --- " * 6 + "|")
     for load, system in product(options.load, options.system):
@@ -232,7 +291,7 @@ def main() -> None:
             if system in PEERS:
                 running = _peer(Path(folder), system, load)
             else:
-                running = _ringleader(Path(folder), load, options.follower)
+                running = _ringleader(Path(folder), load, options.follower, options.tls)
             with running as target:
                 cells = uvloop.run(measure(target, PEAK_FROM + options.seconds))
                 print("|", " | ".join([load, system, *cells]), "|", flush=True)

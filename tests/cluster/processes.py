@@ -15,6 +15,7 @@ import json
 import os
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -183,6 +184,7 @@ class Cluster:
         network: where the nodes live; None: on 127.0.0.1.
         environment: more of the nodes' environment.
         has_map: False keeps the cluster at level 3, as before `upgrade --finish`.
+        tls: the context with which `connect` reaches nodes that demand TLS of clients.
     """
 
     directory: Path
@@ -192,6 +194,7 @@ class Cluster:
     environment: Mapping[str, str] = field(default_factory=dict)
     nodes: dict[str, Node] = field(default_factory=dict)
     has_map: bool = True
+    tls: ssl.SSLContext | None = None
 
     def __post_init__(self) -> None:
         _living.append(self)
@@ -419,6 +422,8 @@ class Cluster:
             sock.settimeout(seconds)
             sock.connect((node.host, node.port))
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            if self.tls is not None:
+                sock = self.tls.wrap_socket(sock, server_hostname=node.host)
             connection = Connection(sock)
             if db and isinstance(reply := connection.call("SELECT", db), Exception):
                 raise reply

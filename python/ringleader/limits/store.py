@@ -141,8 +141,9 @@ CLIENT_PARTIAL_BYTES_PER_SECOND: Final = 2**16
 CLIENT_SWEEP_SECONDS: Final = 1.0
 #: Connections that an overloaded node closes at a time, without accepting them.
 CLIENTS_REFUSED_PER_POLL: Final = 2**9
-#: Connections that wait to be accepted.
-CLIENT_BACKLOG_MAX: Final = 1024
+#: Connections that wait to be accepted. The kernel drops further ones silently, so that their
+#: clients wait for a timeout. So this is more than a node can refuse within `OVERLOAD_TARGET_S`.
+CLIENT_BACKLOG_MAX: Final = 4096
 #: TCP probes a client that is silent for this time, up to three times.
 CLIENT_KEEPALIVE_SECONDS: Final = 300
 #: Shortest time between two warnings that a client was closed for the same reason.

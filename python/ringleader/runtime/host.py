@@ -183,7 +183,7 @@ class Host:
             raise
         return reader, made[0]
 
-    def backlog_of(self, listener: asyncio.Server) -> backlog.Backlog | None:
+    def backlog_of(self, listener: backlog.Listener) -> backlog.Backlog | None:
         """Return the connections that wait to be accepted, as `backlog.backlog_of` does."""
         return backlog.backlog_of(listener)
 

@@ -7,13 +7,17 @@ import contextlib
 import socket
 import struct
 import sys
-from typing import Final, final
+from typing import Final, TypeAlias, final
+
+from ringleader.runtime.net.listener import TlsListener
+
+Listener: TypeAlias = asyncio.Server | TlsListener
 
 #: Linux's `struct tcp_info` of a listening socket, with the length of its queue and the limit.
 _TCP_INFO: Final = struct.Struct("=24xII")
 
 
-def backlog_of(listener: asyncio.Server) -> Backlog | None:
+def backlog_of(listener: Listener) -> Backlog | None:
     """Return the queue of a listener, or None if this system does not show it."""
     return Backlog(listener) if sys.platform == "linux" else None
 
@@ -22,7 +26,7 @@ def backlog_of(listener: asyncio.Server) -> Backlog | None:
 class Backlog:
     """The queues of a listener's sockets, which are empty once it has closed."""
 
-    def __init__(self, listener: asyncio.Server) -> None:
+    def __init__(self, listener: Listener) -> None:
         self._listener = listener
 
     def measure(self) -> tuple[int, bool]:

@@ -185,7 +185,7 @@ class SimHost(Host):
                 socket.pipe.held_until_us = self.network.clock.now_us + late_us
                 socket.abort()
 
-    def backlog_of(self, listener: asyncio.Server) -> None:
+    def backlog_of(self, listener: object) -> None:
         """Return None, because a simulated connection is accepted at once."""
 
     def progress_of(self, transport: asyncio.Transport) -> SocketProgress:

@@ -12,6 +12,7 @@ from ringleader.runtime.base.scheduler import Scheduler, finish
 from ringleader.runtime.config.slots import shard_ranges, shard_table
 from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.groups.attachments import ATTACHED
+from ringleader.runtime.groups.leased_reads import LeasedReader
 from ringleader.runtime.groups.machine import NO_BATCH
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 from ringleader.runtime.membership.planner.requests import AdminReply
@@ -105,6 +106,23 @@ class FakeCoordinator:
             router._apply(number, [[b"SCRIPT.EXEC" if part[3:] else b"EXEC", *part[1:]]])[0]
             for number, part in parts.items()
         ]
+
+
+class _CountedReplica:
+    """What a `LeasedReader` needs after its check. Its reads count as the router's."""
+
+    driver = core = clock = None
+
+    def __init__(self, router: FakeRouter, machine: Store) -> None:
+        self._router, self.machine = router, machine
+
+    @property
+    def reads(self) -> int:
+        return self._router.reads
+
+    @reads.setter
+    def reads(self, count: int) -> None:
+        self._router.reads = count
 
 
 class FakeRouter:
@@ -213,10 +231,7 @@ class FakeRouter:
     def leased_reader(self, number: int, is_first: bool) -> Any:
         if self.defers_reads or number in self.refusing or self.stores[number].expires:
             return None
-        return SimpleNamespace(get=self.stores[number].getter, count=self._count_reads)
-
-    def _count_reads(self, hits: int, misses: int) -> None:
-        self.reads += hits + misses
+        return LeasedReader(_CountedReplica(self, self.stores[number]), None)
 
     def begin_writes(
         self,

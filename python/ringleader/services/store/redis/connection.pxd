@@ -6,6 +6,8 @@ from ringleader.services.store.redis.session cimport RedisSession
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.turn cimport TurnBudget
 
+# Once compiled, this constant is a C variable and not a module attribute.
+cdef int64_t _RECEIPT_BYTES
 
 cdef bint _begins_with_get(bytes data) except -1
 
@@ -33,6 +35,7 @@ cdef class RedisConnection:
     cdef CommandStats _stats
     cdef TurnBudget _turn
     cdef WriteBatch _writes
+    cdef list _woken
     cdef object _deferred
     cdef bint _is_paused
     cdef bint _has_left
@@ -49,6 +52,7 @@ cdef class RedisConnection:
     @cython.locals(turn=TurnBudget, untimed_bytes=int64_t, is_timed=bint, is_get=bint, may_defer=bint, may_wait=bint)
     cpdef data_received(self, data)
     cdef _receive_deferred(self, dict leases)
+    cpdef _wake(self, RedisSession session)
     cpdef write_replies(self)
     cdef _resume(self)
     cdef _update_transport(self, RedisSession session)

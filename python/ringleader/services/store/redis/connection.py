@@ -102,6 +102,7 @@ class RedisConnection:
         "_transport",
         "_turn",
         "_waits",
+        "_woken",
         "_writes",
         "session",
         "uses_sentinel",
@@ -116,6 +117,7 @@ class RedisConnection:
         #: When replies were last written while a part of their pipeline still waited to begin.
         self._served_s = 0.0
         self._state, self._stats = server.state, server.state.stats
+        self._woken: list[RedisConnection] = server.woken
         self._writes: WriteBatch = server.writes
         self._turn = server.state.turn
         #: The input that the `WriteBatch` will execute. It must precede any later input or its end.
@@ -279,8 +281,11 @@ class RedisConnection:
     # --- called by the session and the server ---------------------------------------------------
 
     def _wake(self, session: RedisSession) -> None:
+        """Note that this connection has replies for the server's next `flush`."""
         session.origin.is_refusable = False  # a part of its pipeline has been executed
-        self._server.schedule_flush(self)
+        if not self._woken:
+            self._server.flush_soon()
+        self._woken.append(self)
 
     def flush(self) -> None:
         """Write the replies that are ready, and begin the commands that waited for them."""

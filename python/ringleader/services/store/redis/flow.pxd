@@ -34,6 +34,7 @@ cdef class Reservations:
 cdef class FlowControl:
     cdef readonly Reservations replies
     cdef object _chunks
+    cdef int64_t _unanswered_bytes_max
     cdef readonly int64_t backlog_bytes, unanswered_bytes
     cdef readonly bint awaits_reply, is_at_barrier, is_output_blocked, is_throttled, is_full
 

@@ -136,6 +136,7 @@ class FlowControl:
 
     __slots__ = (
         "_chunks",
+        "_unanswered_bytes_max",
         "awaits_reply",
         "backlog_bytes",
         "is_at_barrier",
@@ -149,6 +150,7 @@ class FlowControl:
     def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
         self.replies = Reservations(pool, clock_s)
         self.backlog_bytes = self.unanswered_bytes = 0
+        self._unanswered_bytes_max = CLIENT_UNANSWERED_BYTES_MAX
         #: For each unanswered chunk of input: the number of its last reply, and its size.
         self._chunks: deque[tuple[int, int]] = deque()
         self.awaits_reply = self.is_at_barrier = False
@@ -160,7 +162,7 @@ class FlowControl:
 
     def has_room(self) -> bool:
         """Return whether the input in flight and the socket allow that too."""
-        is_within_limit = self.unanswered_bytes < CLIENT_UNANSWERED_BYTES_MAX
+        is_within_limit = self.unanswered_bytes < self._unanswered_bytes_max
         return is_within_limit and not self.is_output_blocked and self.may_ask()
 
     def hold_input(self, size: int, last_reply: int) -> None:
@@ -182,5 +184,5 @@ class FlowControl:
             or self.is_throttled
             or not self.replies.has_room()
             or pending_count >= (pending_max // 2 if self.is_full else pending_max)
-            or self.unanswered_bytes >= CLIENT_UNANSWERED_BYTES_MAX
+            or self.unanswered_bytes >= self._unanswered_bytes_max
         )

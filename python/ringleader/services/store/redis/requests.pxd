@@ -1,6 +1,10 @@
 # C types for requests.py, which documents the fields.
 cimport cython
 
+# Once compiled, these names are C variables and not module attributes.
+cdef Py_ssize_t STORE_KEY_BYTES_MAX
+cdef object _cut
+
 
 @cython.final
 cdef class RequestParser:
@@ -18,6 +22,7 @@ cdef class RequestParser:
     cdef bint _skips
 
     cpdef Py_ssize_t count_buffered(self) except -1
+    @cython.locals(end=Py_ssize_t, longest=Py_ssize_t)
     cpdef list feed(self, data)
     @cython.locals(size=Py_ssize_t, position=Py_ssize_t, start=Py_ssize_t, end=Py_ssize_t)
     cdef list _strict(self)

@@ -207,7 +207,7 @@ class RedisServer:
         node: NodeHooks = NO_NODE,
     ) -> None:
         self._host = host
-        self._flush_soon = flush_soon or (lambda: self._call_soon(self.flush))
+        self.flush_soon = flush_soon or (lambda: self._call_soon(self.flush))
         self.settings = settings
         self.logger = logger
         self.state: ServerState[RedisSession] = ServerState(
@@ -295,34 +295,37 @@ class RedisServer:
         """Listen on a port, with TLS if that is configured, and return the port's number."""
         host, tls = self.settings.host, self.settings.tls
         listener: asyncio.Server | TlsListener
+        queue = AcceptQueue()
         if tls is None:
-            queue = AcceptQueue()
             listener = await self._host.listen(
                 partial(self._accepted, queue), host, port, backlog=CLIENT_BACKLOG_MAX
             )
-            if backlog := self._host.backlog_of(listener):
-                self.accept_queues[queue] = backlog
         else:
             listener = TlsListener(
                 self._accepted,
                 tls,
                 seconds=CLIENT_TLS_SECONDS,
-                admits=self._admits,
+                admits=partial(self._admits, queue),
                 failed=self.state.misfits.note_handshake,
                 accept=self._accept_tls,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
         self._listeners.append(listener)
+        if backlog := self._host.backlog_of(listener):
+            self.accept_queues[queue] = backlog
         for each in listener.sockets:
             keep_alive(each)
         return int(listener.sockets[0].getsockname()[1])
 
-    def _admits(self, handshakes_count: int) -> bool:
+    def _admits(self, queue: AcceptQueue, handshakes_count: int) -> bool:
         """Return whether another TLS handshake may begin. Unfinished ones count as clients."""
+        queue.accepted_count += 1
         state = self.state
         is_full = len(state.sessions) + handshakes_count >= state.clients_max
-        if handshakes_count < self.settings.unauthenticated_max and (
-            not is_full or state.unauthenticated  # one of them will be closed
+        if (
+            handshakes_count < self.settings.unauthenticated_max
+            and (not is_full or state.unauthenticated)  # one of them will be closed
+            and not self._is_saturated()
         ):
             return True
         state.connections_count += 1
@@ -434,12 +437,6 @@ class RedisServer:
             self.loop.call_soon(self._end_some)
         for _ in range(count):
             self._leaving.popleft().end()
-
-    def schedule_flush(self, connection: RedisConnection) -> None:
-        """Note that this connection has replies for the next `flush`."""
-        if not self.woken:
-            self._flush_soon()
-        self.woken.append(connection)
 
     def flush(self) -> None:
         """Write the ready replies of all connections, and check their memory if that is due."""

@@ -2,10 +2,15 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from ringleader.runtime.groups.leased_reads cimport LeasedReader
 from ringleader.services.store.redis.flow cimport FlowControl
 from ringleader.services.store.redis.requests cimport RequestParser
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.waiters cimport ReplySlot
+
+# Once compiled, these names are C variables and not module attributes.
+cdef Py_ssize_t _SHORT_BYTES
+cdef object BULK_HEADS, OK, PENDING, slot_of
 
 
 @cython.final
@@ -103,12 +108,15 @@ cdef class RedisSession:
     cdef _await(self, ReplySlot slot)
     cpdef unpause(self)
     cdef _put(self, reply)
+    @cython.locals(size=Py_ssize_t, out=list)
     cdef bint _encode_short(self, reply) except -1
     @cython.locals(kind=object)
     cdef bint _encode(self, reply, int protocol) except -1
     cdef _only_shard(self)
     cdef bint _is_allowed(self, args) except -1
-    @cython.locals(stats=CommandStats, began_s=double, count=Py_ssize_t, args=list)
+    @cython.locals(
+        stats=CommandStats, began_s=double, count=Py_ssize_t, args=list, reader=LeasedReader
+    )
     cdef list _answer_gets(self, list commands, dict leases)
     @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple)
     cdef bint _begin_pipeline(self, list commands) except -1
@@ -121,6 +129,7 @@ cdef class RedisSession:
         now_s=double,
         is_plain=bint,
         is_slow=bint,
+        is_alone=bint,
         begun=Py_ssize_t,
         count=Py_ssize_t,
         entry=tuple,
