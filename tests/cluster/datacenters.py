@@ -3,8 +3,8 @@
 A machine is a Debian with systemd and sshd, and without a compiler (`debian`). The guides' address
 10.0.D.N becomes 10.D.1.N, which `Wan` routes to datacenter D.
 
-With RINGLEADER_WHEELS=FOLDER, the real pip installs the wheels that the guide's command has built
-there for Debian 12. Otherwise the machines run this clone.
+The real pip installs a wheel that refers to this clone and to the dependencies of the tests. With
+RINGLEADER_WHEELS=FOLDER, it installs those that the guide's command has built there for Debian 12.
 """
 
 from __future__ import annotations
@@ -25,6 +25,9 @@ from cluster.machines import CODE, install
 from cluster.processes import inside
 from cluster.test_manual_commands import shape, tokens
 from cluster.wan import Wan
+from support.wheels import write_wheel
+
+from ringleader import __version__
 
 #: The network of the operator, the clients and the storage for backups. It is next to eu.
 OUTSIDE = "outside"
@@ -35,21 +38,6 @@ WHEELS = os.environ.get("RINGLEADER_WHEELS")
 
 #: The machines have no connection to the packages of Debian and Python.
 STAND_INS = {"apt-get": "", "pip": '[ "$1" = wheel ]; cp -r /opt/wheels "${@: -1}"'}
-#: Without wheels, the installation refers to this clone and to the dependencies of the tests.
-CLONE_STAND_INS = {
-    "python3": """
-        [ "$1 $2" = "-m venv" ]
-        /usr/bin/python3 -m venv --without-pip "$3"
-        cp /opt/stand-ins/.pip "$3/bin/pip"
-    """,
-    ".pip": r"""
-        [ "$1" = install ] && [ -d wheels ]
-        cd /opt/ringleader
-        printf '/opt/clone\n/opt/dependencies\n' >$(echo lib/*/site-packages)/clone.pth
-        printf '#!/bin/sh\nexec %s -m ringleader "$@"\n' $PWD/bin/python >bin/ringleader
-        chmod +x bin/ringleader
-    """,
-}
 
 
 def routed(text: str) -> str:
@@ -92,11 +80,13 @@ class Operator(ExitStack):
             for page, blocks in fences.items()
         }
         self._mounts = [f"ro:{folder / 'stand-ins'}:/opt/stand-ins"]
+        install(folder / "stand-ins", STAND_INS)
         if WHEELS:
-            install(folder / "stand-ins", STAND_INS)
             self._mounts.append(f"ro:{Path(WHEELS).absolute()}:/opt/wheels")
         elif sys.version_info[:2] == debian.PYTHON:
-            install(folder / "stand-ins", STAND_INS | CLONE_STAND_INS | {"pip": "mkdir wheels"})
+            paths = {"clone.pth": "/opt/clone\n/opt/dependencies\n"}
+            write_wheel(folder / "wheels", __version__, paths)
+            self._mounts.append(f"ro:{folder / 'wheels'}:/opt/wheels")
             compileall.compile_dir(CODE, quiet=1)  # the machines cannot write bytecode there
             dependencies = sysconfig.get_path("purelib")
             self._mounts += [f"ro:{CODE}:/opt/clone", f"ro:{dependencies}:/opt/dependencies"]

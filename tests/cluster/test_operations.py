@@ -320,7 +320,7 @@ def test_machines_are_rebooted_and_wiped_and_a_backup_is_restored(operator: Oper
     restore(operator, [*FIRST], backup)
     has_its_data(operator, "ap-1")
     operator.follow("systemctl disable", "eu-1")
-    left = "find / -xdev -name '*ringleader*' ! -path '/opt/clone/*' -prune | sort"
+    left = "find / -xdev -name '*ringleader*' ! -name '*.whl' ! -path '/opt/clone/*' -prune | sort"
     assert operator.run(left, "eu-1").split() == ["/var/backups/ringleader", "/var/lib/ringleader"]
     operator.run("pgrep -u ringleader", "eu-1", code=1)
 
