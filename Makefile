@@ -140,7 +140,7 @@ $(TOOLS): pyproject.toml
 	@touch $@
 
 $(BUILT): $(TOOLS) $(SOURCES)
-	@echo "Compiling the extensions. The first time, this takes about two minutes."
+	@echo "Compiling the extensions. The first time, this takes a few minutes."
 	@RINGLEADER_PURE=0 $(VENV)/bin/python setup.py --quiet build_ext --inplace
 	@touch $@
 

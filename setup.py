@@ -11,7 +11,8 @@ Everything static lives in pyproject.toml.  These switches are read from the env
 The package remembers RINGLEADER_PURE in the file `pure.txt`, which kernels.py reads. `skip` is for
 an editable install beside a build in place: it neither compiles nor touches that file.
 
-`python setup.py build_ext --inplace` compiles what changed, and only that.
+`python setup.py build_ext --inplace` compiles what changed, and only that. Cython translates one
+module after another in this process, while C compilers build those that it has finished.
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ import runpy
 import shutil
 import sys
 import tempfile
+import time
 import zlib
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
@@ -40,6 +42,11 @@ from setuptools import Distribution, Extension, setup
 from setuptools.command.build_ext import build_ext
 from setuptools.command.build_py import build_py
 from setuptools.errors import BaseError, CCompilerError
+
+# isort: split
+# setuptools provides this command. Its own subclass calls Cython even for a C file, which is not
+# safe beside a translation, and the first such call decides where Cython looks for dependencies.
+from distutils.command.build_ext import build_ext as build_c_ext
 
 BUILD = os.environ.get("RINGLEADER_BUILD", "release")
 VARIANTS = ("release", "unoptimized", "debug", "trace", "sanitize", "skip")
@@ -111,12 +118,12 @@ Or set RINGLEADER_PURE=1 while you install. ringleader then runs as plain Python
 
 
 def require_compiler() -> None:
-    """Exit unless an extension can be compiled and linked. Cython would first work for a minute."""
+    """Exit unless an extension can be compiled and linked, and say what to install."""
     with tempfile.TemporaryDirectory() as folder:
         source = Path(folder, "probe.c")
         code = "#include <Python.h>\nPyMODINIT_FUNC PyInit_probe(void) { return NULL; }\n"
         source.write_text(code, "utf-8")
-        command = build_ext(Distribution({"ext_modules": [Extension("probe", [str(source)])]}))
+        command = build_c_ext(Distribution({"ext_modules": [Extension("probe", [str(source)])]}))
         command.build_lib = command.build_temp = folder
         try:
             command.ensure_finalized()
@@ -135,6 +142,7 @@ is_checked = BUILD not in {"release", "unoptimized"}
 edition = zlib.crc32(Path("setup.py").read_bytes())
 python_tag = sys.implementation.cache_tag
 build_base = f"build/{BUILD}-{python_tag}-numpy-{numpy.__version__}-{edition:08x}"
+generated = f"{build_base}/cython"
 common: dict[str, object] = {
     "language_level": 3,
     "freethreading_compatible": True,
@@ -256,8 +264,52 @@ def remember(package: Path) -> None:
         record.write_text(PURE, "ascii")
 
 
+def is_kernel(ext: Extension) -> bool:
+    return bool(ext.name.startswith("ringleader._native."))
+
+
+def translate(ext: Extension) -> None:
+    """Replace an extension's source by its C, which Cython writes if the source has changed."""
+    directives = as_kernel if is_kernel(ext) else as_python | ALLOCATION.get(ext.name, {})
+    (translated,) = cythonize(
+        [ext],
+        compiler_directives=directives,
+        include_path=["pyx", "python"],
+        shared_utility_qualified_name=HELPERS,
+        # Cython.Coverage only finds C that lies beside its source.
+        build_dir=None if BUILD == "trace" else generated,
+        quiet=True,
+    )
+    ext.sources = translated.sources
+
+
+class Progress:
+    """Says every few seconds how far a build has come, so a short build says nothing."""
+
+    INTERVAL_S = 5
+
+    def __init__(self, module_count: int) -> None:
+        self.module_count = module_count
+        self.c_file_count = len(C_SOURCES) + module_count
+        self.began_s = self.shown_s = time.monotonic()
+
+    def show(self, translated: int, compiled: int) -> None:
+        if time.monotonic() >= self.shown_s + self.INTERVAL_S:
+            self.shown_s = time.monotonic()
+            print(
+                f"{self.shown_s - self.began_s:5.0f} s: {translated} of {self.module_count} "
+                f"modules translated, {compiled} of {self.c_file_count} C files compiled",
+                flush=True,
+            )
+
+
+def count_finished(builds: list[Future[Any]]) -> int:
+    """Count the builds that have ended. If one has failed, raise its error."""
+    return len([build.result() for build in builds if build.done()])
+
+
 class BuildExt(build_ext):
-    """Compiles csrc/ first, and only files that changed."""
+    """Translates and compiles at the same time, and only files that changed."""
 
     def run(self) -> None:
         super().run()
@@ -274,21 +326,46 @@ class BuildExt(build_ext):
 
             self.compiler._compile = compile_changed
         command = getattr(self.compiler, "compiler_so", None)
-        with shared(self.build_temp, build_base, command, sys.version, self.plat_name):
-            with ThreadPoolExecutor(JOBS) as pool:
-                objects = list(pool.map(self.compile_c, C_SOURCES))
-            self.compiler.create_static_lib(objects, "csrc", output_dir=self.build_temp)
-            super().build_extensions()
+        of_numpy = Path(numpy.__file__).with_name("__init__.cython-30.pxd").read_bytes()
+        names = [ext.name for ext in self.extensions]
+        # The objects are fetched last, so that they are newer than their C.
+        with (
+            shared(f"{generated}/pyx", as_kernel, of_numpy),
+            shared(f"{generated}/python", as_python, names),
+            shared(self.build_temp, build_base, command, sys.version, self.plat_name),
+        ):
+            compilers = ThreadPoolExecutor(self.parallel)
+            try:
+                self.build_with(compilers)
+            finally:
+                compilers.shutdown(cancel_futures=True)
+
+    def build_with(self, compilers: ThreadPoolExecutor) -> None:
+        """Build everything. A job waits only for earlier jobs, so one compiler is enough."""
+        objects = [compilers.submit(self.compile_c, source) for source in C_SOURCES]
+        library = compilers.submit(self.archive, objects)
+        progress = Progress(len(self.extensions))
+        builds: list[Future[Any]] = [*objects]
+        for translated, ext in enumerate(self.extensions, 1):
+            translate(ext)  # in one process, what Cython has read for one module serves the next
+            builds.append(compilers.submit(self.compile_module, ext, library))
+            progress.show(translated, count_finished(builds))
+        for _ in as_completed(builds):
+            progress.show(len(self.extensions), count_finished(builds))
 
     def compile_c(self, source: str) -> str:
         args = {"include_dirs": ["csrc"], "extra_postargs": c_args}
         return str(self.compiler.compile([source], output_dir=self.build_temp, **args)[0])
 
-    def build_extension(self, ext: Extension) -> None:
-        if ext.name.startswith("ringleader._native."):
-            library = self.compiler.library_filename("csrc", output_dir=self.build_temp)
-            ext.extra_objects = [library]
-        super().build_extension(ext)
+    def archive(self, objects: list[Future[str]]) -> str:
+        paths = [it.result() for it in objects]
+        self.compiler.create_static_lib(paths, "csrc", output_dir=self.build_temp)
+        return str(self.compiler.library_filename("csrc", output_dir=self.build_temp))
+
+    def compile_module(self, ext: Extension, library: Future[str]) -> None:
+        if is_kernel(ext):
+            ext.extra_objects = [library.result()]
+        build_c_ext.build_extension(self, ext)
 
 
 class BuildPy(build_py):
@@ -332,26 +409,7 @@ def extensions() -> list[Extension]:
     # Run from source under the sanitizers, which are for memory that we manage.
     names = compiled_modules() if BUILD != "sanitize" and PURE == "0" else []
     modules = [extension(name, f"python/{name.replace('.', '/')}.py", C_HEADERS) for name in names]
-    generated = f"{build_base}/cython"
-    both: dict[str, Any] = {
-        "shared_utility_qualified_name": HELPERS,
-        "quiet": "--quiet" in sys.argv,
-        # Cython.Coverage only finds C that lies beside its source.
-        "build_dir": None if BUILD == "trace" else generated,
-    }
-    of_numpy = Path(numpy.__file__).with_name("__init__.cython-30.pxd").read_bytes()
-    both["include_path"] = ["pyx", "python"]
-    # One process: what Cython has read for one module serves the next.
-    with shared(f"{generated}/pyx", as_kernel, of_numpy):
-        kernels = cythonize([*kernels, helpers], compiler_directives=as_kernel, **both)
-    with shared(f"{generated}/python", as_python, names):
-        usual = [module for module in modules if module.name not in ALLOCATION]
-        made = cythonize(usual, compiler_directives=as_python, **both)
-        for module in modules:
-            if module.name in ALLOCATION:
-                directives = as_python | ALLOCATION[module.name]
-                made += cythonize([module], compiler_directives=directives, **both)
-    return [*kernels, *made]
+    return [helpers, *kernels, *modules]
 
 
 setup(
