@@ -30,10 +30,17 @@ def of_files(run: Run) -> dict[str, dict[str, str]]:
     }
 
 
-def _origin(run: Run) -> str:
+def _share_of_others(run: Run) -> float:
     results = [it["extra_info"]["paired"] for name in HOT_PATHS.cases for it in run.cases(name)]
-    share = max((it.get("others") or 0 for it in results), default=0)
-    shared = f" Other processes took up to {share:.0%} of the cores meanwhile."
+    return max((it.get("others") or 0 for it in results), default=0)
+
+
+def _origin(run: Run) -> str:
+    share = _share_of_others(run)
+    shared = (
+        f" Other processes took up to {share:.0%} of the cores meanwhile. That slows all "
+        "contestants, and can enlarge a lead over one that needs more of the cache."
+    )
     return blocks.origin(run) + shared * (share > QUIET_SHARE_MAX)
 
 
@@ -51,4 +58,6 @@ def _of_readme(run: Run, rows: list[Comparison]) -> str:
         for row in rows
         if row.case in PATHS_IN_README and row.best_peer
     ]
-    return table(blocks.readme_head(run), lines)
+    head = blocks.readme_head(run)
+    head[0] += ", on busy cores" * (_share_of_others(run) > QUIET_SHARE_MAX)
+    return table(head, lines)

@@ -6,6 +6,7 @@ to the commands, whereas `Log` copies them into the form in which they are sent 
 
 from __future__ import annotations
 
+import mmap
 import operator
 import pickle
 import zlib
@@ -22,6 +23,7 @@ from bench.support.harness import Case, Compare, Contestant, Within
 from ringleader._reference import log as reference
 from ringleader.consensus.log import Block, Log
 from ringleader.consensus.ready import Ready
+from ringleader.limits import WAL_FILE_BYTES
 from ringleader.storage.directory import Directory
 from ringleader.storage.record import LogIdentity
 from ringleader.storage.wal import Wal
@@ -31,7 +33,7 @@ COMMAND_BYTES = 64
 ENTRIES = scaled(8192, 1024)
 LISTS = "Python lists of terms and commands"
 IDENTITY = LogIdentity("bench", "n1", layout="raft, 1 shard")
-READING = "reading the files into memory"
+READING = "reading the files into new memory"
 
 
 def batches_of(size: int) -> list[list[bytes]]:
@@ -210,14 +212,26 @@ def test_recover(compare: Compare, tmp_path: Path, has_segments: bool, size: int
             wal.load()
             return wal.group(0).load().log.last
 
-    def read() -> int:
-        contents = [path.read_bytes() for path in tmp_path.glob("*.log")]
-        return len(contents) and count
+    # Left to the allocator, memory is new in one run and used in another.
+    room = sum(path.stat().st_size for path in tmp_path.glob("*.log")) + WAL_FILE_BYTES
+    used = bytearray(room)
+
+    def read(memory: bytearray | mmap.mmap) -> int:
+        at = 0
+        for path in tmp_path.glob("*.log"):
+            with path.open("rb") as file:
+                at += file.readinto(memoryview(memory)[at:])
+        return at and count
+
+    def read_into_new_memory() -> int:
+        with mmap.mmap(-1, room, access=mmap.ACCESS_COPY) as memory:
+            return read(memory)
 
     assert load() == count
     contestants = [
         Contestant("ringleader", load, count, "ours"),
-        Contestant(READING, read, count, "floor"),
+        Contestant("reading the files into used memory", lambda: read(used), count, "floor"),
+        Contestant(READING, read_into_new_memory, count, "floor"),
     ]
     files = "a node's segments" if has_segments else "one file"
     title = f"Recover {count:,} entries of 100 bytes in batches of {size:,}, from {files}"
