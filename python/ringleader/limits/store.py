@@ -116,6 +116,8 @@ CONFIRM_AFTER_S: Final = 0.5
 CONFIRM_COMMIT_S_MAX: Final = 2.0
 CONFIRM_DOUBT_S: Final = 6.0
 CONFIRM_PERIOD_S: Final = 0.1
+#: A move gets this much more than the first two of those times.
+CONFIRM_MOVE_EXTRA_S: Final = 2.5
 #: Commands and bytes that a transaction may queue.
 TRANSACTION_COMMANDS_MAX: Final = 2**18
 TRANSACTION_BYTES_MAX: Final = 2**25

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups.routing import CallbackWaiter
 from ringleader.runtime.host import SYSTEM
+from ringleader.services.store.redis.peer_watch import PeerWatch
 from ringleader.services.store.redis.receipts import Receipts
+from ringleader.services.store.redis.redelivery import Redelivery
 
 
 @pytest.mark.parametrize("outcome", [1, ReplyError("CLUSTERDOWN no leader")])
@@ -29,3 +33,24 @@ def test_a_heartbeat_before_the_record_of_a_job_confirms_nothing(outcome: Reply)
     assert receipts.has_moved_on(receipt) == (outcome == 1)
     receipts.note_pop()
     assert receipts.has_moved_on(receipt)
+
+
+@pytest.mark.parametrize("has_heartbeat", [False, True])
+@pytest.mark.parametrize(("pop", "confirmed_s"), [(b"LPOP", 1), (b"LMOVE", 3), (b"blmove", 3)])
+def test_a_move_leaves_its_worker_time_to_fork(pop, confirmed_s, has_heartbeat):
+    """RQ records its job on the child's connection, while that of the move is quiet."""
+    now_s = 0
+    router = Mock(clock=Mock(now_s=lambda: now_s))
+    watch = PeerWatch(router, None, Mock(), lambda: True)
+    redelivery = Redelivery(router, router.clock, Mock(random_bytes=bytes), watch)
+    receipts = Receipts(Mock(progress_of=lambda transport: None), lambda: now_s)
+    client = Mock(receipts=receipts, database=1, blocker=None)
+    *_, waiter = redelivery.wrap(client, 1, [pop, b"queue"], 0, CallbackWaiter(ignore))
+    waiter.resolve(b"job")
+    receipts.will_write(Mock(get_write_buffer_size=lambda: 0), 9, 1)
+    if has_heartbeat:
+        receipts.following_write(CallbackWaiter(ignore)).resolve(1)
+    (delivery,) = redelivery.unsettled[0].open.values()
+    for now_s in range(confirmed_s + 1):
+        verdict = redelivery._verdict(delivery, committed_s=now_s, busy_s=0)
+        assert verdict is (True if now_s == confirmed_s else None)

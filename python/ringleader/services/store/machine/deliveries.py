@@ -38,9 +38,8 @@ SENDER_BYTES: Final = 8
 _DELIVERY_BYTES, _ARGUMENT_BYTES = 320, 41
 #: For each pop, the command that puts its elements back. That of a move depends on its arguments.
 _PUSHES: Final = {b"LPOP": b"LPUSH", b"RPOP": b"RPUSH", b"ZPOPMIN": b"ZADD", b"ZPOPMAX": b"ZADD"}
-POPS: Final = frozenset(
-    blocking + name for name in (*_PUSHES, b"LMOVE", b"RPOPLPUSH") for blocking in (b"", b"B")
-)
+MOVES: Final = frozenset((b"LMOVE", b"RPOPLPUSH", b"BLMOVE", b"BRPOPLPUSH"))
+POPS: Final = MOVES.union(blocking + name for name in _PUSHES for blocking in (b"", b"B"))
 _encode = msgspec.msgpack.Encoder().encode
 
 

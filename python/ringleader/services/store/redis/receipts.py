@@ -84,12 +84,12 @@ class Receipts:
 
         return MappedWaiter(waiter, answered)
 
-    def has_moved_on(self, receipt: Receipt) -> bool:
+    def has_moved_on(self, receipt: Receipt, extra_s: float = 0.0) -> bool:
         """Return whether the client has popped again since a reply, or has finished its writes.
 
         The first write proves nothing, because RQ sends a heartbeat before it records its job.
         """
-        has_finished = self._clock_s() >= self._succeeded_s + CONFIRM_AFTER_S
+        has_finished = self._clock_s() >= self._succeeded_s + CONFIRM_AFTER_S + extra_s
         return (self.sent_count if has_finished else self._last_pop) > receipt.sent_count
 
     def follow(self, position: int) -> Receipt:

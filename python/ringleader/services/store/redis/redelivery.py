@@ -17,6 +17,9 @@ one of these holds:
     R3  The connection is still open `CONFIRM_DOUBT_S` after the reply, and such a write has
         committed. A worker whose write has failed closes its connections before that.
 
+A move gets `CONFIRM_MOVE_EXTRA_S` more in R1 and R2, because RQ records its job only after a fork,
+on a new connection. That repeats no job which has left the move's destination meanwhile.
+
 An element returns when its connection has closed, and neither R1 nor R2 can still hold. The write
 of R2 and R3 is a POP.CONFIRM, or below its feature level a POP.SETTLE. It also carries the earlier
 decisions.
@@ -34,6 +37,7 @@ from ringleader.limits import (
     CONFIRM_AFTER_S,
     CONFIRM_COMMIT_S_MAX,
     CONFIRM_DOUBT_S,
+    CONFIRM_MOVE_EXTRA_S,
     CONFIRM_PERIOD_S,
     REDELIVERY_MS,
     STORE_STEP_ITEMS,
@@ -55,6 +59,7 @@ from ringleader.services.store.machine.deliveries import (
     CONFIRM,
     DELIVER,
     ID_BYTES,
+    MOVES,
     SENDER_BYTES,
     SETTLE,
     has_elements,
@@ -84,6 +89,12 @@ class _Delivery(NamedTuple):
     receipt: Receipt
     popped_s: float
     database: int
+    extra_s: float
+
+    @property
+    def due_s(self) -> float:
+        """The time by which the worker should have recorded its job."""
+        return self.receipt.written_s + CONFIRM_AFTER_S + self.extra_s
 
 
 @final
@@ -165,7 +176,8 @@ class Redelivery:
             if has_elements(reply):
                 receipt = receipts.follow(position)
                 client.update_is_plain()
-                delivery = _Delivery(receipts, receipt, self._timers.now_s(), database)
+                extra_s = CONFIRM_MOVE_EXTRA_S if pop[0].upper() in MOVES else 0.0
+                delivery = _Delivery(receipts, receipt, self._timers.now_s(), database, extra_s)
                 self._settle_soon(shard).open[id] = delivery
             elif type(reply) is ReplyError and refusal_kind(reply) is RefusalKind.UNKNOWN:
                 self._settle_soon(shard).nacks.append(id)
@@ -209,8 +221,7 @@ class Redelivery:
         for at, (id, delivery) in enumerate(list(left.open.items())):
             is_confirmed = self._verdict(delivery, left.committed_s, busy_s)
             if is_confirmed is None:
-                due_s = delivery.receipt.written_s + CONFIRM_AFTER_S
-                needs_write |= left.committed_s < due_s <= self._timers.now_s()
+                needs_write |= left.committed_s < delivery.due_s <= self._timers.now_s()
             else:
                 left.open.pop(id).receipts.forget()
                 (left.acks if is_confirmed else left.nacks).append(id)
@@ -219,19 +230,19 @@ class Redelivery:
 
     def _verdict(self, delivery: _Delivery, committed_s: float, busy_s: float) -> bool | None:
         """Return whether a delivery is confirmed, or None if that is still open."""
-        receipts, receipt, popped_s, database = delivery
+        receipts, receipt, popped_s, database, extra_s = delivery
         now_s, written_s = self._timers.now_s(), receipt.written_s
-        due_s = written_s + CONFIRM_AFTER_S
+        due_s = delivery.due_s
         if not receipts.has_arrived(receipt):
-            is_on_its_way = receipts.is_open or written_s <= now_s < due_s
+            is_on_its_way = receipts.is_open or written_s <= now_s < written_s + CONFIRM_AFTER_S
             return None if is_on_its_way and now_s < popped_s + REDELIVERY_MS / 1000 else False
-        if receipts.has_moved_on(receipt):
+        if receipts.has_moved_on(receipt, extra_s):
             return True
         peers = self._peers
         if (
             peers.failed_s[database] <= written_s - CONFIRM_DOUBT_S
             and peers.unanswered_s[database] < written_s
-            and now_s <= max(written_s, busy_s) + CONFIRM_COMMIT_S_MAX
+            and now_s <= max(written_s + extra_s, busy_s) + CONFIRM_COMMIT_S_MAX
         ):
             return True if min(committed_s, peers.heard_s[database]) >= due_s else None
         if not receipts.is_open:
