@@ -46,7 +46,8 @@ def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) 
     """The soak has its 100 faults in four parts, so that none reaches the time limit of a test."""
     faults, names = (2, ("celery", "sidekiq")) if part == "short" else (25, redelivery.QUEUES)
     require(names)
-    for jobs in redelivery.run(tmp_path, faults, names).values():
+    for name, jobs in redelivery.run(tmp_path, faults, names).items():
+        print(name, jobs)
         assert jobs.acknowledged > jobs.held
         assert jobs.lost == 0
 

@@ -67,9 +67,9 @@ def countdown() -> Write:
 
 
 def rq() -> Write:
-    from rq_settings import queue
+    from rq_settings import RETRY, queue
 
-    return lambda token: queue.enqueue("drive.job", token)
+    return lambda token: queue.enqueue("drive.job", token, retry=RETRY)
 
 
 def django() -> Write:
