@@ -32,6 +32,18 @@ CYCLES: Final = {
 }
 #: The libraries that the cases run, or whose code ends up in the compiled modules.
 LIBRARIES: Final = ("cython", "numpy", "msgspec", "hiredis", "prometheus-client")
+#: CPython caches the attributes of types by the addresses of their names. In about one layout of
+#: the memory in 14, two attributes evict each other, which adds some 500 instructions to each
+#: operation. So a case with few instructions runs in several layouts, and the cheapest one counts.
+LAYOUTS: Final = 3
+FEW_INSTRUCTIONS: Final = 100_000
+#: This runs the cases, after it has shifted the addresses of later names and the versions of types.
+PROGRAM: Final = """import sys
+count = 37 * int(sys.argv[1])
+unused = [type("x" * (at % 29), (), {}) for at in range(count)]
+[hasattr(it, "x") for it in unused]
+from bench.counts.cases import main
+main(sys.argv[2:])"""
 
 
 class CountError(Exception):
@@ -85,7 +97,7 @@ def count(package: Path, names: Sequence[str] = (), root: Path = ROOT) -> Counts
         "valgrind": _output("valgrind", "--version").strip(),
         **{name: version(name) for name in LIBRARIES},
     }
-    costs = {}
+    costs: dict[str, Cost] = {}
     with tempfile.TemporaryDirectory() as folder:
         source, include = root / "bench/counts/meter.c", sysconfig.get_path("include")
         flags = ("-O1", "-shared", "-fPIC", f"-I{include}")
@@ -93,11 +105,17 @@ def count(package: Path, names: Sequence[str] = (), root: Path = ROOT) -> Counts
         env = {name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ}
         env["PYTHONPATH"] = os.pathsep.join(map(str, (package, root, folder)))
         env |= {"PYTHONHASHSEED": "0", "OPENBLAS_NUM_THREADS": "1"}
-        program = (sys.executable, "-P", "-m", "bench.counts.cases")
+        python = (sys.executable, "-P", "-c")
         # Compiling the imports to bytecode would leave the memory in another state.
-        _output(*program[:2], "-c", f"import {program[-1]}", env=env)
+        _output(*python, "import bench.counts.cases", env=env)
         valgrind = ("valgrind", *OPTIONS, f"--callgrind-out-file={folder}/%p.out")
-        for line in _output(*valgrind, *program, *names, env=env).splitlines():
-            name, process, operations, toolchain["simd"] = json.loads(line)
-            costs[name] = cost_of(Path(folder, f"{process}.out").read_text("utf-8"), operations)
+        for layout in range(LAYOUTS):
+            for line in _output(*valgrind, *python, PROGRAM, layout, *names, env=env).splitlines():
+                name, process, operations, toolchain["simd"] = json.loads(line)
+                cost = cost_of(Path(folder, f"{process}.out").read_text("utf-8"), operations)
+                if name not in costs or cost.instructions < costs[name].instructions:
+                    costs[name] = cost
+            names = [name for name, it in costs.items() if it.instructions < FEW_INSTRUCTIONS]
+            if not names:
+                break
     return Counts(costs, toolchain)

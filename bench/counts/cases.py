@@ -1,4 +1,4 @@
-"""The operations that are counted. As a program, this runs each case in a process of its own.
+"""The operations that are counted. `main` runs each case in a process of its own.
 
 A case prepares its load, and returns a function that runs it, checks its answers and returns the
 number of operations.
@@ -283,7 +283,3 @@ def main(names: list[str]) -> None:
             os._exit(0)  # the nodes were never stopped, so nothing may clean up after them
         if os.waitpid(child, 0)[1]:
             sys.exit(f"The case {name} has failed.")
-
-
-if __name__ == "__main__":
-    main(sys.argv[1:])
