@@ -108,6 +108,7 @@ name = "week"
 shards = 3
 replicas = 3
 data_dir = "disk"
+timing = { election_ms = 1000 } # the nodes share their CPUs with all else on this machine
 password_file = "../password"
 tls = { cert = "node.pem", key = "node.key", ca = "../ca.pem", clients = true, peers = true }
 nodes = [

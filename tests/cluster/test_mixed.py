@@ -83,7 +83,8 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
 
 def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consensus: str) -> None:
     old = with_fast_crc(release(FOURTH, tmp_path / "fourth"))
-    settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 600}}
+    # On a busy machine, the uncompiled release needs half a second for a round trip.
+    settings = {"consensus": consensus, "shards": 2, "timing": {"election_ms": 1500}}
     with Cluster(tmp_path / "c", settings=settings) as cluster:
         cluster.nodes["eu-2"].release = cluster.nodes["eu-3"].release = old
         cluster.start()
