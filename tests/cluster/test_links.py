@@ -35,7 +35,9 @@ def counting(cluster: Cluster, name: str, db: int, done: Event) -> tuple[int, fl
 
 def test_everything_is_served_while_a_link_is_broken(tmp_path: Path, consensus: str) -> None:
     with ExitStack() as stack:
-        network, cluster = far(stack, tmp_path / "c", 80.0, consensus=consensus)
+        # A megabyte needs about three seconds on the detour's cold connections.
+        settings = {"consensus": consensus, "limits": {"patience_ms": 10_000}}
+        network, cluster = far(stack, tmp_path / "c", 80.0, **settings)
         cluster.admin("eu-1", "set", "--db", "4", "replicas", "eu=1")
         for db in (1, 4):
             cluster.call("us-1", "SET", "k", "v", db=db)
@@ -53,8 +55,10 @@ def test_everything_is_served_while_a_link_is_broken(tmp_path: Path, consensus: 
         cluster.call("eu-1", "RPUSH", "jobs", "job", db=1)
         assert subscriber.reply() == [b"message", b"news", b"first"]
         assert worker.reply() == [b"jobs", b"job"]
-        assert cluster.call("us-1", "MSET", "a", "1", "b", os.urandom(10**6)) == b"OK"
-        assert len(cluster.call("us-1", "GET", "b")) == 10**6
+        assert cluster.call("us-1", "MSET", "a", "1", "b", "2") == b"OK"
+        large = os.urandom(10**6)
+        assert cluster.call("us-1", "SET", "large", large, seconds=20) == b"OK"
+        assert cluster.call("us-1", "MGET", "a", "b", "large", seconds=20) == [b"1", b"2", large]
         assert set(cluster.leaders("us-1").values()) == {"us-1"}, "its clients do not reach eu"
         assert cluster.call("ap-1", "GET", "k", db=4) == b"v"
         with pytest.raises(ConnectionError):  # the only path leads through ap
