@@ -138,3 +138,9 @@ def test_a_transaction_across_shards_has_each_event_once(tmp_path: Path) -> None
                 writer.send(["MULTI"], *([name, key, 1] for key in "abc"), ["EXEC"])
                 found = sorted(heard.reply()[2:] for _ in range(3))
                 assert found == [[b"__keyevent@0__:" + event, key] for key in (b"a", b"b", b"c")]
+            large = bytes(3 * 2**20)
+            for end, event in (("LEFT", b"lpop"), ("RIGHT", b"rpop")):
+                cluster.call("eu-3", "RPUSH", "{a}from", large, large)
+                assert cluster.call("eu-3", "LMOVE", "{a}from", "{b}to", end, end) == large
+                found = [heard.reply()[2:] for _ in range(3)]
+                assert [b"__keyevent@0__:" + event, b"{a}from"] in found

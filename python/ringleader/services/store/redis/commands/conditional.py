@@ -17,6 +17,7 @@ from ringleader.runtime.base.replies import NULL_ARRAY, CommandError, Reply, Rep
 from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import whole_string
 from ringleader.runtime.config.slots import slot_of
+from ringleader.runtime.groups.request_ids import EXECUTED
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.services.store.machine import commands, conditions
 from ringleader.services.store.machine.commands import check_level, check_sizes, keys_of
@@ -76,7 +77,7 @@ def _moving(
     source, destination = args[1:3]
     from_end, to_end = args[3:] or (b"RIGHT", b"LEFT")
     from_left, _ = is_left(from_end), is_left(to_end)
-    pop = [b"LTRIM", source, *((b"1", b"-1") if from_left else (b"0", b"-2"))]
+    pop = [b"LPOP" if from_left else b"RPOP", source]
     while not session.state.router.is_overdue(deadline_s):
         found = yield from _read(session, b"LINDEX", source, b"0" if from_left else b"-1")
         if found is None or found.__class__ is ReplyError:
@@ -89,7 +90,7 @@ def _moving(
         push = [b"LIST.UNPOP", destination, to_end, element]  # a full memory does not refuse it
         reply = yield from atomic.running(session, watched, [pop, push], slots)
         if reply is not NULL_ARRAY:
-            return element if reply.__class__ is list else reply
+            return element if reply.__class__ is list or reply == EXECUTED else reply
         if session.origin.is_closed:
             return None
         if (yield from _read(session, b"LLEN", destination)) == ReplyError(WRONG_TYPE):
