@@ -63,6 +63,8 @@ LIMITS = [
     "string.find(mib .. mib .. mib, 'y')",
     "string.match('x', ('y'):rep(300))",
     "string.gsub('x', 'x', mib .. 1)",
+    "unpack({}, 2^30, 2^30)",
+    "redis.pcall('sscan', key, '+1')",
 ]
 
 
@@ -88,6 +90,9 @@ def test_a_limit_of_ours_undoes_a_script_that_catches_errors(real, text, keys):
         "if not pcall(redis.call, 'info') then error('in other words') end",
         "redis.call('rpush', key, unpack(redis.pcall('sort', key)))",
         "redis.setresp(3)",
+        "rawget(redis, 'setresp')(3)",
+        "rawget(_G, 'loadstring')('return 1')",
+        "redis.call('object', 'help')",
         "mib:gfind('x')",
         "return getmetatable('').__index.len('x')",
     ],

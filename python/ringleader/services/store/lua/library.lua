@@ -275,9 +275,11 @@ function globals.pairs(list)
 end
 
 function globals.rawget(list, key)
-  local value = rawget(contents[list] or list, key)
-  if value == nil and rawequal(list, guard.run.environment) then return rawget(globals, key) end
-  return value
+  if contents[list] then return list[key] end
+  local value = rawget(list, key)
+  if value ~= nil or not rawequal(list, guard.run.environment) then return value end
+  note_absence("", key)
+  return rawget(globals, key)
 end
 
 function globals.rawset(list, ...)
@@ -294,7 +296,8 @@ function globals.unpack(...)
   local list, first, last = ...
   local from, to = tonumber(first) or 1, tonumber(last) or length(list)
   if not (math.abs(from) < 2 ^ 30 and math.abs(to) < 2 ^ 30) then
-    error("too many results to unpack")
+    if not (to - from < 8000) then error("too many results to unpack") end
+    guard.stop("unpack takes only positions below 2^30")
   end
   return unpack(...)
 end

@@ -8,7 +8,14 @@ from typing import Any, Final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import STORE_STEP_ITEMS
-from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
+from ringleader.runtime.base.replies import (
+    INT64_MAX,
+    INT64_MIN,
+    OK,
+    CommandError,
+    OwnLimitError,
+    Reply,
+)
 from ringleader.runtime.base.scheduler import Steps, finish
 from ringleader.services.store.machine.globs import matcher
 from ringleader.services.store.machine.keys import HIDE_NONE, Keys
@@ -268,5 +275,6 @@ def scan_options(args: list[bytes], own: bytes) -> tuple[int, bytes, bytes | Non
 def parse_cursor(text: bytes) -> int:
     """Parse the cursor of a scan as an unsigned 64-bit number, or raise `CommandError`."""
     if not text.isdigit() or len(text) > 20 or int(text) >= 2**64:
-        raise CommandError("ERR invalid cursor")
+        is_signed = len(text) <= 20 and text[1:].isdigit() and text[0] in b"+-"  # Redis takes it
+        raise (OwnLimitError if is_signed else CommandError)("ERR invalid cursor")
     return int(text)
