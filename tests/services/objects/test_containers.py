@@ -312,6 +312,7 @@ USES = {
     "jobs": [
         lambda it: [[*reversed(view)] for view in (it.keys(), it.values(), it.items())],
         lambda it: (it.keys() & {1, -1}, Job(2) in it.values(), it.items().mapping[1]),
+        lambda it: (it.items() & {1, 7}, it.keys() == it.items(), [1, Job(1)] in it.items()),
         lambda it: ([*(it | {1: 0, -1: 0}).items()], [*({1: 0, -1: 0} | it).items()]),
         lambda it: operator.ior(it, [(-1, Job(0))]),
         lambda it: it | [1],

@@ -153,6 +153,9 @@ class _Values(_View, ValuesView[V]):
 class _Items(_View, ItemsView[K, V]):
     __slots__ = ()
 
+    def __contains__(self, item: object) -> bool:
+        return isinstance(item, tuple) and len(item) == 2 and super().__contains__(item)
+
     def __iter__(self) -> Iterator[tuple[K, V]]:
         return self._mapping._items.pairs(False)  # type: ignore[no-any-return]
 
