@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from sim.scenarios.cluster.cluster_mutants import CancelledPolicy, RestartedMember, with_databases
 from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.recorded_seeds import with_recorded_seed
 from support.scale import seeds
 
 from ringleader.sim.runner import Total
@@ -17,7 +18,6 @@ MUST_HAPPEN = (
     "databases begun again",
     "databases first used from several nodes",
     "databases opened",
-    "disks lost",
     "moves of databases",
     "moves undone",
     "operations checked in databases",
@@ -32,6 +32,13 @@ def test_the_invariants_hold_and_everything_happens() -> None:
         more = ",pieces,pipelines,rollback" if seed % 3 == 0 else ""
         total.add(sound(with_databases(seed, f"all,databases{more}")))
     assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+
+
+def test_the_invariants_hold_if_a_disk_is_lost() -> None:
+    def losses(seed: int) -> int:
+        return sound(with_databases(seed, "loss,databases")).coverage.get("disks lost", 0)
+
+    assert with_recorded_seed("a lost disk", losses, range(1, 40))
 
 
 def test_a_database_returns_to_its_policy_after_a_cancelled_job() -> None:
