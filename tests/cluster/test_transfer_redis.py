@@ -274,7 +274,7 @@ def test_users_without_the_right_to_info(
     target = f"redis://ann:pw@127.0.0.1:{cluster.nodes['eu-1'].port}"
     result = transfer("import", f"redis://ann:pw@127.0.0.1:{port}", "--to", target)
     assert do(ours, "GET k", "ACL DELUSER ann") == [b"1", 1]
-    assert not result["warnings"]
+    assert [it.startswith("The source does not ") for it in result["warnings"]] == [True] * 3
 
 
 def test_one_database_into_another(
