@@ -37,8 +37,10 @@ def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str,
 def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str) -> None:
     # After other faults, a busy machine can make Celery miss its one attempt to put jobs back.
     names = [it for it in clients.CLIENTS if it != "countdown" or fault == trial.ROLLING]
-    outcomes = run(tmp_path, trial.OURS, fault, names)
-    assert trial.broken_promises(fault, outcomes) == []
+    # RQ forks for each job, and would starve beside all other clients on a slow machine.
+    for number, some in enumerate(([it for it in names if it != "rq"], ["rq"])):
+        (directory := tmp_path / str(number)).mkdir()
+        assert trial.broken_promises(fault, run(directory, trial.OURS, fault, some)) == []
 
 
 @pytest.mark.parametrize("part", ["short", "1", "2", "3", "4"])
