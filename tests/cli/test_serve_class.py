@@ -14,6 +14,7 @@ import sys
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -188,6 +189,10 @@ def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) 
             return request("GET") == (200, 0)
         return False
 
+    def listens(port: int) -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((HOST, port)) == 0
+
     processes = [serve(at) for at in range(3)]
     addresses = ",".join(f"{HOST}:{port}" for port in ports[3:])
     env = environment(COUNTER_ADDRESSES=addresses, RINGLEADER_TOKEN=client_token(SECRET))
@@ -200,6 +205,8 @@ def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) 
         assert processes[at].wait(30) == (0 if number == signal.SIGTERM else -number)
         if at < 2:
             processes[at] = serve(at)
+            # After the next kill, the start of this member would count toward a call's timeout.
+            wait_for(partial(listens, ports[3 + at]), "the restarted member")
     assert request("GET") == (200, 15)
 
 
