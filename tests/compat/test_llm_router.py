@@ -259,7 +259,7 @@ def test_the_comparison_with_haproxy_runs() -> None:
     command = [
         sys.executable,
         str(FOLDER / "compare.py"),
-        "--seconds=12",
+        "--seconds=30",  # a light request takes up to 12 s, and must end before the server fails
         "--margins=2",
         "--factors=150",
         "--json",
