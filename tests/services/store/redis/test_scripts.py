@@ -177,13 +177,15 @@ def test_without_room_only_scripts_that_add_no_data_take_effect(talk: Talk) -> N
 
 
 def test_only_a_script_that_takes_a_job_gets_the_room_for_workers(talk: Talk) -> None:
-    add = "return redis.call('zadd', 'waiting', 1, ARGV[1])"
+    add = "redis.call('hmset', ARGV[1], 'f', 1) return redis.call('zadd', 'waiting', 1, ARGV[1])"
+    register = "redis.call('sadd', 'bindings', 1) return redis.call('zadd', 'deadlines', 1, 1)"
     take = "redis.call('zpopmin', ARGV[1]) return redis.call('lpush', 'active', ('x'):rep(999))"
     assert [talk.ask("EVAL", add, 0, job) for job in "ab"] == [1, 1]
     refused = "push"
     talk.router.no_space_error = lambda command, args: OOM if refused in command.flags else None
     assert talk.ask("EVAL", add, 0, "c") == talk.ask("EVAL", take, 0, "empty") == OOM.text
     assert talk.ask("EVAL", take, 0, "waiting") == talk.ask("EVAL", INCR, 1, "n") == 1
+    assert talk.ask("EVAL", register, 0) == 1
     refused = "denyoom"
     assert talk.ask("EVAL", take, 0, "waiting") == OOM.text
     assert talk.line("ZRANGE waiting 0 -1") == [b"b"]

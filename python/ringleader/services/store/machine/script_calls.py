@@ -91,6 +91,8 @@ _TAKING: Final = frozenset(
     for name in b"BLMOVE BLPOP BRPOP BRPOPLPUSH BZPOPMAX BZPOPMIN LMOVE LPOP LREM RPOP RPOPLPUSH "
     b"SPOP SREM ZPOPMAX ZPOPMIN ZREM".split()
 )
+#: The commands with which the script of a producer stores a job, before it queues the job's id.
+_STORING: Final = frozenset(COMMANDS[name] for name in (b"HMSET", b"HSET"))
 _RPUSH, _SET, _ZADD = (COMMANDS[name] for name in (b"RPUSH", b"SET", b"ZADD"))
 #: The commands that need no keys, each with its possible numbers of arguments.
 _LOCAL: Final = {b"PUBLISH": (3,), b"SPUBLISH": (3,), b"TIME": (1,), b"PING": (1, 2), b"ECHO": (2,)}
@@ -149,6 +151,7 @@ class ScriptCalls:
     __slots__ = (
         "_begin_call",
         "_bytes",
+        "_has_stored",
         "_has_taken",
         "_is_read_only",
         "_message_bytes",
@@ -185,8 +188,8 @@ class ScriptCalls:
         self._store = store
         self._refusal_of = refusal_of
         self._is_read_only = False
-        #: Whether one of `_TAKING` has found an element.
-        self._has_taken = False
+        #: Whether one of `_STORING` was called, and whether one of `_TAKING` has found an element.
+        self._has_stored = self._has_taken = False
         self._rights: rights.Rights | None = None
         self.on_denied = on_denied
         #: The only slots that the script may use, or None if it may use all keys.
@@ -325,8 +328,11 @@ class ScriptCalls:
             self._bytes += size + ARGUMENT_BYTES * len(args)
             self._check_room()
             if self.refusal is None:
-                # Scripts keep jobs with a priority or a delay in sorted sets.
-                self.refusal = self._refusal_of(_RPUSH if command is _ZADD else command, args)
+                # Jobs with a priority or a delay wait in sorted sets. But workers also register in
+                # those, and must be able to start while their queue is full.
+                self._has_stored |= command in _STORING
+                is_push = command is _ZADD and self._has_stored
+                self.refusal = self._refusal_of(_RPUSH if is_push else command, args)
         return self._begin_call(args)
 
     def _check_slots(self, declared: set[int], command: DataCommand, args: list[bytes]) -> None:
