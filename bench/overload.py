@@ -210,7 +210,10 @@ class Application:
         self._pool: list[Connection] = []
 
     async def attempt(self) -> bool:
-        connection = self._pool.pop() if self._pool else Connection(self._target)
+        try:
+            connection = self._pool.pop() if self._pool else Connection(self._target)
+        except OSError:  # unanswered requests hold all descriptors of this process
+            return False
         with suppress(OSError):
             async with asyncio.timeout(TIMEOUT_SECONDS):
                 if await connection.exchange():
