@@ -123,6 +123,7 @@ def test_a_script_may_probe(probe, keys):
         "redis.call('nosuch')",
         "redis.call('multi')",
         "redis.call('get')",
+        "redis.call('set', 'help')",
         "redis.call('setrange', key, 2^29, 'x')",
         "return nosuch",
         "redis.nosuch()",

@@ -299,8 +299,8 @@ class ScriptCalls:
         """Check and begin a command on keys, and return its reply or its remaining steps."""
         if len(args) != command.arity and not has_arity(command, args):
             missing = missing_error(*args[:2])  # such as MEMORY STATS
-            if not missing and [it.upper() for it in args[1:]] == [b"HELP"]:
-                missing = WRONG_ARITY.text  # only clients get the help of OBJECT and MEMORY
+            if command.name in (b"MEMORY", b"OBJECT") and b" ".join(args[1:]).upper() == b"HELP":
+                missing = WRONG_ARITY.text  # only clients get their help
             return ReplyError(missing, UnsupportedError) if missing else WRONG_ARITY
         if command.is_write and self._is_read_only:
             return _READ_ONLY
