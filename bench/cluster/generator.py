@@ -69,8 +69,8 @@ class Sample:
 
 
 @cache
-def load_program(has_tls: bool = False) -> Path:
-    """bench/cluster/load.c, compiled.
+def c_program(source: Path, has_tls: bool) -> Path:
+    """Return the program of one C file, which uses OpenSSL if `has_tls`.
 
     Raises:
         RuntimeError: it does not compile here.
@@ -78,16 +78,20 @@ def load_program(has_tls: bool = False) -> Path:
     compiler = yardstick.compiler()
     if compiler is None:
         raise RuntimeError("no C compiler (cc, gcc, clang) was found")
-    source = Path(__file__).resolve().with_name("load.c")
     tls = ["-DWITH_TLS", "-lssl", "-lcrypto"] * has_tls
     built = compiled(
-        "load-tls" if has_tls else "load",
+        source.stem + "-tls" * has_tls,
         [source],
         lambda target: [*compiler, "-O2", "-std=gnu11", str(source), *tls, "-o", str(target)],
     )
     if isinstance(built, str):
         raise RuntimeError(built)
     return Path(built[0])
+
+
+def load_program(has_tls: bool = False) -> Path:
+    """bench/cluster/load.c, compiled."""
+    return c_program(Path(__file__).resolve().with_name("load.c"), has_tls)
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,103 @@
+"""How much is answered in time during an overload, and how soon service is normal again.
+
+    python -m bench.overload [--load scripts] [--system ringleader] [--rounds 3] [--timeline]
+
+README.md beside this file has the method and the results.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import resource
+import sys
+import tempfile
+from itertools import product
+from pathlib import Path
+
+from bench.overload import systems
+from bench.overload.clients import Clients
+from bench.overload.figures import (
+    AFTER_SECONDS,
+    BEFORE_SECONDS,
+    Result,
+    cells,
+    print_timeline,
+    summed_up,
+)
+from bench.overload.systems import PEERS, WRITES
+
+#: The load before and after the peak, and during it, as parts of the capacity.
+USUAL, PEAK = 0.4, 2.5
+PEAK_SECONDS = 5
+#: The capacity is the best rate of these numbers of clients, each of which waits for its answers.
+CAPACITY_CLIENTS, CAPACITY_SECONDS = (32, 256), 3.0
+
+
+def capacity_of(clients: Clients) -> float:
+    """Return the best rate of a closed loop. Clients that would wait a second are not tried."""
+    capacity = 0.0
+    for count in CAPACITY_CLIENTS:
+        if not capacity or count < capacity:
+            capacity = max(capacity, clients.capacity(count, CAPACITY_SECONDS))
+    return capacity
+
+
+def measure(load: str, system: str, cores: set[int], options: argparse.Namespace) -> Result:
+    """Start a system, measure its capacity, and send it one peak from clients on these cores."""
+    with tempfile.TemporaryDirectory() as folder:
+        if system in PEERS:
+            running = systems.peer(Path(folder), system, load)
+        else:
+            running = systems.ringleader(Path(folder), load, options.follower, options.tls)
+        with running as target:
+            clients = Clients(target, cores, options.keep_connections)
+            if not (capacity := capacity_of(clients)):
+                sys.exit(f"{system} has answered no request.")
+            phases = (USUAL, BEFORE_SECONDS), (PEAK, options.seconds), (USUAL, AFTER_SECONDS)
+            attempts = clients.send([(part * capacity, seconds) for part, seconds in phases])
+    if options.timeline:
+        print_timeline(attempts)
+    return summed_up(attempts, capacity, options.seconds)
+
+
+def parsed_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser("python -m bench.overload", description=__doc__.split("\n")[0])
+    for name, known in {"load": ["scripts", *WRITES], "system": ["ringleader", *PEERS]}.items():
+        parser.add_argument(f"--{name}", nargs="+", choices=known, default=known)
+    parser.add_argument("--seconds", type=int, default=PEAK_SECONDS, help="of the peak")
+    parser.add_argument("--rounds", type=int, default=1, help="each with new servers")
+    for flag, meaning in {
+        "follower": "use a follower of ringleader",
+        "tls": "use TLS to ringleader",
+        "keep-connections": "use a connection again after an error reply",
+        "share-cores": "let clients and servers use all cores",
+        "timeline": "print the outcomes of each second",
+    }.items():
+        parser.add_argument(f"--{flag}", action="store_true", help=meaning)
+    options = parser.parse_args()
+    if min(options.seconds, options.rounds) < 1:
+        parser.error("--seconds and --rounds must be at least 1.")
+    return options
+
+
+def main() -> None:
+    options = parsed_options()
+    for system in PEERS.keys() & options.system:
+        if reason := PEERS[system]().missing():
+            sys.exit(reason)
+    resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
+    cores = os.sched_getaffinity(0)
+    if len(cores) > 1 and not options.share_cores:
+        os.sched_setaffinity(0, cores - {max(cores)})  # the servers inherit this
+        cores = {max(cores)}
+    print("| load | system | capacity per second | sent | answered in time | normal after |")
+    print("| --- " * 6 + "|")
+    for load, system in product(options.load, options.system):
+        if (load, system) != ("scripts", "etcd"):
+            results = [measure(load, system, cores, options) for _ in range(options.rounds)]
+            print("|", " | ".join([load, system, *cells(results)]), "|", flush=True)
+
+
+if __name__ == "__main__":
+    main()

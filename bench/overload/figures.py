@@ -1,0 +1,67 @@
+"""Turns the attempts of a run into the figures of its row."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bench.overload.clients import ANSWERED, OUTCOMES
+
+#: How long requests arrive before the peak, and after it.
+BEFORE_SECONDS, AFTER_SECONDS = 2, 15
+#: Service is normal while this part of each second's requests succeeds at the first attempt.
+NORMAL = 0.99
+
+
+class Result(NamedTuple):
+    """The capacity per second, the parts of it that the peak has sent and got, and the recovery."""
+
+    capacity: float
+    sent: float
+    answered: float
+    normal_after_s: int
+
+
+def summed_up(attempts: NDArray[Any], capacity: float, peak_seconds: int) -> Result:
+    """Return the figures of one run."""
+    peak = slice(BEFORE_SECONDS, BEFORE_SECONDS + peak_seconds)
+    end = peak.stop + AFTER_SECONDS
+
+    def per_second(times_s: NDArray[Any]) -> NDArray[Any]:
+        return np.bincount(times_s.astype(int), minlength=end)[:end]
+
+    is_first, is_answered = attempts["number"] == 0, attempts["outcome"] == ANSWERED
+    sent = per_second(attempts["arrived_s"][is_first])
+    answered = per_second(attempts["ended_s"][is_answered])
+    at_once = per_second(attempts["arrived_s"][is_first & is_answered])
+    abnormal = np.flatnonzero((at_once < NORMAL * np.maximum(sent, 1))[peak.stop :])
+    normal_after_s = int(abnormal.max(initial=-1)) + 1
+    sent_part, answered_part = (it[peak].mean() / capacity for it in (sent, answered))
+    return Result(capacity, sent_part, answered_part, normal_after_s)
+
+
+def print_timeline(attempts: NDArray[Any]) -> None:
+    """Print how many attempts have ended in each second with each outcome."""
+    print(*(f"{it:>11}" for it in ("second", *OUTCOMES)), file=sys.stderr)
+    seconds = attempts["ended_s"].astype(int)
+    for second in range(seconds.max() + 1):
+        counts = np.bincount(attempts["outcome"][seconds == second], minlength=len(OUTCOMES))
+        print(*(f"{it:11}" for it in (second, *counts)), file=sys.stderr)
+
+
+def cells(results: list[Result]) -> list[str]:
+    """Format the least and the greatest value of each figure."""
+
+    def span(values: tuple[float, ...], form: Callable[[float], str]) -> str:
+        return " to ".join(dict.fromkeys(map(form, (min(values), max(values)))))
+
+    capacities, sent, answered, normal_after_s = zip(*results, strict=True)
+    return [
+        span(capacities, "{:,.0f}".format),
+        *(span(parts, lambda it: f"{100 * it:.0f}") + " %" for parts in (sent, answered)),
+        span(normal_after_s, lambda it: f"{'over ' * (it == AFTER_SECONDS)}{it}") + " s",
+    ]
