@@ -977,6 +977,27 @@ class TestTls:
 
         run(main())
 
+    def test_a_client_that_leaves_during_its_handshake_is_not_logged(
+        self, run: Callable[[Any], Any], tmp_path: Path, caplog: pytest.LogCaptureFixture
+    ) -> None:
+        """The clients of an overloaded node do that by the hundreds."""
+        context, trusting = contexts(tmp_path)
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        with contextlib.suppress(ssl.SSLWantReadError):
+            trusting.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
+
+        async def main() -> None:
+            asyncio.get_running_loop().set_exception_handler(None)  # as in a node
+            async with serving(tls=context) as server, wire(server) as client:
+                await client.send(outgoing.read())
+                assert await client.reader.read(100)
+                client.writer.write_eof()
+                await client.rest()
+            asyncio.get_running_loop().call_exception_handler({"message": "another error"})
+
+        run(main())
+        assert [it.message for it in caplog.records if it.levelname == "ERROR"] == ["another error"]
+
     def test_without_descriptors_it_waits(self, run: Callable[[Any], Any], tmp_path: Path) -> None:
         context, trusting = contexts(tmp_path)
 
