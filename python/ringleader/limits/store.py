@@ -141,10 +141,10 @@ CLIENT_STALLED_SECONDS: Final = 60
 CLIENT_PARTIAL_BYTES_PER_SECOND: Final = 2**16
 #: Period in which the node looks for clients that have run out of time.
 CLIENT_SWEEP_SECONDS: Final = 1.0
-#: Connections that an overloaded node closes at a time, without accepting them.
-CLIENTS_REFUSED_PER_POLL: Final = 2**9
+#: Ten times a second, an overloaded node may spend this long on closing connections unread.
+CLIENTS_REFUSAL_SECONDS: Final = 0.02
 #: Connections that wait to be accepted. The kernel drops further ones silently, so that their
-#: clients wait for a timeout. So this is more than a node can refuse within `OVERLOAD_TARGET_S`.
+#: clients wait for a timeout. An overloaded node tries to keep half of this room free.
 CLIENT_BACKLOG_MAX: Final = 4096
 #: TCP probes a client that is silent for this time, up to three times.
 CLIENT_KEEPALIVE_SECONDS: Final = 300

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import sys
 from contextlib import ExitStack
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -12,8 +13,17 @@ import pytest
 from ringleader.runtime.net.backlog import Backlog
 from ringleader.services.store.redis.accept_queue import AcceptQueue
 
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows the queue")
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows the queue")
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """The time of refusals stands still, so that a busy machine refuses as many."""
+    clock = SimpleNamespace(monotonic=lambda: 0.0)
+    monkeypatch.setattr("ringleader.runtime.net.backlog.time", clock)
+    return clock
+
+
 @pytest.mark.parametrize(("first", "later", "is_overload"), [(60, 0, False), (3, 3, True)])
 def test_a_burst_waits_but_an_overload_is_refused(
     first: int, later: int, is_overload: bool
@@ -28,4 +38,35 @@ def test_a_burst_waits_but_an_overload_is_refused(
             queue.accepted_count += 1
             refused += queue.poll(backlog, step / 10)
         assert bool(refused) == is_overload
-        assert backlog.measure()[0] <= (7 * later if is_overload else 30)
+        assert backlog.measure().waiting_count <= (7 * later if is_overload else 30)
+
+
+def test_an_overloaded_port_keeps_room_for_new_connections() -> None:
+    """More arrive in half a second than the queue holds, so none is late when it is full."""
+    with ExitStack() as stack:
+        port = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=40))
+        queue, backlog = AcceptQueue(), Backlog(SimpleNamespace(sockets=[port]))
+        for step in range(30):
+            is_overloaded = bool(queue.detector.allowance)
+            for _ in range(15 if is_overloaded else 3):
+                assert not (is_overloaded and backlog.measure().is_full)
+                if not backlog.measure().is_full:
+                    stack.enter_context(socket.create_connection(port.getsockname()))
+            port.accept()[0].close()
+            queue.accepted_count += 1
+            queue.poll(backlog, step / 10)
+        assert backlog.measure().waiting_count == 20
+
+
+def test_the_oldest_are_refused_until_the_time_is_used(clock: SimpleNamespace) -> None:
+    clock.monotonic = count().__next__
+    with ExitStack() as stack:
+        port = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        clients = [
+            stack.enter_context(socket.create_connection(port.getsockname())) for _ in range(9)
+        ]
+        assert Backlog(SimpleNamespace(sockets=[port])).refuse(8, seconds=3.5) == 3
+        assert [client.recv(1) for client in clients[:3]] == [b""] * 3
+        following, address = port.accept()
+        following.close()
+        assert address == clients[3].getsockname()

@@ -2,13 +2,17 @@
 
 The event loop accepts one connection in each iteration. If plain commands use up the node's CPU,
 the shards' queues stay short, and the excess waits here. It is judged like a shard's queue.
+
+An overloaded node also tries to keep half of the queue free. A full one drops new connections
+silently, so that their clients retry only after their timeouts, long after the overload has ended.
+But each refusal brings a retry too, so refusing may take only a part of the node's time.
 """
 
 from __future__ import annotations
 
 from typing import final
 
-from ringleader.limits import CLIENTS_REFUSED_PER_POLL, OVERLOAD_TARGET_S
+from ringleader.limits import CLIENTS_REFUSAL_SECONDS, OVERLOAD_TARGET_S
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.overload import OverloadDetector, Sample
 from ringleader.runtime.net.backlog import Backlog
@@ -22,22 +26,22 @@ class AcceptQueue:
         self.detector = OverloadDetector()
         self.accepted_count = 0
         self._refused_count = 0
-        #: The polls that have found the queue full, so that arrivals were turned away unseen.
-        self._full_count = 0
+        #: The arrivals that a full queue has turned away, counted as one queue for each poll.
+        self._unseen_count = 0
         self._arrivals = ArrivalTimes()
 
     def poll(self, backlog: Backlog, now_s: float) -> int:
-        """Refuse the connections that have waited too long in an overload, and return how many."""
-        waiting_count, is_full = backlog.measure()
-        self._full_count += is_full
+        """Refuse the oldest connections during an overload, and return how many."""
+        waiting_count, over_half_count, is_full = backlog.measure()
+        self._unseen_count += waiting_count * is_full
         left_count = self.accepted_count + self._refused_count
         self._arrivals.note(left_count + waiting_count, now_s, left_count)
-        arrived = left_count + waiting_count + self._full_count * CLIENTS_REFUSED_PER_POLL
+        arrived = left_count + waiting_count + self._unseen_count
         wait_s = now_s - self._arrivals.of(left_count + 1, now_s)
         self.detector.note(Sample(now_s, arrived, self.accepted_count), wait_s)
-        late_count = self._arrivals.last_by(now_s - OVERLOAD_TARGET_S) - left_count
-        if not self.detector.allowance or late_count <= 0:
+        if not self.detector.allowance:
             return 0
-        count = backlog.refuse(min(late_count, CLIENTS_REFUSED_PER_POLL))
+        late_count = self._arrivals.last_by(now_s - OVERLOAD_TARGET_S) - left_count
+        count = backlog.refuse(max(late_count, over_half_count), CLIENTS_REFUSAL_SECONDS)
         self._refused_count += count
         return count
