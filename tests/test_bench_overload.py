@@ -18,7 +18,7 @@ if sys.platform != "linux":
 
 sys.path.append(str(ROOT))
 
-from bench.overload.clients import ANSWERED, ATTEMPT, OUTCOMES, Clients, Target
+from bench.overload.clients import ANSWERED, ATTEMPT, OUTCOMES, RETRIES, Clients, Target
 from bench.overload.figures import AFTER_SECONDS, summed_up
 
 REQUEST = b"x" * 300_000
@@ -42,7 +42,7 @@ def answering(replies: list[bytes | None]) -> Iterator[tuple[Target, list[object
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
         try:
-            yield Target(server.server_address[1], REQUEST, GOOD.decode(), lines=2), connections
+            yield Target(server.server_address[1], REQUEST, GOOD.decode()), connections
         finally:
             server.shutdown()
             thread.join()
@@ -50,21 +50,19 @@ def answering(replies: list[bytes | None]) -> Iterator[tuple[Target, list[object
 
 @pytest.mark.needs("cc")
 @pytest.mark.parametrize(
-    ("replies", "keeps", "outcomes", "connections_count"),
+    ("replies", "outcomes"),
     [
-        ([b"+OK\r\n-NO\r\n", None, b"+OK\r\n", GOOD], False, "error closed timeout answered", 4),
-        ([b"-NO\r\n-NO\r\n"] * 4, True, "error error error error", 1),
+        ([b"+OK\r\n-NO\r\n", None, b"+OK\r\n", GOOD], "error closed timeout answered"),
+        ([b"-NO\r\n"] * 4, "error error error error"),
     ],
-    ids=["closing", "keeping"],
+    ids=["answered", "failed"],
 )
-def test_a_request_is_tried_four_times(
-    replies: list[bytes | None], keeps: bool, outcomes: str, connections_count: int
-) -> None:
+def test_a_request_is_tried_four_times(replies: list[bytes | None], outcomes: str) -> None:
     with answering([*replies]) as (target, connections):
-        attempts = Clients(target, os.sched_getaffinity(0), keeps).send([(0.1, 0.5)])
+        attempts = Clients(target, os.sched_getaffinity(0), RETRIES["few"]).send([(0.1, 0.5)])
     assert [OUTCOMES[it] for it in attempts["outcome"]] == outcomes.split()
     assert attempts["number"].tolist() == [0, 1, 2, 3]
-    assert len(connections) == connections_count
+    assert len(connections) == 4
 
 
 @pytest.mark.parametrize(("last_bad_s", "normal_after_s"), [(6, 0), (9, 3), (21, AFTER_SECONDS)])

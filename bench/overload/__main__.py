@@ -16,7 +16,7 @@ from itertools import product
 from pathlib import Path
 
 from bench.overload import systems
-from bench.overload.clients import Clients
+from bench.overload.clients import RETRIES, Clients
 from bench.overload.figures import (
     AFTER_SECONDS,
     BEFORE_SECONDS,
@@ -51,7 +51,7 @@ def measure(load: str, system: str, cores: set[int], options: argparse.Namespace
         else:
             running = systems.ringleader(Path(folder), load, options.follower, options.tls)
         with running as target:
-            clients = Clients(target, cores, options.keep_connections)
+            clients = Clients(target, cores, RETRIES[options.retries])
             if not (capacity := capacity_of(clients)):
                 sys.exit(f"{system} has answered no request.")
             phases = (USUAL, BEFORE_SECONDS), (PEAK, options.seconds), (USUAL, AFTER_SECONDS)
@@ -67,10 +67,10 @@ def parsed_options() -> argparse.Namespace:
         parser.add_argument(f"--{name}", nargs="+", choices=known, default=known)
     parser.add_argument("--seconds", type=int, default=PEAK_SECONDS, help="of the peak")
     parser.add_argument("--rounds", type=int, default=1, help="each with new servers")
+    parser.add_argument("--retries", choices=RETRIES, default="few", help="of the clients")
     for flag, meaning in {
         "follower": "use a follower of ringleader",
         "tls": "use TLS to ringleader",
-        "keep-connections": "use a connection again after an error reply",
         "share-cores": "let clients and servers use all cores",
         "timeline": "print the outcomes of each second",
     }.items():
@@ -78,6 +78,8 @@ def parsed_options() -> argparse.Namespace:
     options = parser.parse_args()
     if min(options.seconds, options.rounds) < 1:
         parser.error("--seconds and --rounds must be at least 1.")
+    if (options.load, options.system) == (["scripts"], ["etcd"]):
+        parser.error("etcd runs no scripts.")
     return options
 
 

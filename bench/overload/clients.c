@@ -1,20 +1,19 @@
 /* An application whose requests time out and are tried again, in one thread. It needs Linux.
  *
- *   clients PORT REQUEST GOOD END LINES TLS closed CLIENTS SECONDS
- *   clients PORT REQUEST GOOD END LINES TLS open   RATE SECONDS [RATE SECONDS]...
+ *   clients PORT REQUEST GOOD END TLS ATTEMPTS PAUSE_MS GROWTH closed CLIENTS SECONDS
+ *   clients PORT REQUEST GOOD END TLS ATTEMPTS PAUSE_MS GROWTH open   RATE SECONDS [RATE SECONDS]...
  *
  * REQUEST  a file with the bytes of each request
  * GOOD     the bytes with which a good reply begins, and END those with which it ends
- * LINES    0: a connection is closed after an error reply.  Otherwise it returns to the pool when
- *          the reply has this many lines
  * TLS      1 needs -DWITH_TLS and OpenSSL; it uses X25519, and checks no certificate
  *
  * In a closed loop, each client sends its next request when the last has ended.  In an open loop,
  * requests arrive at each RATE for its SECONDS, whether or not earlier ones are answered.
  *
  * An attempt takes the most recently used connection from a pool, or opens one.  It fails after
- * TIMEOUT_MS, or at once if CONNECTIONS_MAX are in use.  A request is tried ATTEMPTS times, with
- * random pauses of up to BACKOFF_MS.  For each attempt, a `record_t` goes to the standard output.
+ * TIMEOUT_MS, or at once if CONNECTIONS_MAX are in use.  A failure closes the connection.  A request
+ * is tried ATTEMPTS times.  Its first pause is random up to PAUSE_MS, and that bound is GROWTH times
+ * as long for each next one.  For each attempt, a `record_t` goes to the standard output.
  */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
@@ -37,13 +36,13 @@
 #include <openssl/ssl.h>
 #endif
 
-enum { TIMEOUT_MS = 2000, ATTEMPTS = 4, BACKOFF_MS = 200, CONNECTIONS_MAX = 16000 };
+enum { TIMEOUT_MS = 2000, PAUSE_MS_MAX = 1000, CONNECTIONS_MAX = 16000 };
 /* Each timer is due within this many milliseconds. */
 enum { WHEEL_MS = 1 << 16 };
 /* The clients have several addresses, because a search for one of the last free ports is slow. */
 enum { ADDRESSES = 64 };
 /* Replies are read again after this many new requests or timers, even if more are due. */
-enum { STEPS_MAX = 16 };
+enum { ARRIVALS_MAX = 64, TIMERS_MAX = 32 };
 enum { REPLY_BYTES_MAX = 1 << 14, EVENTS_MAX = 1024 };
 
 /* WAITING is no outcome. */
@@ -76,11 +75,16 @@ struct connection {
 };
 
 static struct {
-    int port, request_fd, lines;
+    int port, request_fd;
     off_t request_size;
     const char *request, *good, *end;
     void *tls;
 } target;
+
+static struct {
+    int attempts;
+    double pause_ms, growth;
+} retries;
 
 static int poller;
 static connection_t *pool;
@@ -205,11 +209,7 @@ static ssize_t receive_some(connection_t *connection) {
 
 static outcome_t judged(const char *reply, size_t size) {
     size_t good_size = strlen(target.good), end_size = strlen(target.end);
-    if (memcmp(reply, target.good, size < good_size ? size : good_size)) {
-        int lines = 0;
-        for (size_t at = 0; at < size; at++) lines += reply[at] == '\n';
-        return lines >= target.lines ? ERROR_REPLY : WAITING;
-    }
+    if (memcmp(reply, target.good, size < good_size ? size : good_size)) return ERROR_REPLY;
     if (size < good_size + end_size) return WAITING;
     return memcmp(reply + size - end_size, target.end, end_size) ? WAITING : GOOD;
 }
@@ -239,18 +239,20 @@ static void end_attempt(request_t *request, outcome_t outcome) {
     cancel_timer(request);
     connection_t *connection = request->connection;
     request->connection = NULL;
-    if (outcome == GOOD || (outcome == ERROR_REPLY && target.lines)) {
+    if (outcome == GOOD) {
         connection->request = NULL;
         connection->next_idle = pool;
         pool = connection;
     } else if (connection) {
         disconnect(connection);
     }
-    if (outcome == GOOD || request->attempt == ATTEMPTS) {
+    if (outcome == GOOD || request->attempt == retries.attempts) {
         free(request);
         unfinished--;
     } else {
-        set_timer(request, 1 + random() % BACKOFF_MS);
+        double pause_ms = drand48() * retries.pause_ms;
+        for (int failed = 1; failed < request->attempt; failed++) pause_ms *= retries.growth;
+        set_timer(request, pause_ms < PAUSE_MS_MAX ? 1 + (long)pause_ms : PAUSE_MS_MAX);
     }
 }
 
@@ -301,7 +303,7 @@ static int fire_timer(void) {
 /* Handles some timers, and then the sockets that are ready. It waits for at most a millisecond. */
 static void poll_once(int may_wait) {
     int steps = 0;
-    while (steps < STEPS_MAX && fire_timer()) steps++;
+    while (steps < TIMERS_MAX && fire_timer()) steps++;
     struct epoll_event events[EVENTS_MAX];
     int count = epoll_wait(poller, events, EVENTS_MAX, may_wait && !steps);
     for (int at = 0; at < count; at++) {
@@ -320,7 +322,7 @@ static void run_closed(long clients, double seconds) {
 /* If this process cannot keep up, it sends fewer requests, and does not send them later. */
 static void run_open(double rate, double from_s, double until_s) {
     for (double due_s = from_s; now_s() < until_s; poll_once(due_s > now_s()))
-        for (int steps = 0; steps < STEPS_MAX && due_s <= now_s(); steps++, due_s += 1 / rate)
+        for (int steps = 0; steps < ARRIVALS_MAX && due_s <= now_s(); steps++, due_s += 1 / rate)
             begin_request();
 }
 
@@ -333,26 +335,28 @@ static void read_target(char **argv) {
     if (target.request == MAP_FAILED) die("mmap");
     target.good = argv[3];
     target.end = argv[4];
-    target.lines = atoi(argv[5]);
 #ifdef WITH_TLS
-    if (atoi(argv[6]) && (target.tls = SSL_CTX_new(TLS_client_method())))
+    if (atoi(argv[5]) && (target.tls = SSL_CTX_new(TLS_client_method())))
         require(SSL_CTX_set1_groups_list(target.tls, "X25519"), "X25519 is not available.");
 #endif
-    require(!atoi(argv[6]) || target.tls, "TLS is not available.");
+    require(!atoi(argv[5]) || target.tls, "TLS is not available.");
 }
 
 int main(int argc, char **argv) {
-    require(argc >= 10 && argc % 2 == 0, "The top of clients.c lists the arguments.");
+    require(argc >= 12 && argc % 2 == 0, "The top of clients.c lists the arguments.");
     read_target(argv);
+    retries.attempts = atoi(argv[6]);
+    retries.pause_ms = atof(argv[7]);
+    retries.growth = atof(argv[8]);
     signal(SIGPIPE, SIG_IGN);
     if ((poller = epoll_create1(0)) < 0) die("epoll_create1");
 
     began_s = now_s();
-    if (!strcmp(argv[7], "closed")) {
-        run_closed(atol(argv[8]), atof(argv[9]));
+    if (!strcmp(argv[9], "closed")) {
+        run_closed(atol(argv[10]), atof(argv[11]));
     } else {
         double from_s = 0;
-        for (int at = 8; at < argc; at += 2) {
+        for (int at = 10; at < argc; at += 2) {
             run_open(atof(argv[at]), from_s, from_s + atof(argv[at + 1]));
             from_s += atof(argv[at + 1]);
         }

@@ -27,29 +27,34 @@ class Target(NamedTuple):
 
     Attributes:
         good, end: the texts with which a good reply begins and ends.
-        lines: the lines of any reply, or 0 if that is not known.
     """
 
     port: int
     request: bytes
     good: str
     end: str = ""
-    lines: int = 0
     has_tls: bool = False
+
+
+class Retries(NamedTuple):
+    """How often a request is tried, the bound of its first random pause, and how that grows."""
+
+    attempts: int
+    pause_ms: int
+    growth: int
+
+
+#: "redis-py" has the defaults of its version 8.
+RETRIES = {"few": Retries(4, 200, 1), "redis-py": Retries(11, 20, 2)}
 
 
 @dataclass(frozen=True)
 class Clients:
-    """The clients of one target.
-
-    Attributes:
-        cores: the cores on which they run.
-        keep_connections: whether a connection is used again after an error reply.
-    """
+    """The clients of one target, and the cores on which they run."""
 
     target: Target
     cores: set[int]
-    keep_connections: bool
+    retries: Retries
 
     def capacity(self, count: int, seconds: float) -> float:
         """Return the answers per second of `count` clients that each wait for their answer."""
@@ -67,9 +72,8 @@ class Clients:
         with tempfile.NamedTemporaryFile() as request, tempfile.TemporaryFile() as output:
             request.write(target.request)
             request.flush()
-            lines = target.lines * self.keep_connections
-            words = (target.port, request.name, target.good, target.end, lines, int(target.has_tls))
-            command = [str(word) for word in (program, *words, *load)]
+            words = (target.port, request.name, target.good, target.end, int(target.has_tls))
+            command = [str(word) for word in (program, *words, *self.retries, *load)]
             on_cores = partial(os.sched_setaffinity, 0, self.cores)
             if status := HERE.popen(command, stdout=output, preexec_fn=on_cores).wait():
                 raise subprocess.CalledProcessError(status, program)

@@ -38,8 +38,8 @@ WRITES = {
 def _resp(port: int, system: str, load: str) -> Target:
     commands = [encoded("SET", *it) for it in WRITES.get(load, ())]
     commands = commands or [encoded("EVAL", SCRIPT, 2, "stock", "runs", CALLS[system])]
-    lines = len(commands) + 1
-    return Target(port, encoded("SELECT", 1) + b"".join(commands), "+OK\r\n" * lines, lines=lines)
+    good = "+OK\r\n" * (len(commands) + 1)
+    return Target(port, encoded("SELECT", 1) + b"".join(commands), good)
 
 
 def _http(port: int, load: str) -> Target:
