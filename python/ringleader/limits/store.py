@@ -141,6 +141,8 @@ CLIENT_STALLED_SECONDS: Final = 60
 CLIENT_PARTIAL_BYTES_PER_SECOND: Final = 2**16
 #: Period in which the node looks for clients that have run out of time.
 CLIENT_SWEEP_SECONDS: Final = 1.0
+#: An overloaded port refuses connections once this many clients give up for each that it accepts.
+CLIENTS_GIVEN_UP_PART: Final = 0.1
 #: Ten times a second, an overloaded node may spend this long on closing connections unread.
 CLIENTS_REFUSAL_SECONDS: Final = 0.02
 #: Connections that wait to be accepted. The kernel drops further ones silently, so that their

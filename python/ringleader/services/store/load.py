@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import Final
 
 from ringleader.limits import HELD_REPORT_S, OVERLOAD_REPORT_S
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, gauges
 from ringleader.runtime.routing.router import Router
 from ringleader.services.store.redis.accept_queue import AcceptQueue
+
+_PORT: Final = "the client port"
 
 
 def overloaded(router: Router, ports: Iterable[AcceptQueue] = ()) -> list[str]:
@@ -17,7 +20,7 @@ def overloaded(router: Router, ports: Iterable[AcceptQueue] = ()) -> list[str]:
     replicas = filter(None, router.local_replicas)
     titles = [it.title for it in replicas if it.shedder.detector.overloaded_s > since_s]
     if any(it.detector.overloaded_s > since_s for it in ports):
-        titles.append("the client port")
+        titles.append(_PORT)
     return titles
 
 
@@ -32,6 +35,9 @@ def warnings(overloaded: list[str], held_s: dict[str, float]) -> list[str]:
     return [
         *(
             f"{title} is overloaded, and refuses commands; send fewer, or spread them over shards"
+            if title != _PORT
+            else f"{title} is overloaded, and new connections wait or are closed; send fewer "
+            "commands, or spread the clients over nodes"
             for title in overloaded
         ),
         *(

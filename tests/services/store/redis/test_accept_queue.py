@@ -1,9 +1,10 @@
-"""Connections are closed unread only while more arrive than an overloaded node accepts."""
+"""Connections are closed unread only if more arrive than a node accepts, and clients give up."""
 
 from __future__ import annotations
 
 import socket
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack
 from itertools import count
 from types import SimpleNamespace
@@ -24,9 +25,18 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     return clock
 
 
-@pytest.mark.parametrize(("first", "later", "is_overload"), [(60, 0, False), (3, 3, True)])
+@pytest.mark.parametrize(
+    ("first", "later", "given_up", "is_overload"),
+    [
+        pytest.param(60, 0, range(30), False, id="a backlog that shrinks"),
+        pytest.param(3, 3, [7] * 30, False, id="patient clients"),
+        pytest.param(3, 3, [0] * 20 + [1] * 10, False, id="one client gives up"),
+        pytest.param(3, 3, [0] * 20 + [5] * 10, True, id="clients give up once"),
+        pytest.param(3, 3, range(30), True, id="clients keep giving up"),
+    ],
+)
 def test_a_burst_waits_but_an_overload_is_refused(
-    first: int, later: int, is_overload: bool
+    first: int, later: int, given_up: Sequence[int], is_overload: bool
 ) -> None:
     with ExitStack() as stack:
         port = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=128))
@@ -36,9 +46,22 @@ def test_a_burst_waits_but_an_overload_is_refused(
                 stack.enter_context(socket.create_connection(port.getsockname()))
             port.accept()[0].close()
             queue.accepted_count += 1
-            refused += queue.poll(backlog, step / 10)
+            refused += queue.poll(backlog, step / 10, given_up[step])
         assert bool(refused) == is_overload
-        assert backlog.measure().waiting_count <= (7 * later if is_overload else 30)
+        assert (backlog.measure().waiting_count <= 7 * later) == is_overload
+
+
+def test_patient_clients_wait_in_a_full_queue() -> None:
+    with ExitStack() as stack:
+        port = stack.enter_context(socket.create_server(("127.0.0.1", 0), backlog=20))
+        queue, backlog = AcceptQueue(), Backlog(SimpleNamespace(sockets=[port]))
+        for step in range(30):
+            while not backlog.measure().is_full:
+                stack.enter_context(socket.create_connection(port.getsockname()))
+            assert queue.poll(backlog, step / 10, 0) == 0
+            port.accept()[0].close()
+            queue.accepted_count += 1
+        assert queue.detector.allowance  # the status names the port all the same
 
 
 def test_an_overloaded_port_keeps_room_for_new_connections() -> None:
@@ -54,7 +77,7 @@ def test_an_overloaded_port_keeps_room_for_new_connections() -> None:
                     stack.enter_context(socket.create_connection(port.getsockname()))
             port.accept()[0].close()
             queue.accepted_count += 1
-            queue.poll(backlog, step / 10)
+            queue.poll(backlog, step / 10, step)
         assert backlog.measure().waiting_count == 20
 
 

@@ -59,6 +59,7 @@ def test_only_a_client_that_has_waited_gives_up(
     talk.session.client_left(1000 + unread_s)
     talk.session.end()
     assert talk.session.origin.has_given_up == gives_up
+    assert talk.session.state.given_up_connections == gives_up
     assert len(talk.commit()) == (32 if gives_up else 100)
 
 

@@ -813,6 +813,18 @@ def contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return context, ssl.create_default_context(cafile=str(cert))
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows when a client has left")
+def test_a_client_that_gives_up_before_it_is_accepted_is_counted(run: Callable[[Any], Any]) -> None:
+    async def main() -> None:
+        async with serving() as server:
+            with socket.create_connection(("127.0.0.1", server.port)) as client:
+                client.sendall(encoded("SET", "a", 1))
+                time.sleep(0.15)  # the server's loop stands still meanwhile
+            await until(lambda: server.state.given_up_connections == 1, seconds=20)
+
+    run(main())
+
+
 def test_a_static_openssl_gets_the_transport_of_the_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("aiofastnet.OPENSSL_DYN_LIBS", None)
     settings = ClientSettings(**with_users({"tls": ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)}))
@@ -977,7 +989,7 @@ class TestTls:
 
         run(main())
 
-    def test_a_client_that_leaves_during_its_handshake_is_not_logged(
+    def test_a_client_that_leaves_during_its_handshake_is_counted_but_not_logged(
         self, run: Callable[[Any], Any], tmp_path: Path, caplog: pytest.LogCaptureFixture
     ) -> None:
         """The clients of an overloaded node do that by the hundreds."""
@@ -992,7 +1004,7 @@ class TestTls:
                 await client.send(outgoing.read())
                 assert await client.reader.read(100)
                 client.writer.write_eof()
-                await client.rest()
+                await until(lambda: server.state.given_up_connections == 1, seconds=20)
             asyncio.get_running_loop().call_exception_handler({"message": "another error"})
 
         run(main())

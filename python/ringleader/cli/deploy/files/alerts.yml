@@ -196,7 +196,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "On {{ $labels.instance }}, {{ $labels.group }} is overloaded, and refuses commands."
+          summary: "On {{ $labels.instance }}, {{ $labels.group }} is overloaded."
 
       - alert: RingleaderLongScript
         expr: max_over_time(ringleader_script_running_seconds[2m]) > 5

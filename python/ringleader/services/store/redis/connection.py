@@ -149,6 +149,7 @@ class RedisConnection:
         state = server.state
         state.connections_count += 1
         if server.settings.tls is None and departure.waited_s(sock) >= CLIENT_GIVE_UP_SECONDS:
+            state.given_up_connections += 1
             sock.abort()  # it has sent its commands again by now
             return
         if server.is_draining or not server.has_room():

@@ -52,6 +52,7 @@ from ringleader.limits import (
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net.backlog import Backlog
+from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.runtime.net.native_tls import native_accept
 from ringleader.runtime.users import Users
@@ -306,7 +307,7 @@ class RedisServer:
                 tls,
                 seconds=CLIENT_TLS_SECONDS,
                 admits=partial(self._admits, queue),
-                failed=self.state.misfits.note_handshake,
+                failed=self._on_failed_handshake,
                 accept=self._accept_tls,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
@@ -332,10 +333,17 @@ class RedisServer:
         state.rejected_connections += 1
         return False
 
+    def _on_failed_handshake(self, address: object, error: Exception) -> None:
+        """Count a client that has left during its TLS handshake, or that cannot complete one."""
+        self.state.given_up_connections += not describe_client_failure(error)
+        self.state.misfits.note_handshake(address, error)
+
     def refuse_late_connections(self) -> None:
         """Close the connections that an overload keeps waiting. Call this ten times a second."""
+        state = self.state
         for queue, backlog in self.accept_queues.items():
-            self.state.rejected_connections += queue.poll(backlog, self.state.router.clock.now_s())
+            now_s = state.router.clock.now_s()
+            state.rejected_connections += queue.poll(backlog, now_s, state.given_up_connections)
 
     def _accepted(self, queue: AcceptQueue | None = None) -> asyncio.BaseProtocol:
         """Return the protocol object for a new client's socket."""
@@ -376,9 +384,9 @@ class RedisServer:
         return not is_full
 
     def _is_saturated(self) -> bool:
-        """Return whether a port is overloaded, and its clients already wait long for their turns.
-        With more of them, none would be answered in time."""
-        if not any(queue.detector.allowance for queue in self.accept_queues):
+        """Return whether a port refuses connections, and its clients already wait long for their
+        turns. With more of them, none would be answered in time."""
+        if not any(queue.is_refusing for queue in self.accept_queues):
             return False
         late_s = self.state.clock_s() - OVERLOAD_TARGET_S
         firsts = [waiting[0].session for waiting in (self._short, self._long) if waiting]

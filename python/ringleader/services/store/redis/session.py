@@ -617,6 +617,7 @@ class RedisSession:
             self.finish()
             router.abandon(self.origin)
             if self.blocker is None:
+                self.state.given_up_connections += 1
                 self.state.blocking.redelivery.note_failure(self.database)
 
     def end(self) -> None:

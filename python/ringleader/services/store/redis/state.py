@@ -200,6 +200,8 @@ class ServerState(Generic[S]):
         self.reply_pool = ReplyPool()
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
+        #: The clients that have left while they waited to be accepted, or for an answer.
+        self.given_up_connections = 0
         self.reset_counts()
         # CLIENT LIST shows the ids of all nodes, and JavaScript reads integers of up to 53 bits.
         self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
