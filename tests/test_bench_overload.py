@@ -65,6 +65,14 @@ def test_a_request_is_tried_four_times(replies: list[bytes | None], outcomes: st
     assert len(connections) == 4
 
 
+@pytest.mark.needs("cc")
+def test_no_capacity_is_measured_of_a_server_that_refuses_clients() -> None:
+    with answering([b"-DENIED\r\n", *[GOOD] * 10_000]) as (target, _):
+        clients = Clients(target, os.sched_getaffinity(0), RETRIES["few"])
+        with pytest.raises(RuntimeError, match="error"):
+            clients.capacity(1, 0.2)
+
+
 @pytest.mark.parametrize(("last_bad_s", "normal_after_s"), [(6, 0), (9, 3), (21, AFTER_SECONDS)])
 def test_service_is_normal_after_the_last_second_with_retries(
     last_bad_s: int, normal_after_s: int

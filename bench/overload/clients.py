@@ -57,8 +57,14 @@ class Clients:
     retries: Retries
 
     def capacity(self, count: int, seconds: float) -> float:
-        """Return the answers per second of `count` clients that each wait for their answer."""
+        """Return the answers per second of `count` clients that each wait for their answer.
+
+        Raises:
+            RuntimeError: a client got an error or was closed, so the system is set up wrongly.
+        """
         attempts = self._run("closed", count, seconds)
+        if refused := {"error", "closed"} & {OUTCOMES[it] for it in attempts["outcome"]}:
+            raise RuntimeError(f"Without any overload, some attempts have ended as {refused}.")
         in_time = (attempts["outcome"] == ANSWERED) & (attempts["ended_s"] < seconds)
         return int(in_time.sum()) / seconds
 

@@ -57,7 +57,8 @@ class Redis(Valkey):
         return servers.needs("redis-server", "redis-server")
 
     def command(self, member: int) -> list[str]:
-        return ["redis-server", *super().command(member)[1:]]
+        """It listens on loopback alone. Protected mode would admit only one of those addresses."""
+        return ["redis-server", *super().command(member)[1:], "--protected-mode", "no"]
 
     def fill(self, keys: int = 0) -> None:
         """Write nothing, because these loads read nothing."""
