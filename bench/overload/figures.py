@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 import sys
 from collections.abc import Callable
 from typing import Any, NamedTuple
@@ -54,14 +55,15 @@ def print_timeline(attempts: NDArray[Any]) -> None:
 
 
 def cells(results: list[Result]) -> list[str]:
-    """Format the least and the greatest value of each figure."""
+    """Format the median of each figure, and in parentheses its least and its greatest value."""
 
-    def span(values: tuple[float, ...], form: Callable[[float], str]) -> str:
-        return " to ".join(dict.fromkeys(map(form, (min(values), max(values)))))
+    def cell(values: tuple[float, ...], form: Callable[[float], str], unit: str) -> str:
+        least, middle, most = map(form, (min(values), statistics.median(values), max(values)))
+        return middle + unit + f" ({least} to {most})" * (least != most)
 
     capacities, sent, answered, normal_after_s = zip(*results, strict=True)
     return [
-        span(capacities, "{:,.0f}".format),
-        *(span(parts, lambda it: f"{100 * it:.0f}") + " %" for parts in (sent, answered)),
-        span(normal_after_s, lambda it: f"{'over ' * (it == AFTER_SECONDS)}{it}") + " s",
+        cell(capacities, "{:,.0f}".format, ""),
+        *(cell(parts, lambda it: f"{100 * it:.0f}", " %") for parts in (sent, answered)),
+        cell(normal_after_s, lambda it: f"{'over ' * (it == AFTER_SECONDS)}{it:g}", " s"),
     ]
