@@ -36,7 +36,7 @@
 #include <openssl/ssl.h>
 #endif
 
-enum { TIMEOUT_MS = 2000, PAUSE_MS_MAX = 1000, CONNECTIONS_MAX = 16000 };
+enum { TIMEOUT_MS = 2000, ACCEPT_MS = 300, PAUSE_MS_MAX = 1000, CONNECTIONS_MAX = 16000 };
 /* Each timer is due within this many milliseconds. */
 enum { WHEEL_MS = 1 << 16 };
 /* The clients have several addresses, because a search for one of the last free ports is slow. */
@@ -164,6 +164,12 @@ static connection_t *connected(void) {
     return connection;
 }
 
+static void put_into_pool(connection_t *connection) {
+    connection->request = NULL;
+    connection->next_idle = pool;
+    pool = connection;
+}
+
 static void disconnect(connection_t *connection) {
 #ifdef WITH_TLS
     SSL_free(connection->tls);
@@ -240,9 +246,7 @@ static void end_attempt(request_t *request, outcome_t outcome) {
     connection_t *connection = request->connection;
     request->connection = NULL;
     if (outcome == GOOD) {
-        connection->request = NULL;
-        connection->next_idle = pool;
-        pool = connection;
+        put_into_pool(connection);
     } else if (connection) {
         disconnect(connection);
     }
@@ -312,7 +316,11 @@ static void poll_once(int may_wait) {
     }
 }
 
+/* The clock starts when the server has had time to accept all connections. */
 static void run_closed(long clients, double seconds) {
+    for (long count = 0; count < clients; count++) put_into_pool(connected());
+    usleep(ACCEPT_MS * 1000);
+    began_s += now_s();
     while (now_s() < seconds) {
         while (unfinished < clients) begin_request();
         poll_once(1);
