@@ -327,7 +327,7 @@ static void run_closed(long clients, double seconds) {
     }
 }
 
-/* If this process cannot keep up, it sends fewer requests, and does not send them later. */
+/* If this process cannot keep up, it sends requests late, and drops those left at `until_s`. */
 static void run_open(double rate, double from_s, double until_s) {
     for (double due_s = from_s; now_s() < until_s; poll_once(due_s > now_s()))
         for (int steps = 0; steps < ARRIVALS_MAX && due_s <= now_s(); steps++, due_s += 1 / rate)

@@ -30,16 +30,19 @@ def held_s(router: Router) -> dict[str, float]:
     return {it.title: round(it.rewriting_s, 1) for it in replicas if it.rewriting_s > HELD_REPORT_S}
 
 
+def _overload_warning(title: str) -> str:
+    if title == _PORT:
+        return (
+            f"{title} is overloaded, and new connections wait or are closed; send fewer "
+            "commands, or spread the clients over nodes"
+        )
+    return f"{title} is overloaded, and refuses commands; send fewer, or spread them over shards"
+
+
 def warnings(overloaded: list[str], held_s: dict[str, float]) -> list[str]:
     """Return a sentence for each such shard."""
     return [
-        *(
-            f"{title} is overloaded, and refuses commands; send fewer, or spread them over shards"
-            if title != _PORT
-            else f"{title} is overloaded, and new connections wait or are closed; send fewer "
-            "commands, or spread the clients over nodes"
-            for title in overloaded
-        ),
+        *map(_overload_warning, overloaded),
         *(
             f"{title} is held by a script, and its writes wait; SCRIPT KILL stops that script"
             for title in held_s

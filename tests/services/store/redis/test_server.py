@@ -813,6 +813,13 @@ def contexts(directory: Path) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     return context, ssl.create_default_context(cafile=str(cert))
 
 
+def client_hello(context: ssl.SSLContext) -> bytes:
+    incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
+    return outgoing.read()
+
+
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows when a client has left")
 def test_a_client_that_gives_up_before_it_is_accepted_is_counted(run: Callable[[Any], Any]) -> None:
     async def main() -> None:
@@ -934,10 +941,7 @@ class TestTls:
     ) -> None:
         """They cost more than anything else that an unauthenticated client can ask for."""
         context, trusting = contexts(tmp_path)
-        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        with contextlib.suppress(ssl.SSLWantReadError):
-            trusting.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
-        hello = outgoing.read()
+        hello = client_hello(trusting)
         begun: list[int] = []
         begin = TlsListener._begin
 
@@ -971,10 +975,7 @@ class TestTls:
         context, trusting = contexts(tmp_path)
         monkeypatch.setattr("ringleader.runtime.net.listener.TLS_HANDSHAKES_MAX", 2)
         monkeypatch.setattr("ringleader.runtime.net.listener.TLS_HANDSHAKE_GRACE_SECONDS", 0.2)
-        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        with contextlib.suppress(ssl.SSLWantReadError):
-            trusting.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
-        hello = outgoing.read()
+        hello = client_hello(trusting)
 
         async def main() -> None:
             async with contextlib.AsyncExitStack() as stack:
@@ -994,14 +995,11 @@ class TestTls:
     ) -> None:
         """The clients of an overloaded node do that by the hundreds."""
         context, trusting = contexts(tmp_path)
-        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
-        with contextlib.suppress(ssl.SSLWantReadError):
-            trusting.wrap_bio(incoming, outgoing, server_hostname="127.0.0.1").do_handshake()
 
         async def main() -> None:
             asyncio.get_running_loop().set_exception_handler(None)  # as in a node
             async with serving(tls=context) as server, wire(server) as client:
-                await client.send(outgoing.read())
+                await client.send(client_hello(trusting))
                 assert await client.reader.read(100)
                 client.writer.write_eof()
                 await until(lambda: server.state.given_up_connections == 1, seconds=20)

@@ -15,7 +15,6 @@ from typing import Final, final
 from ringleader.limits import MISFIT_LOG_S, MISFIT_MODULE_NAMES_MAX, MISFIT_WARNING_S
 from ringleader.runtime.base.replies import OwnLimitError, ReplyError, UnsupportedError
 from ringleader.runtime.config.tables import listed
-from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import host_of
 from ringleader.services.store.machine.categories import CATEGORIES, CONTAINERS
 from ringleader.services.store.machine.missing import OF_LATER_VERSIONS, is_of_module, missing_error
@@ -54,14 +53,11 @@ class Misfits:
         why = args.error if isinstance(args, Oversized) else missing_error(args[0])
         self._count(args, why or "the store has no such command", client)
 
-    def note_handshake(self, address: object, error: Exception) -> None:
-        """Count a failed TLS handshake, unless the client has merely gone."""
-        if reason := describe_client_failure(error):
-            self.handshakes[reason] += 1
-            event = (
-                "client closed: this port needs TLS, so use rediss:// and the cluster's authority"
-            )
-            self._log(reason, event, reason=reason, host=host_of(address))
+    def note_handshake(self, address: object, reason: str) -> None:
+        """Count a TLS handshake that has failed for this reason."""
+        self.handshakes[reason] += 1
+        event = "client closed: this port needs TLS, so use rediss:// and the cluster's authority"
+        self._log(reason, event, reason=reason, host=host_of(address))
 
     def note_idle_subscription(self, name: bytes, address: str) -> None:
         """Log a subscription to keyspace events while those are turned off."""

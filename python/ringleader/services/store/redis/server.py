@@ -335,8 +335,10 @@ class RedisServer:
 
     def _on_failed_handshake(self, address: object, error: Exception) -> None:
         """Count a client that has left during its TLS handshake, or that cannot complete one."""
-        self.state.given_up_connections += not describe_client_failure(error)
-        self.state.misfits.note_handshake(address, error)
+        if reason := describe_client_failure(error):
+            self.state.misfits.note_handshake(address, reason)
+        else:
+            self.state.given_up_connections += 1
 
     def refuse_late_connections(self) -> None:
         """Close the connections that an overload keeps waiting. Call this ten times a second."""
