@@ -308,6 +308,7 @@ class RedisSession:
         self.touches = True
         self.user = DEFAULT
         self.rights: Rights | None = None
+        self.receipts: Receipts | None = None
         self._require_password()
         self.wake = wake
         self.is_awake = False
@@ -341,7 +342,6 @@ class RedisSession:
         self.closing = False
         self._ending = False
         self.taken_count = 0
-        self.receipts: Receipts | None = None
         self.blocker: BlockedCommand | None = None
 
     # --- called by the transport ----------------------------------------------------------------
