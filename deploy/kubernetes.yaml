@@ -80,7 +80,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: ringleader}
       containers:
         - name: ringleader
-          image: registry.example.com/ringleader:0.7.0
+          image: registry.example.com/ringleader:0.8.0
           env:
             - name: NAMESPACE
               valueFrom:

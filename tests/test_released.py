@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, release
+from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SEVENTH, SIXTH, release
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
@@ -60,6 +60,7 @@ def surface(source: Path) -> set[str]:
         (SIXTH, "ringleader cluster recover --accept-loss"),
         (SEVENTH, "ringleader install --no-start"),
         (EIGHTH, "ringleader import --journal"),
+        (NINTH, "ringleader cluster split --force"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

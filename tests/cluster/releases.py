@@ -24,6 +24,8 @@ SIXTH = "fc3adc7d"
 SEVENTH = "172f0573"
 #: The sixth release.  It knows level 8.
 EIGHTH = "8da516cc"
+#: The seventh release.  It knows level 9.
+NINTH = "63fb26fa"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -20,7 +20,7 @@ from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, SEVENTH, SIXTH, THIRD, release
+from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SEVENTH, SIXTH, THIRD, release
 
 from ringleader._internal import features
 from ringleader.cli.app import app
@@ -97,13 +97,13 @@ def use_level_8(cluster: Cluster) -> None:
     assert cluster.call("eu-1", "LINDEX", "jobs", 0, db=1) == b"a"
 
 
-def use_level_9(cluster: Cluster) -> None:
-    """The new commands work, and database 1 still calls itself a cluster."""
+def use_level_9(cluster: Cluster, first_level: int) -> None:
+    """The new commands work, and database 1 calls itself what it did at first."""
     wait_until(
         lambda: cluster.call("eu-1", "CONFIG", "SET", "notify-keyspace-events", "Ez"), "it is set"
     )
     assert cluster.call("eu-2", "ZUNIONSTORE", "{z}1", 1, "{z}2") == 0
-    assert b"cluster_enabled:1" in cluster.call("eu-1", "INFO", "cluster", db=1)
+    assert b"cluster_enabled:%d" % (first_level < 9) in cluster.call("eu-1", "INFO", "cluster", db=1)
 
 
 def grow(cluster: Cluster) -> None:
@@ -132,6 +132,8 @@ def grow(cluster: Cluster) -> None:
         ("paxos", SEVENTH, 7),
         ("raft", EIGHTH, 8),
         ("paxos", EIGHTH, 8),
+        ("raft", NINTH, 9),
+        ("paxos", NINTH, 9),
     ],
 )
 def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, level: int) -> None:
@@ -170,7 +172,7 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
             code, said = upgrade(cluster, "--finish")
             assert code == 0, said
             assert levels(cluster) == {NEWEST}
-            use_level_9(cluster)
+            use_level_9(cluster, level)
             if commit == SEVENTH:
                 use_level_8(cluster)
             if commit != FIRST:  # the next test grows those of the first release

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 #: The level of the first release.
 FIRST: Final = 1
 #: The highest level that this release knows.
-NEWEST: Final = 9
+NEWEST: Final = 10
 
 
 class Level:

@@ -1,4 +1,4 @@
-"""The entries and the snapshot of feature level 8 keep their recorded bytes and their meaning."""
+"""The entries and snapshots of feature levels 8 and 9 keep their recorded bytes and meaning."""
 
 from __future__ import annotations
 
@@ -12,18 +12,41 @@ from ringleader.runtime.base.replies import pack
 from ringleader.runtime.base.scheduler import finish
 from ringleader.services.store.machine.store import Store
 
-VECTORS = json.loads((Path(__file__).parents[3] / "vectors/level_8.json").read_text("utf-8"))
+
+def vectors(level: int) -> dict:
+    return json.loads((Path(__file__).parents[3] / f"vectors/level_{level}.json").read_bytes())
+
+
+def recorded(level: int, source: str) -> Store:
+    """Return the state of a level's vectors, from their log or their snapshot."""
+    store = Store(lambda: level)
+    if source == "snapshot":
+        store.restore(BytesSource(bytes.fromhex(vectors(level)["snapshot"])))
+    else:
+        for index, (name, step) in enumerate(vectors(level)["steps"].items(), 1):
+            replies = finish(store.applying(index, bytes.fromhex(step["entry"])))
+            assert pack(replies).hex() == step["replies"], name
+    return store
 
 
 @pytest.mark.parametrize("source", ["log", "snapshot"])
-def test_the_recorded_bytes_give_the_recorded_state(source: str) -> None:
-    store, last = Store(lambda: 8), len(VECTORS["steps"])
-    if source == "snapshot":
-        store.restore(BytesSource(bytes.fromhex(VECTORS["snapshot"])))
-    else:
-        for index, (name, step) in enumerate(VECTORS["steps"].items(), 1):
-            replies = finish(store.applying(index, bytes.fromhex(step["entry"])))
-            assert pack(replies).hex() == step["replies"], name
+def test_the_bytes_of_level_9_give_the_recorded_state(source: str) -> None:
+    store = recorded(9, source)
+
+    def members(key: bytes) -> list[bytes]:
+        return list(store.read([b"ZRANGE", key, b"0", b"-1"]))
+
+    assert members(b"union") == [b"e", b"a", b"b", b"c", b"d"]
+    assert store.read([b"ZCOUNT", b"union", b"17", b"17"]) == 1
+    assert (members(b"both"), members(b"only")) == ([b"b", b"c"], [b"a"])
+    assert members(b"top") == [b"c", b"d"]
+    assert store.read([b"LRANGE", b"q", b"0", b"-1"]) == [b"2"]
+    assert len(store.deliveries) == 1
+
+
+@pytest.mark.parametrize("source", ["log", "snapshot"])
+def test_the_bytes_of_level_8_give_the_recorded_state(source: str) -> None:
+    store, last = recorded(8, source), len(vectors(8)["steps"])
 
     def run(at_ms: int, *lines: str) -> object:
         link = store.last_batch + at_ms.to_bytes(16)
@@ -49,7 +72,7 @@ def test_the_recorded_bytes_give_the_recorded_state(source: str) -> None:
 )
 def test_which_of_its_overdue_deliveries_later_commands_keep(command: bytes, kept: int) -> None:
     store = Store(lambda: 9)
-    store.restore(BytesSource(bytes.fromhex(VECTORS["snapshot"])))
+    store.restore(BytesSource(bytes.fromhex(vectors(8)["snapshot"])))
     entry = b"\xc1C\0" + store.last_batch + bytes(range(16)) + b"\x92\xcd\xff\xff\x91" + command
     assert finish(store.applying(store.applied + 1, entry)) in ([0], ["OK"])
     assert len(store.deliveries) == kept
