@@ -1,8 +1,8 @@
 # Each target sets up what it needs, inside this folder. CONTRIBUTING.md describes them.
 #
 #   make demo     place keys, kill a datacenter, and check that nothing was lost
-#   make test     run the daily tests; tests/schedule.txt lists the others
-#   make soak     run the long tests, beginning with those that have waited longest
+#   make test     run the daily tests
+#   make soak     run the long tests that have not passed yet, as a release needs
 #   make search   run all tests with many new seeds, random examples and long runs
 #   make model    check the models of founding and recovery with Spin
 #   make bench    measure the headlines beside their peers; ARGS=--all measures everything
@@ -13,7 +13,6 @@
 #   ARGS="-k ring"      passes arguments to pytest, to the demo or to the benchmarks
 #   WORKERS=0           runs the tests in one process instead of four
 #   MINUTES=10          ends a soak after that time; the next one goes on where it stopped
-#   ARGS=--due          limits a soak to the tests that a release still needs
 #   SCALE=10 SEED=7     makes a search ten times as long, and repeats the search of that seed
 #
 # RINGLEADER_BUILD selects what `make build` compiles:
@@ -49,6 +48,8 @@ SOURCES := setup.py $(KERNELS) $(CORES:%=python/%.py) \
 	$(wildcard python/ringleader/pure.txt)
 TOOLS   := $(VENV)/.tools
 BUILT   := $(VENV)/.built
+# The results of the soak so far. A new version begins without any.
+PROGRESS := build/soak-$(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml).jsonl
 BENCH   := .venv-bench
 BENCH_READY := $(BENCH)/.ready
 # Only these runs of the benchmarks get an environment of their own, which has all peers.
@@ -78,7 +79,7 @@ test: build
 	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
 
 soak: soak-set-up
-	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --record $(MINUTES:%=--minutes %) $(ARGS)
+	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --progress $(PROGRESS) $(MINUTES:%=--minutes %) $(ARGS)
 
 search: soak-set-up
 	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) -m "daily or ci or soak" \

@@ -19,7 +19,7 @@ from support.scale import SEED, SOAK
 from ringleader import kernels
 from ringleader._reference import hashing
 
-pytest_plugins = ["support.scheduler"]
+pytest_plugins = ["support.tiers", "support.soak"]
 
 SANITIZED = "RINGLEADER_SANITIZED" in os.environ
 #: Under the sanitizers and in plain Python, the code is many times as slow.
@@ -65,7 +65,7 @@ os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
 @pytest.fixture(params=kernels.SIMD_LEVELS)
 def simd(request: pytest.FixtureRequest) -> Iterator[str]:
-    """Each instruction level, forced for the test. All are listed, so that the schedule names
+    """Each instruction level, forced for the test. All are listed, so that marks name
     the same cases on every CPU."""
     if kernels.SIMD_LEVELS.index(request.param) > kernels.SIMD_LEVELS.index(
         kernels.simd_supported()

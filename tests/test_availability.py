@@ -112,6 +112,7 @@ def models(draw: st.DrawFn) -> Model:
     )
 
 
+@pytest.mark.ci
 @given(models())
 @settings(max_examples=25)
 def test_every_quorum_is_as_available_as_the_states_in_which_it_holds(model: Model) -> None:
@@ -137,6 +138,7 @@ def test_every_quorum_is_as_available_as_the_states_in_which_it_holds(model: Mod
         assert model.blind(k).available == want
 
 
+@pytest.mark.ci
 @given(models(), st.sampled_from(KINDS), st.sampled_from(KINDS))
 @settings(max_examples=60)
 def test_quorums_and_what_they_survive_by_enumeration(model: Model, one: Any, other: Any) -> None:
@@ -168,6 +170,7 @@ def test_quorums_and_what_they_survive_by_enumeration(model: Model, one: Any, ot
 # --- the same by sampling -----------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_sampling_agrees_with_the_exact_answer() -> None:
     """Bounds that hold in 999 of 1000 estimates; the seeds are fixed."""
     model = Model(
@@ -534,6 +537,7 @@ def test_what_a_choice_survives() -> None:
     assert assess(Model("eu=3,us=3,ap=3", node=1), write="majorities:2").nodes_survived == 3
 
 
+@pytest.mark.ci("settings14-LimitError-20000")
 @pytest.mark.parametrize(
     ("settings", "error", "words"),
     [

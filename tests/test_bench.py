@@ -64,6 +64,7 @@ LACKING = {
 }
 
 pytestmark = [
+    pytest.mark.soak,
     pytest.mark.skipif(kernels.PURE, reason="the suites measure the compiled kernels"),
 ]
 

@@ -63,6 +63,7 @@ def resp_server(commands: list[list[bytes]], **wrong: bytes) -> Iterator[str]:
         served.result()
 
 
+@pytest.mark.ci
 def test_a_wait_follows_each_pipeline(bench: Bench) -> None:
     generator, commands = bench("generator"), []
     with resp_server(commands) as endpoint:

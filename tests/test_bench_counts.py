@@ -75,6 +75,7 @@ def test_another_machine_counts_the_recording_commit_itself(judge, cycles, recor
     assert judge(cycles, toolchain={"python": "3.14"}, recorded_here=recorded_here) == status
 
 
+@pytest.mark.soak
 @pytest.mark.needs("valgrind", "cc")
 def test_a_slower_set_is_counted_and_the_same_source_counts_the_same(gate, tmp_path):
     before = gate.count(ROOT / "python", ["set-1"]).costs

@@ -48,6 +48,7 @@ def answering(replies: list[bytes | None]) -> Iterator[tuple[Target, list[object
             thread.join()
 
 
+@pytest.mark.ci
 @pytest.mark.needs("cc")
 @pytest.mark.parametrize(
     ("replies", "outcomes"),
@@ -65,6 +66,7 @@ def test_a_request_is_tried_four_times(replies: list[bytes | None], outcomes: st
     assert len(connections) == 4
 
 
+@pytest.mark.ci
 @pytest.mark.needs("cc")
 def test_no_capacity_is_measured_of_a_server_that_refuses_clients() -> None:
     with answering([b"-DENIED\r\n", *[GOOD] * 10_000]) as (target, _):

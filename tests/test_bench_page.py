@@ -382,6 +382,7 @@ def saved(folder: Path, run: dict[str, Any]) -> str:
     return str(folder / "raw.json")
 
 
+@pytest.mark.soak
 def test_the_same_run_gives_the_same_files(copy: Path) -> None:
     arguments = [saved(copy, results()), "--root", str(copy)]
     assert command.main(arguments) == 0
@@ -417,6 +418,7 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
     assert "Other processes" not in str(generated())
 
 
+@pytest.mark.ci
 def test_a_refusal_changes_no_file(copy: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (copy / contents.README).write_text("It has no markers.", encoding="utf-8")
     before = written(copy)

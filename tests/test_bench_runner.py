@@ -84,6 +84,7 @@ def test_ratios_are_taken_round_by_round(harness: Any, monkeypatch: pytest.Monke
     assert result.absent == [absent]
 
 
+@pytest.mark.ci
 def test_a_goal_without_its_contestant_is_not_measured(harness: Any) -> None:
     ours = harness.Contestant("ringleader", lambda: 1, 1, "ours")
     goals = [harness.AtMost(1, "who"), harness.Faster(2, "who"), harness.Within(2, "who")]
@@ -91,6 +92,7 @@ def test_a_goal_without_its_contestant_is_not_measured(harness: Any) -> None:
     assert [verdict.reached for verdict in result.verdicts] == [None, None, None]
 
 
+@pytest.mark.ci
 def test_answers_that_change_are_refused(harness: Any) -> None:
     answers = itertools.count()
     ours = harness.Contestant("ringleader", lambda: next(answers), 1, "ours")
@@ -174,6 +176,7 @@ def test_each_contestant_is_a_benchmark_of_one_operation(saved: Path) -> None:
     }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("call", "cluster", "blamed"),
     [(1.2, 1.2, []), (2.4, 1, ["ringleader"]), (1, 2.4, ["three nodes"])],
@@ -188,6 +191,7 @@ def test_a_slowdown_fails_the_threshold(
     assert (done.returncode != 0) == bool(blamed), done.stdout
 
 
+@pytest.mark.soak
 def test_each_case_gets_a_histogram(saved: Path) -> None:
     # Importing pygal here would add an import hook that makes later failed imports warn.
     if importlib.util.find_spec("pygal") is None:
@@ -241,6 +245,7 @@ def test_a_wide_table_is_wrapped_and_loses_nothing(support: Load) -> None:
     assert "143 ns" in text
 
 
+@pytest.mark.soak
 @compiled
 def test_a_few_cases_are_headlines() -> None:
     done = python("bench", "--list")
@@ -254,6 +259,7 @@ def test_a_few_cases_are_headlines() -> None:
     )
 
 
+@pytest.mark.soak
 @compiled
 def test_one_case_runs_beside_one_peer(tmp_path: Path) -> None:
     choice = "--case", "scalar/subscript[arriving]", "--peer", "dict"
@@ -316,6 +322,7 @@ def test_a_commit_is_built_once_and_a_broken_one_is_not_kept(support: Load, tmp_
         builds.locate(str(repository))
 
 
+@pytest.mark.soak
 @compiled
 def test_nodes_run_the_version_that_is_compared(support: Load, tmp_path: Path) -> None:
     """A version whose nodes cannot start must fail, instead of measuring the working tree."""

@@ -32,7 +32,7 @@ SOURCES = {
 COPIED = ("setup.py", "python/ringleader/_internal/cgroup.py")
 
 pytest.importorskip("Cython")
-pytestmark = pytest.mark.needs("cc")
+pytestmark = [pytest.mark.soak, pytest.mark.needs("cc")]
 
 
 class Package:

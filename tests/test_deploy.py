@@ -28,6 +28,8 @@ def check_compose(content: dict[str, Any]) -> None:
     jsonschema.validators.validator_for(decoded)(decoded).validate(content)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("1.37")
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
 def test_the_manifests_fit_the_schemas_of_kubernetes(version: str) -> None:
     for manifest in deploy.manifests().values():
@@ -43,6 +45,7 @@ def test_a_misspelt_field_of_a_manifest_fails() -> None:
     assert "sucessThreshold" in caught.value.message
 
 
+@pytest.mark.ci
 def test_compose_fits_its_schema_and_a_misspelt_field_fails() -> None:
     content = deploy.compose()
     check_compose(content)

@@ -26,6 +26,7 @@ ROOT = Path(__file__).parent.parent
 DOCS = ROOT / "docs"
 
 
+@pytest.mark.ci
 def test_what_is_made_of_the_code_is_up_to_date() -> None:
     for path, text in generate.pages().items():
         assert path.read_text(encoding="utf-8") == text, f"run docs/generate.py: {path.name}"
@@ -51,6 +52,7 @@ def run_examples(path: Path) -> None:
     assert tried == len(re.findall(r"^ *>>> ", path.read_text(encoding="utf-8"), re.M)) > 0
 
 
+@pytest.mark.ci("docs/reference/driver.md")
 @pytest.mark.skipif(
     kernels.PURE, reason="the simulator takes long on the reference implementations"
 )

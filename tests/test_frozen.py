@@ -37,6 +37,7 @@ def test_the_hook_names_what_the_kernels_import() -> None:
     assert outside <= named
 
 
+@pytest.mark.soak
 def test_a_frozen_application(tmp_path: Path) -> None:
     pytest.importorskip("PyInstaller")
     (tmp_path / "app.py").write_text(APPLICATION, "utf-8")

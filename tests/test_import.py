@@ -96,6 +96,7 @@ def test_a_node_is_a_dataclass_all_the_same() -> None:
         del node.weight
 
 
+@pytest.mark.ci
 def test_modules_and_names_are_attributes() -> None:
     names = [
         *("errors.KeyTypeError", "limits.POINTS_MAX", "kernels.ring", "keys.key_bytes"),
@@ -114,6 +115,7 @@ def test_an_unknown_name_is_an_attribute_error(name: str) -> None:
         getattr(ringleader, name)
 
 
+@pytest.mark.ci
 def test_a_module_whose_extra_is_missing_is_no_attribute() -> None:
     start = ("sys.modules['polars'] = None", "import ringleader")
     assert output_of(*start, "print(hasattr(ringleader, 'polars'))") == "False"
@@ -171,6 +173,7 @@ def test_without_numpy_each_error_names_it() -> None:
     assert ["numpy" in line and "reinstall" not in line for line in said] == [True] * 4
 
 
+@pytest.mark.ci
 def test_an_old_numpy_says_what_to_do() -> None:
     said = output_of(
         "sys.stderr.reconfigure(encoding='utf-8')",

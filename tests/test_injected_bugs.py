@@ -5,16 +5,13 @@ from __future__ import annotations
 import importlib
 import json
 import re
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from support import recorded_seeds, stale_seeds
-from support.history import git
 from support.injection import changed_sources, changes_in, file_of, load, patched
 from support.mutants import Mutant, Outcome, Table, by_name
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import reach, search
 
 from ringleader.placement import ring
 from ringleader.sim import cluster, runner, world
@@ -103,47 +100,28 @@ def test_only_the_right_invariant_catches_a_bug(
 
 
 @pytest.mark.parametrize("seeds", [{"a bug": 3}, {}], ids=["outdated", "missing"])
-def test_a_seed_that_misses_its_bug_starts_no_search(tmp_path: Path, seeds: dict[str, int]) -> None:
+def test_a_seed_that_misses_its_bug_starts_a_search(tmp_path: Path, seeds: dict[str, int]) -> None:
     table, ran = _table(tmp_path, seeds, {1}, set())
-    assert table.check("a bug").endswith("bugs.py --search 'a bug'")
-    assert ran == [*seeds.values()]
+    assert table.check("a bug") == ""
+    assert ran == [*seeds.values(), 1, 2, 2]  # the last run is that without the bug
+    assert table.seeds() == seeds
     table.save(table.search("a bug"))
     assert table.seeds() == {"a bug": 2}
-    assert table.check("a bug") == ""
 
 
-@pytest.mark.needs("git")
-@pytest.mark.parametrize(("seeds", "is_told"), [([3, 3], False), ([1, 3], True)])
-def test_a_seed_that_goes_stale_twice_asks_for_a_script(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seeds: list[int], is_told: bool
-) -> None:
-    monkeypatch.setattr(stale_seeds, "ROOT", tmp_path)
-    subprocess.run(["git", "init", "--quiet", tmp_path], check=True)
-    author = "-c", "user.name=a", "-c", "user.email=a@b"
-    for number, seed in enumerate(seeds):
-        table, _ = _table(tmp_path, {"a bug": seed, "another": number}, {1}, set())
-        git(tmp_path, "add", ".")
-        git(tmp_path, *author, "commit", "--no-gpg-sign", "-m", "Seeds")
-    assert ("script its faults" in table.check("a bug")) == is_told
-
-
-def test_a_rare_event_is_searched_for_only_on_request(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(recorded_seeds, "RECORD", tmp_path / "seeds.json")
-    recorded_seeds.RECORD.write_text("{}", encoding="utf-8")
+def test_the_search_for_a_rare_event_is_bounded() -> None:
     ran = []
-
-    def find(wanted: int, *, records: bool) -> object:
-        monkeypatch.setenv("RINGLEADER_RECORD", str(int(records)))
-        ran.clear()
-        return with_recorded_seed("a tie", lambda it: ran.append(it) or it == wanted, range(5))
-
-    assert find(2, records=True)
-    assert find(2, records=False)
-    assert ran == [2]
-    with pytest.raises(pytest.fail.Exception, match=r"RINGLEADER_RECORD=1 make test .*on_request"):
-        find(3, records=False)
-    assert ran == [2]
+    assert search("a tie", lambda it: ran.append(it) or it == 2, range(5))
+    assert ran == [0, 1, 2]
     with pytest.raises(pytest.fail.Exception, match="None of the seeds"):
-        find(9, records=True)
+        search("a tie", lambda it: it == 9, range(5))
+
+
+def test_further_runs_are_made_only_until_all_events_have_happened() -> None:
+    runs = (runner.run(runner.Settings(seed, duration_us=1000)) for seed in range(3))
+    total = runner.Total()
+    total.coverage["a tie"] = 1
+    reach(["a tie"], runs, total)
+    assert total.runs == 0
+    with pytest.raises(pytest.fail.Exception, match=r"None of 3 runs shows \['a miracle'\]"):
+        reach(["a tie", "a miracle"], runs, total)

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.ci
+
 ROOT = Path(__file__).parent.parent
 CLEAN = {name: value for name, value in os.environ.items() if not name.startswith("RINGLEADER_")}
 PROGRAM = """
@@ -87,6 +89,7 @@ def test_the_kernels_alone_run_only_if_they_were_installed_so(clone):
     assert python("-c", PROGRAM, cwd=clone / "python", RINGLEADER_PURE="1").stdout == "a True\npy\n"
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize(
     ("cpus", "limit_gib", "asked", "jobs"),
     [

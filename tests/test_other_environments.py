@@ -1,4 +1,4 @@
-"""The checks that build an environment of their own. As tests, they take turns in the soak."""
+"""The checks that build an environment of their own. They are tests, so that the soak runs them."""
 
 import os
 import subprocess
@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 from support.needs import needs_root
+
+pytestmark = pytest.mark.soak
 
 ROOT = Path(__file__).parents[1]
 

@@ -51,6 +51,7 @@ def surface(source: Path) -> set[str]:
     return set(subprocess.check_output(command, env=environment, encoding="utf-8").splitlines())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("commit", "sample"),
     [

@@ -14,6 +14,7 @@ from support.scale import SOAK
 ROOT = Path(__file__).parent.parent
 
 
+@pytest.mark.ci("test-CC=no-compiler-apt-get install gcc")
 @pytest.mark.needs("make")
 @pytest.mark.parametrize(
     ("setting", "advice"),
@@ -40,6 +41,7 @@ def test_two_processes_never_get_the_same_ports():
     assert not set(own) & set(map(int, other.split()))
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(bool(SOAK), reason="A search tries random examples: make test")
 def test_examples_do_not_depend_on_what_was_imported(tmp_path, monkeypatch):
     tried = []

@@ -7,11 +7,13 @@ import sys
 import venv
 from pathlib import Path
 
+import pytest
 from support.wheels import write_wheel
 
 DOCS = Path(__file__).parents[1] / "docs"
 
 
+@pytest.mark.ci
 def test_pip_upgrades_and_rolls_back(tmp_path):
     venv.create(tmp_path / "venv", symlinks=True)
     pip = shlex.join([sys.executable, "-m", "pip", "--python", str(tmp_path / "venv")])

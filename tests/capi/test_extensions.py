@@ -142,6 +142,7 @@ def test_the_reference_implementations_say_why_they_have_no_c_api(user: Any) -> 
     assert "BuildError: the C API calls ringleader's compiled kernels" in done.stderr
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("old", "new"),
     [("RL_API_VERSION 1", "RL_API_VERSION 2"), ("} rl_api;", "void (*later)(void); } rl_api;")],
@@ -162,12 +163,14 @@ def test_functions_are_only_appended_and_cython_has_them_all() -> None:
     assert sorted(re.findall(r'(\w+) "ringleader->\1"', declared)) == sorted(table)
 
 
+@pytest.mark.ci
 @pytest.mark.needs("c++")
 def test_the_header_is_valid_cpp() -> None:
     command = ["c++", "-x", "c++", "-fsyntax-only", *FLAGS, f"-I{HEADER.parent}", str(SOURCE)]
     subprocess.run(command, check=True)
 
 
+@pytest.mark.soak
 @pytest.mark.needs("cc")
 def test_the_extensions_of_the_manual(tmp_path: Path) -> None:
     shown = save_files(tmp_path, "placing.pyx", "routing.c", "setup.py", "use.py")

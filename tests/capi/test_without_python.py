@@ -50,6 +50,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.soak
 def test_programs_without_python(built: Path, tmp_path: Path) -> None:
     """This is one test, so that the workers of a parallel run do not compile the sources each."""
     check_lookups(built / "user", tmp_path)

@@ -203,6 +203,7 @@ def test_lines_of_text(
     assert [row[1] for row in read[1:]] == [RING[key] for key in keys]
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.text(st.sampled_from('ab",\r\té')).map(str.encode) | st.binary(), max_size=20),
     st.integers(1, 9),
@@ -646,6 +647,7 @@ def test_a_missing_extra_is_named(
 Start = Callable[..., "subprocess.Popen[bytes]"]
 
 
+@pytest.mark.ci
 def test_a_pipe_in_and_a_pipe_out(start: Start) -> None:
     process = start("-m", "ringleader", "assign", "-", "--nodes", NODES, "-o", "-")
     out, err = process.communicate(b"".join(b"%d\n" % i for i in range(1000)))
@@ -655,6 +657,7 @@ def test_a_pipe_in_and_a_pipe_out(start: Start) -> None:
     assert b"\x1b" not in err
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(os.name == "nt", reason="POSIX pipes")
 def test_a_reader_that_had_enough(start: Start, tmp_path: Path) -> None:
     (tmp_path / "k.txt").write_bytes(b"".join(b"key %d\n" % i for i in range(500_000)))
@@ -667,6 +670,8 @@ def test_a_reader_that_had_enough(start: Start, tmp_path: Path) -> None:
     assert process.wait(60) == 141
 
 
+@pytest.mark.soak
+@pytest.mark.ci("csv")
 @pytest.mark.skipif(os.name == "nt", reason="POSIX signals")
 @pytest.mark.parametrize("target", ["csv", "parquet", "arrow"])
 def test_an_interrupt_leaves_nothing_half_done(start: Start, tmp_path: Path, target: str) -> None:
@@ -705,6 +710,7 @@ print(next(line.split()[1] for line in status if line.startswith("VmHWM:")), fil
 """
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads /proc")
 @pytest.mark.parametrize("origin", ["txt", "csv", "parquet"])
 def test_memory_does_not_grow_with_the_file(start: Start, tmp_path: Path, origin: str) -> None:

@@ -241,6 +241,7 @@ def test_only_a_header_or_none(run: Run) -> None:
     assert placed(run, "- --column 2 --no-header", CSV) == expected(["id", *KEYS])
 
 
+@pytest.mark.ci
 def test_csv_cut_anywhere_gives_its_cells(monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(1)
     letters = ["a", '"', ",", "\r\n", "\n", "\r", "\ufeff"]
@@ -262,6 +263,7 @@ def test_a_quoted_line_end_on_the_border_of_a_real_block() -> None:
     assert keys_in(f'id\n{filler}\n"a\r\nb"\n'.encode())[1:] == ["a\r\nb"]
 
 
+@pytest.mark.ci
 def test_noise_is_read_as_python_reads_it_or_refused() -> None:
     rng, read = random.Random(2), 0
     for _ in range(1500):
@@ -273,6 +275,7 @@ def test_noise_is_read_as_python_reads_it_or_refused() -> None:
     assert read > 100
 
 
+@pytest.mark.ci
 def test_damaged_text_is_no_traceback() -> None:
     rng = random.Random(3)
     for data in [data for name, data in SAVED.items() if "sv" in name or "json" in name] * 40:
@@ -348,6 +351,7 @@ def test_a_field_that_appears_late_is_kept(run: Run, monkeypatch: pytest.MonkeyP
     assert rows == [["1", "", RING[1]], ["2", "y", RING[2]]]
 
 
+@pytest.mark.ci
 def test_a_partitioned_data_set(run: Run) -> None:
     pq.write_to_dataset(pa.table({"id": KEYS, "day": ["1", "2/3", None]}), "set", ["day"])
     Path("set/_SUCCESS").touch()

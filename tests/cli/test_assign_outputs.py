@@ -34,6 +34,7 @@ def writing(start: Start, hangup: str = "SIG_DFL") -> subprocess.Popen[bytes]:
     return process
 
 
+@pytest.mark.ci
 @posix
 @pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
 def test_a_signal_leaves_nothing(run: Run, start: Start, name: str) -> None:
@@ -43,6 +44,7 @@ def test_a_signal_leaves_nothing(run: Run, start: Start, name: str) -> None:
     assert os.listdir() == []
 
 
+@pytest.mark.ci
 @posix
 def test_nohup_holds(run: Run, start: Start) -> None:
     process = writing(start, "SIG_IGN")
@@ -53,6 +55,7 @@ def test_nohup_holds(run: Run, start: Start) -> None:
     assert os.listdir() == ["o.csv"]
 
 
+@pytest.mark.ci
 @posix
 def test_only_the_file_of_a_dead_run_is_cleared(run: Run, start: Start) -> None:
     process = writing(start)
@@ -78,6 +81,7 @@ def test_mode_and_owner_stay(tmp_path: Path) -> None:
     assert (new.st_mode, new.st_uid, new.st_gid) == (old.st_mode, old.st_uid, old.st_gid)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("stream", "args"), [("stdin", "- -o k.csv"), ("stdout", "k.csv -o -")])
 def test_a_redirection_hides_no_input(start: Start, tmp_path: Path, stream: str, args: str) -> None:
     path = tmp_path / "k.csv"

@@ -222,6 +222,7 @@ def test_files_need_not_agree_in_their_types_for_a_sheet(run):
     assert [row[0][1] for row in cells_of("o.xlsx")] == ["id", "u1", 7]
 
 
+@pytest.mark.ci
 def test_a_key_is_what_the_sheet_shows(run):
     data = workbook('<c s="1"><v>42</v></c>', format='"C"00000')
     for args in ("-", f"- {KEEP}"):
@@ -406,6 +407,7 @@ def test_another_zip_archive_is_refused_as_such(refused):
     assert "holds no .xlsx" in refused(*ASSIGN, "-", input=zipped({"keys.csv": "id\n1\n"}))
 
 
+@pytest.mark.ci
 def test_a_damaged_workbook_is_no_traceback():
     rng, read = random.Random(2), 0
     row = '<c r="A2" s="1"><v>42</v></c><c t="s"><v>0</v></c><c t="d"><v>2020-01-02</v></c>'

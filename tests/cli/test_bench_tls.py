@@ -78,6 +78,7 @@ def bench(run: Run, server: Listener, tmp_path: Path) -> Callable[..., Result]:
     return runs
 
 
+@pytest.mark.ci
 def test_a_server_that_nobody_vouches_for_gets_no_password(
     bench: Callable[..., Result], server: Listener, authority: Authority
 ) -> None:
@@ -101,6 +102,7 @@ def test_a_file_that_is_no_authority_is_named(bench: Callable[..., Result]) -> N
         assert f"Error: {name}: cannot read the authority: {why}" in result.stderr
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("way", ["option", "file", "insecure"])
 def test_with_its_authority_or_when_told_to_it_does(
     bench: Callable[..., Result], server: Listener, authority: Authority, way: str
@@ -114,6 +116,7 @@ def test_with_its_authority_or_when_told_to_it_does(
     assert server.told.startswith(b"*2\r\n$4\r\nAUTH\r\n$4\r\nhush\r\n")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", [(), ("--tls-name", "eu-2")])
 def test_a_named_authority_vouches_only_for_the_name_in_a_certificate(
     bench: Callable[..., Result], server: Listener, authority: Authority, name: tuple[str, ...]

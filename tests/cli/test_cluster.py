@@ -196,6 +196,7 @@ def test_sigterm_breaks_into_no_task_of_up(on_sigint: Any) -> None:
     assert went_on
 
 
+@pytest.mark.ci
 def test_up_runs_shows_and_stops(
     start: Callable[..., Any], base_port: int, tmp_path: Path, run: Run, fakes: None
 ) -> None:
@@ -250,6 +251,7 @@ def test_up_runs_shows_and_stops(
         os.kill(seen["nodes"][0]["pid"], 0)
 
 
+@pytest.mark.ci
 def test_up_prints_one_line_of_json(start: Callable[..., Any], base_port: int, fakes: None) -> None:
     env = {**os.environ, "PYTHONPATH": f"{FAKE}:{Path(local.__file__).parents[2]}"}
     args = ("up", "--json", "--dcs", "eu", "--replicas", "1", "--base-port", str(base_port))
@@ -269,6 +271,7 @@ def greeting(process: subprocess.Popen[bytes]) -> list[str]:
     return list(takewhile(lambda line: "ringleader status" not in line, lines))
 
 
+@pytest.mark.soak
 def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port: int) -> None:
     """With real nodes, and a window that is narrower than the line."""
     env = {**os.environ, "PYTHONPATH": str(Path(local.__file__).parents[2]), "COLUMNS": "60"}
@@ -280,6 +283,7 @@ def test_up_prints_a_line_that_takes_a_lock(start: Callable[..., Any], base_port
     assert process.wait(60) == 0
 
 
+@pytest.mark.ci
 def test_the_directory_of_an_earlier_up_gets_no_lock_service(
     start: Callable[..., Any], base_port: int, tmp_path: Path, run: Run
 ) -> None:
@@ -296,6 +300,7 @@ def test_the_directory_of_an_earlier_up_gets_no_lock_service(
     assert process.wait(60) == 0
 
 
+@pytest.mark.ci
 def test_a_node_that_fails_at_the_start_ends_up(
     start: Callable[..., Any], base_port: int, fakes: None
 ) -> None:
@@ -323,6 +328,7 @@ def test_taken_ports_are_named_before_anything_starts(
     assert "choose other ports in c/cluster.toml" in words
 
 
+@pytest.mark.ci
 def test_nodes_end_when_up_is_killed(
     start: Callable[..., Any], base_port: int, tmp_path: Path, fakes: None
 ) -> None:
@@ -344,6 +350,7 @@ def test_nodes_end_when_up_is_killed(
     pytest.fail("nodes are left")
 
 
+@pytest.mark.ci
 def test_nodes_are_restarted_and_the_stubborn_killed(
     cluster: tuple[local.LocalCluster, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -536,6 +543,7 @@ def test_the_status_of_the_lock_service(tmp_path: Path) -> None:
         assert locks_lines(seen["locks"]).endswith(f"eu-1: {words}")
 
 
+@pytest.mark.soak
 def test_reads_are_timed_in_each_datacenter(
     cluster: tuple[local.LocalCluster, Path],
 ) -> None:
@@ -578,6 +586,7 @@ def test_another_node_at_the_port_is_told(
 # --- the load -----------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_bench_loads_and_counts(
     cluster: tuple[local.LocalCluster, Path], run: Run, fakes: None
 ) -> None:
@@ -598,6 +607,7 @@ def test_bench_loads_and_counts(
     assert "password" not in told["plan"]
 
 
+@pytest.mark.soak
 def test_bench_with_a_rate_and_straight_to_leaders(
     cluster: tuple[local.LocalCluster, Path], run: Run, fakes: None
 ) -> None:
@@ -654,6 +664,7 @@ def test_without_their_packages(
     assert 'pip install "ringleader[node]"' in refused(*command)
 
 
+@pytest.mark.ci
 def test_bench_needs_somebody(refused: Refused, base_port: int) -> None:
     assert "the benchmark cannot start" in refused("bench", "--at", f"127.0.0.1:{base_port}")
 
@@ -771,6 +782,7 @@ def test_quantiles_are_right_to_a_64th(values: list[tuple[int, int]]) -> None:
     assert histogram.quantile_us(1.0) == every[-1] or every[-1] >= 2**36
 
 
+@pytest.mark.ci
 def test_buckets_follow_each_other() -> None:
     histogram = Histogram()
     last = -1

@@ -166,6 +166,8 @@ def test_a_command_with_the_cluster_file_waits_for_the_key_too(run, starting, tm
     assert (result.exit_code, json.loads(result.stdout)["epoch"]) == (0, 7)
 
 
+@pytest.mark.ci
+@pytest.mark.daily("of the node")
 def test_the_wait_for_the_key_ends(run, starting):
     result = run("cluster", "status", "--dir", starting.given)
     assert (result.exit_code, "once all its nodes have met" in result.output) == (1, True)
@@ -204,6 +206,7 @@ def test_a_rotation_updates_the_copy_of_the_key_that_it_used(cluster, world, tmp
     assert admin._read(tmp_path / admin.FILE_NAME).key == world.map.head.rotated_key
 
 
+@pytest.mark.ci
 def test_a_database_is_created_and_changed(cluster, world):
     assert "upgrade --finish" in cluster("set --db 2 memory 1GB", 2)
     world.level = features.DATABASES
@@ -252,6 +255,7 @@ def test_a_wrong_directory_is_refused_in_json(cluster, command):
     assert (said["outcome"], said["message"][:7]) == ("refused", "nowhere")
 
 
+@pytest.mark.ci
 def test_work_that_is_not_done_gives_exit_code_1(cluster, world):
     cluster("pause")
     assert "job 1 is paused" in cluster("set replicas 1", 1)

@@ -33,9 +33,12 @@ Refused = Callable[..., str]
 
 CASES = sum(len(place.arrangements) for place in GEOMETRIES)
 
-pytestmark = pytest.mark.skipif(
-    kernels.PURE, reason="the simulator takes long on the reference implementations"
-)
+pytestmark = [
+    pytest.mark.ci,
+    pytest.mark.skipif(
+        kernels.PURE, reason="the simulator takes long on the reference implementations"
+    ),
+]
 
 
 @pytest.fixture(scope="module")
@@ -57,6 +60,7 @@ def found(figures: Path) -> Comparison:
     return load(str(figures))
 
 
+@pytest.mark.soak
 def test_every_question_is_answered(found: Comparison) -> None:
     assert found.quick
     assert found.compiled
@@ -147,6 +151,7 @@ def test_the_answers_follow_from_the_figures(found: Comparison) -> None:
     assert "not within 1.2" in changed["What does the core cost?"]
 
 
+@pytest.mark.soak
 def test_figures_are_shown_again_and_drawn(run: Run, figures: Path, tmp_path: Path) -> None:
     result = run("compare", "consensus", "--from", str(figures), "--plot", "pictures")
     assert result.exit_code == 0, result.output
@@ -211,6 +216,7 @@ def test_pictures_need_their_extra(
     assert "ringleader[plot]" in words
 
 
+@pytest.mark.soak
 def test_progress_counts_every_step() -> None:
     told: list[tuple[int, int, str]] = []
     effort = Effort(

@@ -48,6 +48,7 @@ def test_the_demo_tells_its_story(run: Run) -> None:
     assert os.listdir() == []
 
 
+@pytest.mark.ci
 def test_the_demo_draws_when_asked(run: Run, refused: Refused) -> None:
     pytest.importorskip("matplotlib")
     args = ["demo", "--no-cluster", "--keys", "1000", "--rounds", "1", "--plot", "ring.svg"]
@@ -56,6 +57,7 @@ def test_the_demo_draws_when_asked(run: Run, refused: Refused) -> None:
     assert "--force" in refused(*args)
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
 def test_the_cluster_loses_a_datacenter_and_no_write(
     run: Run, monkeypatch: pytest.MonkeyPatch, without: Callable[[str], None]
@@ -126,6 +128,7 @@ def test_a_lost_write_is_the_verdict_and_the_exit_code(
     assert result.stderr.endswith("the store LOST 2 of the 4 acknowledged writes.\n")
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(sys.platform == "win32", reason="the node needs Linux")
 def test_the_counter_loses_its_leader_and_no_command(
     run: Run, monkeypatch: pytest.MonkeyPatch
@@ -175,6 +178,7 @@ def test_pauses_are_those_of_writes_begun_after_the_loss() -> None:
     assert Timeline(writes, killed=1.0, restarted=9.0).pauses(slots) == {3: pytest.approx(0.9)}
 
 
+@pytest.mark.ci
 def test_paths_are_real_and_many() -> None:
     paths = file_paths()
     assert len(paths) > 1000

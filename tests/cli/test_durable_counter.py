@@ -29,6 +29,8 @@ def test_the_page_quotes_the_example() -> None:
         assert any(textwrap.indent(quote, " " * depth) in source for depth in (0, 4, 8)), quote
 
 
+@pytest.mark.soak
+@pytest.mark.ci("Raft")
 @pytest.mark.parametrize("algorithm", ["Raft", "MultiPaxos"])
 def test_the_counter_survives_kills(
     algorithm: str,

@@ -14,6 +14,8 @@ NEEDS = {"columns": ["pyarrow", "polars"]}
 ALONE = [path for path in EXAMPLES if path.stem != "durable_counter"]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("adversarial_keys", "one_group_by_hand", "replicated_machine")
 @pytest.mark.parametrize("path", ALONE, ids=lambda path: path.stem)
 def test_example(start: Callable[..., subprocess.Popen[bytes]], path: Path) -> None:
     for package in NEEDS.get(path.stem, []):

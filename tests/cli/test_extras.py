@@ -156,6 +156,7 @@ def not_installed(command: str, imports_of=imports_of) -> set[str]:
     return packages - sys.stdlib_module_names - {"ringleader"} - installed_or_skip(extra)
 
 
+@pytest.mark.ci("assign", "backup", "simulate")
 @pytest.mark.parametrize("command", COMMANDS)
 def test_a_command_imports_only_what_its_extra_installs(command: str) -> None:
     assert not_installed(command) == set()
@@ -231,6 +232,7 @@ def test_numpy_alone_names_the_extra_that_is_enough(restricted) -> None:
     assert advice(restricted("", list(needs))) == {line: (2, [needs[line]]) for line in needs}
 
 
+@pytest.mark.ci
 def test_cli_alone_helps_and_places_and_names_the_other_extras(restricted) -> None:
     working = ["--help", "completion bash", *(f"{each} --help" for each in COMMANDS), *PLACEMENT]
     working.append("simulate --seed 1 --duration 100ms")
@@ -248,6 +250,7 @@ def test_the_demo_says_at_its_start_what_is_missing(refused, without, package: s
     assert f'needs {package}, which is not installed: pip install "ringleader[demo]"' in told
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform != "linux", reason="it takes modules away from Linux")
 def test_without_posix_the_node_needs_linux_and_placement_works(restricted) -> None:
     working = ["--help", "up --help", "serve -h", "completion bash", *PLACEMENT]

@@ -33,6 +33,7 @@ def test_a_taken_port_leaves_nothing(refused, port):
         assert "choose other ports with --base-port" in refused(*arguments)
 
 
+@pytest.mark.ci
 def test_a_node_that_fails_leaves_only_what_was_there(run, one_node, tmp_path, monkeypatch):
     (tmp_path / "a/b/data").mkdir(parents=True)
     (tmp_path / "a/b/data/notes").touch()
@@ -97,6 +98,7 @@ def test_a_cluster_that_another_up_runs_stays(tmp_path):
     assert (tmp_path / "cluster.toml").exists()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("command", ["GET k", "SET k v"])
 def test_a_real_cluster_stays_only_if_a_client_wrote(command, port, tmp_path):
     def is_answered():

@@ -59,6 +59,7 @@ def predicted(run, *words):
     return json.loads(run(*words, "--dry-run", "--json").stdout)
 
 
+@pytest.mark.ci
 def test_every_node_accepts_its_folder_without_a_warning(folder):
     for name in ("eu-1", "us-1", "ap-1"):
         config = load_config(folder / name / "cluster.toml")
@@ -92,6 +93,7 @@ def test_haproxy_gets_the_configuration_that_the_benchmark_of_failover_runs(fold
     )
 
 
+@pytest.mark.soak
 @pytest.mark.needs("haproxy", "promtool")
 def test_haproxy_and_prometheus_accept_their_files(run, tmp_path):
     run("init", "orders", "eu=::1,nodes=2", "eu=127.0.0.1", "eu=127.0.0.2")

@@ -21,6 +21,8 @@ from ringleader.errors import RefusedError
 from ringleader.runtime.config.parse import load_config
 from ringleader.runtime.datadir import identity, permit, prior_cluster
 
+pytestmark = pytest.mark.ci
+
 MACHINES = "eu=127.0.0.1,nodes=2", "eu=127.0.0.2", "eu=127.0.0.3"
 
 
@@ -96,6 +98,7 @@ def test_only_the_first_installation_and_new_let_the_nodes_found_a_cluster(run, 
     assert "systemctl restart ringleader@eu-1.service" in machine.commands
 
 
+@pytest.mark.daily
 def test_only_new_discards_the_evidence_of_a_prior_cluster(run, machine):
     config, directory = load_config("orders/eu-1/cluster.toml"), machine.data / "eu-1"
     cluster_id = config.identity().cluster_id

@@ -74,6 +74,7 @@ def test_every_module_has_its_command() -> None:
     assert app.get_command(context, "none") is None
 
 
+@pytest.mark.ci
 def test_a_node_starts_without_the_rest(start: Start) -> None:
     code = (
         "import sys; from ringleader.cli.app import app; app(['serve', '-h'], "
@@ -93,6 +94,7 @@ def test_importing_ringleader_needs_numpy_only(start: Start) -> None:
     assert (out.strip(), err) == (b"[]", b"")
 
 
+@pytest.mark.ci
 def test_text_needs_no_pyarrow(start: Start) -> None:
     code = (
         "import sys; sys.modules['pyarrow'] = None; from ringleader.cli import main; "
@@ -104,6 +106,7 @@ def test_text_needs_no_pyarrow(start: Start) -> None:
     assert out == b"key,node\nk,a\n"
 
 
+@pytest.mark.ci
 def test_misuse_ends_with_2_and_a_hint(start: Start) -> None:
     process = start("-m", "ringleader", "assign", "x.txt", "--nods", "a")
     out, err = process.communicate()
@@ -113,6 +116,7 @@ def test_misuse_ends_with_2_and_a_hint(start: Start) -> None:
     assert b"Traceback" not in err
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform == "win32", reason="pseudo-terminals are POSIX")
 def test_a_terminal_gets_a_progress_bar_and_colour(
     start: Start, monkeypatch: pytest.MonkeyPatch

@@ -120,6 +120,7 @@ def test_a_line_that_would_invent_a_node_is_named(text: str, line: int) -> None:
         parse_nodes(text + "\n", is_file=True)
 
 
+@pytest.mark.ci("100000")
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
 def test_a_table_of_any_length(count: int) -> None:
     rows = "".join(f"cache-{number},{number % 3}\n" for number in range(count))
@@ -137,6 +138,7 @@ def test_random_text_gives_nodes_on_single_lines_or_an_error() -> None:
             assert all(set(node.name).isdisjoint(",\r\n") for node in nodes)
 
 
+@pytest.mark.ci("utf-8")
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_file_of_nodes(run: Run, encoding: str) -> None:
     Path("servers.txt").write_text("é\nb=2\n", encoding)

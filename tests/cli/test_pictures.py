@@ -12,6 +12,8 @@ from ringleader.cli.rings.comparison import Measured
 from ringleader.cli.rings.comparison_plots import PANELS, comparison_figure
 from ringleader.cli.rings.movement_plots import movement_figure
 
+pytestmark = pytest.mark.ci
+
 pytest.importorskip("matplotlib")
 
 

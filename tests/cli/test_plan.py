@@ -170,6 +170,7 @@ def test_plan_around_a_node_that_is_down(run: Run, refused: Refused) -> None:
     assert "'mars'" in refused("plan", "old.toml", "new.toml", "--down", "mars")
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("files")
 def test_plan_writes_json_and_pictures(run: Run) -> None:
     pytest.importorskip("matplotlib")
@@ -186,6 +187,7 @@ def test_plan_writes_json_and_pictures(run: Run) -> None:
     assert len(Path("plan.svg").read_bytes()) == len(first)
 
 
+@pytest.mark.ci
 def test_nothing_moves(run: Run) -> None:
     pytest.importorskip("matplotlib")
     Path("a.toml").write_text(toml(nodes_of("eu")), encoding="utf-8")
@@ -194,6 +196,7 @@ def test_nothing_moves(run: Run) -> None:
     assert result.stdout == "a.toml -> a.toml\nNothing moves.\na.png\n"
 
 
+@pytest.mark.ci
 def test_many_nodes(run: Run) -> None:
     for name, count in (("old", 200), ("new", 220)):
         ring = HashRing([Node(f"n{i:03}", dc=f"dc{i % 10}") for i in range(count)], vnodes=20)
@@ -243,6 +246,7 @@ def test_refusals_of_plan(refused: Refused) -> None:
 # --- plot -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("files")
 def test_plot(run: Run, refused: Refused, without: Callable[[str], None]) -> None:
     pytest.importorskip("matplotlib")
@@ -260,6 +264,8 @@ def test_plot(run: Run, refused: Refused, without: Callable[[str], None]) -> Non
         assert 'pip install "ringleader[plot]"' in refused(*command)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("300-330")
 @pytest.mark.parametrize(
     ("old", "new"),
     [(1, 2), (2, 1), (12, 14), (40, 44), (300, 330)],
@@ -337,6 +343,7 @@ def test_balance_of_replicas(run: Run) -> None:
     assert run("balance", "old.toml", *policy).exit_code == 0
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [1, 5, 300])
 def test_pictures_of_balance(run: Run, count: int) -> None:
     pytest.importorskip("matplotlib")

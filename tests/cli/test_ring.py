@@ -130,6 +130,8 @@ def test_one_datacenter_has_no_sums() -> None:
 # --- pictures ---------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1000")
 @pytest.mark.parametrize("count", [1, 3, 12, 60, 100, 101, 1000])
 def test_pictures_of_any_number_of_nodes(count: int) -> None:
     pytest.importorskip("matplotlib")
@@ -187,6 +189,8 @@ def test_thin_arcs_are_widened_and_joined() -> None:
     assert bounds[3] < 0.2 < 0.2002 < bounds[4]
 
 
+@pytest.mark.soak
+@pytest.mark.ci("PNG")
 @pytest.mark.parametrize("suffix", ["png", "svg", "PNG"])
 def test_plot_writes_a_picture(run: Run, ring: HashRing, suffix: str) -> None:
     pytest.importorskip("matplotlib")
@@ -198,6 +202,7 @@ def test_plot_writes_a_picture(run: Run, ring: HashRing, suffix: str) -> None:
     assert start.startswith(b"\x89PNG") or b"<svg" in start or b"<?xml" in start
 
 
+@pytest.mark.ci
 def test_names_are_no_formulas(run: Run) -> None:
     pytest.importorskip("matplotlib")
     ring = HashRing([Node("$x$", dc="a$b"), Node("x" * 300, dc="$\\frac$"), Node("日本")])
@@ -206,6 +211,7 @@ def test_names_are_no_formulas(run: Run) -> None:
         assert run("ring", "plot", "r.bin", "-o", "o.svg").exit_code == 0
 
 
+@pytest.mark.ci
 def test_refusals_of_plot(refused: Refused, ring: HashRing, without: Callable[[str], None]) -> None:
     Path("there.png").write_text("precious", encoding="utf-8")
     assert "'.gif' is not one of .png, .svg" in refused("ring", "plot", "ring.toml", "-o", "o.gif")

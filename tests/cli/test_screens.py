@@ -105,6 +105,7 @@ def test_there_is_one_way_to_do_it(pattern: str, allowed: set[str]) -> None:
 # --- bars ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_every_command_has_a_bar_at_hand() -> None:
     def has_bar(command: click.Command) -> bool:
         assert command.callback is not None
@@ -220,6 +221,7 @@ def test_no_color(monkeypatch: pytest.MonkeyPatch, no_color: str) -> None:
     assert bool(COLOUR.search(terminal.getvalue())) != bool(no_color)
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform == "win32", reason="structlog needs colorama there")
 def test_no_color_in_the_log(start: Callable[..., subprocess.Popen[bytes]]) -> None:
     code = f"""if True:
@@ -311,6 +313,8 @@ def expectations() -> dict[str, set[str]]:
     return lines
 
 
+@pytest.mark.ci
+@pytest.mark.daily("fish")
 @pytest.mark.parametrize("shell", ["bash", "fish"])
 def test_the_shell_completes_every_word(run: Run, shell: str) -> None:
     needs(shell)

@@ -108,6 +108,7 @@ def environment(**more: str) -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join([str(TESTS), *sys.path]), **more}
 
 
+@pytest.mark.ci
 def test_a_restored_member_serves_until_sigterm_and_keeps_its_data(start: Start) -> None:
     with replicate(Counter) as member:
         member.get().add(10)
@@ -140,6 +141,7 @@ class Counter2(Counter):
 """
 
 
+@pytest.mark.soak
 def test_upgrade_converts_the_objects(start: Start) -> None:
     [port] = free_ports(1)
     Path("shop.py").write_text(VERSION_2, "utf-8")
@@ -154,6 +156,7 @@ def test_upgrade_converts_the_objects(start: Start) -> None:
         wait_for(lambda: counter.value() == 40, "the upgrade")
 
 
+@pytest.mark.soak
 def test_a_port_in_use_has_the_exit_code_for_a_later_attempt(start: Start) -> None:
     [port] = free_ports(1)
     with socket.create_server((HOST, port)):
@@ -163,6 +166,7 @@ def test_a_port_in_use_has_the_exit_code_for_a_later_attempt(start: Start) -> No
     assert process.returncode == 1
 
 
+@pytest.mark.soak
 def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) -> None:
     for package in ("fastapi", "uvicorn"):
         pytest.importorskip(package, reason="FastAPI and uvicorn: pip install --group web")
@@ -210,6 +214,7 @@ def test_the_web_application_outlasts_each_member(start: Start, tmp_path: Path) 
     assert request("GET") == (200, 15)
 
 
+@pytest.mark.soak
 def test_members_with_their_own_certificates_join_refetch_and_replace(start: Start) -> None:
     members, clients = Authority(os.urandom(32)), Authority(os.urandom(32))
     Path("ca").write_bytes(members.certificate())

@@ -47,6 +47,7 @@ def test_help_lists_every_command_with_its_own_summary() -> None:
     assert listed == [(name, app.get_command(context, name).short_help) for name in sorted(MODULES)]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "keys", [["keys.txt"], ["keys.csv", "--column", "key"]], ids=["txt", "csv"]
 )

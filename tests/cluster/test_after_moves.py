@@ -22,6 +22,8 @@ from ringleader.cli.app import app
 from ringleader.node import local
 from ringleader.runtime.backup.file import BackupWriter
 
+pytestmark = pytest.mark.soak
+
 KEYS = sorted(b"%d" % number for number in range(60))
 
 

@@ -19,7 +19,7 @@ from cluster.processes import Cluster, inside, wait_until
 from support import deploy
 from support.ports import free_ports
 
-pytestmark = pytest.mark.needs("prometheus")
+pytestmark = [pytest.mark.soak, pytest.mark.needs("prometheus")]
 
 
 class Prometheus:

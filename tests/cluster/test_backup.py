@@ -26,6 +26,8 @@ from ringleader.limits import BACKUPS_MAX
 from ringleader.node.backup.file import Backup, machine_of
 from ringleader.runtime.backup.file import BackupWriter
 
+pytestmark = pytest.mark.soak
+
 SETTINGS = {"shards": 2, "locks": {}}
 DATA = {f"k{number}": b"%d" % number * 10_000 for number in range(150)}
 
@@ -57,6 +59,7 @@ def generation(sequencer: str) -> int:
     return int(sequencer[2:].partition("/")[0])
 
 
+@pytest.mark.ci("raft")
 def test_a_backup_survives_a_leader_and_opens_elsewhere(
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -109,6 +112,7 @@ def test_a_backup_survives_a_leader_and_opens_elsewhere(
         assert call(new, "us-3", "MGET", "new", "k1") == [b"v", DATA["k1"]]
 
 
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_backup_is_one_moment(
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch
@@ -222,6 +226,7 @@ def test_restored_nodes_mix_with_no_others(tmp_path: Path) -> None:
         assert call(cluster, "eu-3", "GET", "k") == b"saved"
 
 
+@pytest.mark.ci
 def test_tls_and_passwords(tmp_path: Path) -> None:
     Authority(tmp_path).issue("node", "subjectAltName=DNS:eu-1,IP:127.0.0.1")
     for name in ("password", "super", "wrong"):
@@ -250,6 +255,7 @@ def test_tls_and_passwords(tmp_path: Path) -> None:
         assert run(*command)["znodes"]
 
 
+@pytest.mark.ci
 def test_acls_hold_and_transfers_are_bounded(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", dcs={"eu": 1}, settings=SETTINGS) as cluster:
         cluster.start()

@@ -16,6 +16,8 @@ import pytest
 from cluster.processes import Cluster, Connection, Node, wait_until
 from support.scale import SOAK
 
+pytestmark = pytest.mark.ci
+
 MIB = 1 << 20
 #: What a node may grow by in a test whose input asks for much more.
 GROWTH_BYTES_MAX = 64 * MIB
@@ -282,6 +284,7 @@ def test_many_connections(cluster: Cluster) -> None:
     assert_served(cluster)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("settings", "words"),
     [

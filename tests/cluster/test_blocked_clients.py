@@ -18,6 +18,7 @@ def blocked(cluster: Cluster, name: str, count: int) -> None:
     wait_until(lambda: line in cluster.call(name, "INFO", "clients"), f"{count} blocked clients")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_blocked_clients(tmp_path: Path, consensus: str) -> None:
     limits = {"client_idle_s_max": 1, "memory_bytes_max": 4_000_000}

@@ -59,7 +59,10 @@ def wait_for_end(sock: socket.socket) -> None:
             pass
 
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="it uses options of Linux's TCP")
+pytestmark = [
+    pytest.mark.soak,
+    pytest.mark.skipif(sys.platform != "linux", reason="it uses options of Linux's TCP"),
+]
 
 
 @pytest.mark.parametrize("db", [0, 1])

@@ -19,6 +19,8 @@ from support.certificates import Authority
 from ringleader.cli.cluster.up import lock_command
 from ringleader.runtime.config.parse import load_config
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.fixture(scope="module")
 def cell(tmp_path_factory: pytest.TempPathFactory) -> Iterator[CellCluster]:

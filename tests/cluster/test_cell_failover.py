@@ -19,6 +19,8 @@ from support.scale import scaled
 from ringleader.cli.app import app
 from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX, METRICS_SECONDS_MIN
 
+pytestmark = pytest.mark.soak
+
 LARGE = bytes(500_000)
 #: To save time, most tests run with one algorithm.
 once = pytest.mark.parametrize("shared", ["raft"], indirect=True)

@@ -13,6 +13,8 @@ from cluster.releases import FIRST, release
 
 from ringleader.runtime.membership.map import map_file
 
+pytestmark = pytest.mark.soak
+
 
 def assert_no_session(cluster: CellCluster, name: str) -> None:
     with pytest.raises(ConnectionError), cluster.dial(name) as sock:
@@ -38,6 +40,7 @@ def wait_until_well(cluster: CellCluster) -> None:
     wait_until(lambda: cluster.run("status", "--check")[0] == 0, "all is well", step=0.2)
 
 
+@pytest.mark.ci
 def test_the_first_release_gets_a_cell_by_one_rolling_restart(tmp_path: Path) -> None:
     first = release(FIRST, tmp_path / "first")
     with CellCluster(tmp_path / "c") as cluster:

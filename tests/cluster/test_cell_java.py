@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from cluster.ensemble import Ensemble, java
 
+pytestmark = pytest.mark.soak
+
 #: Commands, and what they print.
 DIALOG = [
     ("create /app one", "Created /app"),

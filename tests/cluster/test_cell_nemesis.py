@@ -22,6 +22,8 @@ from support.scale import SEED, scaled
 
 from ringleader.sim.linearizability import Operation, RegisterModel, check
 
+pytestmark = pytest.mark.ci
+
 KEYS = ("/a", "/b")
 #: Shorter than some troubles, so that holders lose their locks.
 SHORT_S = 2.0

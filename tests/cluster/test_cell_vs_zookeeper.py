@@ -99,6 +99,8 @@ class Pair:
             assert ours == theirs, f"{request}\n{ours}\n{theirs}"
 
 
+@pytest.mark.soak
+@pytest.mark.ci("0")
 @pytest.mark.parametrize("seed", seeds(range(6), soak=20))
 def test_random_requests(port: int, seed: int) -> None:
     random, lone, root = Random(seed), Lone(), f"/{seed}"

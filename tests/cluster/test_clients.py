@@ -57,6 +57,7 @@ def everywhere(cluster: Cluster) -> Iterator[RedisCluster]:
         yield connected
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", ["howto/store.md", "reference/commands.md"])
 def test_the_python_of_the_manual(cluster: Cluster, name: str) -> None:
     """Each `print` gives what its comment shows. Django's settings need a process of their own."""
@@ -70,6 +71,7 @@ def test_the_python_of_the_manual(cluster: Cluster, name: str) -> None:
 
 
 class TestRedisPy:
+    @pytest.mark.ci
     def test_strings(self, client: redis.Redis, prefix: str) -> None:
         keys = [f"{prefix}:{number}" for number in range(20)]
         for key in keys:
@@ -160,6 +162,7 @@ class TestRedisPy:
                 pipeline.execute()
         assert client.get(key) == b"2"
 
+    @pytest.mark.ci
     def test_scan(self, client: redis.Redis, prefix: str) -> None:
         keys = {f"{prefix}:{number}".encode() for number in range(50)}
         client.mset(dict.fromkeys(keys, "v"))
@@ -178,6 +181,7 @@ class TestRedisPy:
         with pytest.raises(ResponseError, match="SORT is not supported"):
             client.sort("k")
 
+    @pytest.mark.ci
     def test_asyncio(self, cluster: Cluster, prefix: str) -> None:
         node = cluster.nodes["eu-3"]
 
@@ -219,6 +223,7 @@ class TestRedisCluster:
                 assert time.monotonic() < until, "the replicas never have it"
 
 
+@pytest.mark.soak
 def test_replicas_are_read_in_the_own_datacenter(tmp_path: Path, prefix: str) -> None:
     """A cluster client takes all nodes after the leader for equally good: there are only near
     ones."""
@@ -283,6 +288,7 @@ class TestLock:
             with pytest.raises(LockError):
                 taken.release()
 
+    @pytest.mark.ci
     def test_a_count_under_a_lock(self, cluster: Cluster, prefix: str) -> None:
         """Read, add, write, by several at once: only the lock makes that right."""
         workers, rounds = 4, 10
@@ -318,6 +324,7 @@ class TestRedisTools:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
 
+    @pytest.mark.ci
     @pytest.mark.parametrize("name", NODES)
     def test_redis_cli(self, cluster: Cluster, prefix: str, name: str) -> None:
         cli = ["redis-cli", "-c", "-p", str(cluster.nodes[name].port)]
@@ -327,6 +334,7 @@ class TestRedisTools:
             assert self.run(*cli, "GET", f"{prefix}:{number}").strip() == str(number)
         assert "cluster_state:ok" in self.run(*cli, "CLUSTER", "INFO")
 
+    @pytest.mark.soak
     @pytest.mark.parametrize("extra", [["--cluster"], [], ["-3"]], ids=["cluster", "one", "resp3"])
     def test_redis_benchmark(self, cluster: Cluster, extra: list[str]) -> None:
         port = str(cluster.nodes["eu-1"].port)
@@ -340,6 +348,7 @@ class TestRedisTools:
         assert all(float(rate) > 0 for rate in rates.values())
 
 
+@pytest.mark.ci
 def test_a_database_is_created_by_its_first_write_and_takes_any_transaction(
     cluster: Cluster,
 ) -> None:
@@ -365,6 +374,8 @@ def test_a_database_is_created_by_its_first_write_and_takes_any_transaction(
         assert first.dbsize() == 0
 
 
+@pytest.mark.ci
+@pytest.mark.daily("0")
 @pytest.mark.parametrize("database", [0, 1])
 def test_djangos_set_many(cluster: Cluster, database: int) -> None:
     backend = pytest.importorskip("django.core.cache.backends.redis")

@@ -11,6 +11,8 @@ import redis
 from cluster.processes import Cluster, wait_until
 from support.ports import free_ports
 
+pytestmark = pytest.mark.soak
+
 
 def add_second_ports(cluster: Cluster) -> list[int]:
     top, *nodes = cluster.config.read_text("utf-8").split("[[nodes]]")

@@ -81,6 +81,7 @@ def block(words: str) -> str:
     return next(it for it in fences if words in it)
 
 
+@pytest.mark.soak
 def test_the_cluster_starts_and_keeps_its_data(machine: debian.Debian) -> None:
     def run(commands: str) -> str:
         return machine.run(f"cd deploy\n{commands}")

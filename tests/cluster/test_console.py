@@ -31,6 +31,8 @@ from ringleader.node.console.access import GUESSES
 from ringleader.replicated import command, new_secret, query, replicate
 from ringleader.runtime.config.slots import slot_of
 
+pytestmark = pytest.mark.ci
+
 PASSWORD = "sésame 100%"
 MARKUP = "<img src=x onerror=alert(1)><b>&amp;"
 WANTS_PICTURES = "RINGLEADER_PICTURES" in os.environ

@@ -11,10 +11,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from cluster.browser import chromium
 from cluster.processes import ROOT, Cluster, wait_until
 from support.needs import needs
 from support.ports import free_ports
+
+pytestmark = pytest.mark.soak
 
 LOGIN = {"Authorization": f"Basic {base64.b64encode(b'ann:pw').decode()}"}
 PASSWORD = "sésame 100%"

@@ -24,6 +24,8 @@ from support import deploy
 
 from ringleader.replicated import connect, new_secret
 
+pytestmark = pytest.mark.soak
+
 PASSWORD = "a password of this test"
 NAMESPACE = "shop"
 COUNTER = """
@@ -290,6 +292,7 @@ def restore(pods: StatefulSet, backup: bytes) -> None:
     pods.start(pods.ordinals)
 
 
+@pytest.mark.ci
 def test_pods_start_change_all_addresses_and_scale(engine: Engine) -> None:
     pods = StatefulSet(engine)
     with Writer(engine) as writer:

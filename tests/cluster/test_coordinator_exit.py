@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+import pytest
 from cluster.processes import Cluster, wait_until
 from support.transaction_group import key
 
@@ -31,6 +32,7 @@ def clients(cluster: Cluster) -> Iterator[None]:
         yield
 
 
+@pytest.mark.soak
 def test_a_coordinator_hangs_and_later_stops(tmp_path: Path) -> None:
     cluster, others = Cluster(tmp_path, settings={"shards": 3}), ("eu-2", "eu-3")
     try:

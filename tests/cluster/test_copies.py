@@ -14,6 +14,8 @@ from support.ports import free_ports
 from ringleader.runtime.datadir import addresses
 from ringleader.runtime.membership.map.effective import stored_map
 
+pytestmark = pytest.mark.soak
+
 
 def says(cluster: Cluster, name: str, words: str) -> None:
     log = cluster.nodes[name].log

@@ -7,11 +7,15 @@ import random
 import time
 from pathlib import Path
 
+import pytest
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
 from support.scale import SEED, scaled
 
+pytestmark = pytest.mark.soak
 
+
+@pytest.mark.ci("raft")
 def test_kill_9_under_load(tmp_path: Path, consensus: str) -> None:
     rng = random.Random(SEED)
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
@@ -48,6 +52,7 @@ def wait_for_preferred_leaders(cluster: Cluster) -> None:
     wait_until(have_arrived, "each shard has its preferred leader")
 
 
+@pytest.mark.ci("paxos")
 def test_the_loss_of_a_leader_and_then_of_all(tmp_path: Path, consensus: str) -> None:
     """The others go on without it, and without being told; and what was written stays."""
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:

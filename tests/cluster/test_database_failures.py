@@ -49,6 +49,7 @@ def is_spread(cluster: Cluster) -> bool:
     return sorted(name[:2] for name in voters) == ["ap", "eu", "eu", "us", "us"]
 
 
+@pytest.mark.soak
 def test_the_table_of_failures(tmp_path: Path, consensus: str) -> None:
     if reason := wan.missing():
         pytest.skip(reason)

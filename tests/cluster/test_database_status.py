@@ -48,6 +48,7 @@ def statuses(cluster: CellCluster, state: str) -> list[dict[str, Any]]:
     return wait_until(both, f"database 2 is {state}", step=0.3)
 
 
+@pytest.mark.soak
 def test_databases_are_placed_and_shown(cluster: CellCluster, tmp_path: Path) -> None:
     first = json.loads(run(cluster, "cluster set --db 1 leaders us,eu --json").stdout)
     assert first["url"] == f"redis://127.0.0.1:{cluster.nodes['us-1'].port}/1"

@@ -14,6 +14,8 @@ import pytest
 from cluster.processes import Cluster, wait_until
 from support.needs import needs_root
 
+pytestmark = pytest.mark.soak
+
 #: Enough to start on, and little enough to fill.
 DISK_MIB, MORE_MIB = 96, 512
 VALUE = "x" * 100_000
@@ -67,6 +69,7 @@ def fill(cluster: Cluster) -> tuple[list[str], str]:
     raise AssertionError(f"{len(acknowledged)} writes fit into {DISK_MIB} MiB")
 
 
+@pytest.mark.ci
 def test_one_node_with_a_full_disk(tmp_path: Path, disk: Path) -> None:
     with Cluster(tmp_path / "c", dcs={"eu": 1}, settings={"shards": 1}) as cluster:
         cluster.start()

@@ -28,6 +28,8 @@ from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import stored_map
 
+pytestmark = pytest.mark.soak
+
 PASSWORD = "correct-horse"
 RINGLEADER = [sys.executable, "-m", "ringleader"]
 

@@ -10,6 +10,8 @@ from replicated.client_cluster import Counter
 
 from ringleader.replicated import client_token, connect, replicate
 
+pytestmark = pytest.mark.soak
+
 
 @pytest.fixture
 def members(pods: Pods, monkeypatch: pytest.MonkeyPatch) -> Pods:  # noqa: F811

@@ -14,7 +14,7 @@ from cluster.test_identity import refusal
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.map.effective import stored_map
 
-pytestmark = pytest.mark.parametrize("consensus", ["raft", "paxos"])
+pytestmark = [pytest.mark.soak, pytest.mark.parametrize("consensus", ["raft", "paxos"])]
 
 
 def started(tmp_path: Path, consensus: str) -> Cluster:

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from cluster import tripwire
 from cluster.cells import LONG_S
 from cluster.history import Load, read_all
@@ -201,6 +202,8 @@ def locking(cluster: Cluster) -> Iterator[None]:
 EVERY_STEP = SOAK >= 10
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 def test_all_nodes_are_replaced(tmp_path: Path, consensus: str) -> None:
     rng = random.Random(SEED)
     if EVERY_STEP:

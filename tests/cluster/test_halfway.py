@@ -15,6 +15,8 @@ from cluster.cells import CellCluster
 from cluster.processes import wait_until
 from cluster.releases import FIFTH, FOURTH, SIXTH, release
 
+pytestmark = pytest.mark.soak
+
 #: The method of each release that takes the step after a stage.
 STAGES = {
     "no-map-file": {FOURTH: "_enrol", FIFTH: "_adopt_map", SIXTH: "_adopt_map"},

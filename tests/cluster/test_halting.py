@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
 from cluster.cells import CellCluster
 from cluster.history import Load
 from cluster.processes import wait_until
@@ -13,6 +14,8 @@ from cluster.test_join import Growing
 from ringleader.runtime.membership.map import map_file
 from ringleader.runtime.membership.map.cluster_map import MAP_GROUP
 from ringleader.runtime.membership.planner import requests
+
+pytestmark = pytest.mark.soak
 
 RATE = 1_000_000
 

@@ -15,6 +15,8 @@ from cluster.history import Load
 from cluster.pages import get
 from cluster.processes import Cluster, Node, wait_until
 
+pytestmark = pytest.mark.soak
+
 SOURCE = Path(__file__).with_name("hanging_disk.c")
 #: Above that of an election or two; a busy machine takes its time.
 MOVE_SECONDS_MAX = 10.0

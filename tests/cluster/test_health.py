@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from cluster.pages import get
 from cluster.processes import Cluster, wait_until
 from cluster.test_hanging_disk import Disks, disks, writes  # noqa: F401
+
+pytestmark = pytest.mark.soak
 
 SETTINGS = {"shards": 1, "timing": {"election_ms": 1000}}
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from cluster.cells import CellCluster
 
 HIDDEN = (".DS_Store", ".nfs0001", "._identity.json", "._0000000000000001.log", ".snapshot/old")
@@ -16,6 +17,7 @@ def scatter(folder: Path) -> list[Path]:
     return paths
 
 
+@pytest.mark.soak
 def test_a_node_is_created_restarted_joined_and_restored_among_them(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "old", {"eu": 1}) as old:
         hidden = scatter(old.directory / "eu-1") + scatter(old.directory / "eu-2")

@@ -210,6 +210,12 @@ def test_an_honest_server(tmp_path: Path, fault: str) -> None:
     assert bool(tally.refused.keys() - {"watched"}) == (fault == "refusals")
 
 
+@pytest.mark.ci
+@pytest.mark.daily(
+    "stale reads-not linearizable",
+    "lost writes-lost|after SET",
+    "blind transactions-not linearizable",
+)
 @pytest.mark.parametrize(
     ("fault", "complaint"),
     [

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from cluster.processes import Cluster, Node
 
+pytestmark = pytest.mark.soak
+
 REFUSES_SECONDS_MAX = 30.0
 
 

@@ -15,11 +15,14 @@ from cluster.processes import Cluster, wait_until
 
 from ringleader.limits import STORE_KEY_BYTES_MAX
 
+pytestmark = pytest.mark.soak
+
 
 def replicas(cluster: Cluster) -> list[dict[str, Any]]:
     return [shard for node in cluster.up() for shard in status(cluster, node.name)["shards"]]
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
 def test_a_node_sleeps_while_its_shard_is_awake_without_work(tmp_path: Path) -> None:
     """With this timeout, the shard stays awake for eight seconds after a write."""

@@ -10,6 +10,8 @@ import pytest
 import redis
 from cluster.processes import Cluster, wait_until
 
+pytestmark = pytest.mark.soak
+
 LIMIT = 37 * 2**20
 PARSE = redis.Redis(protocol=2).response_callbacks["INFO"]
 

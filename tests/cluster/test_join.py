@@ -36,6 +36,8 @@ from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.peers.rpc import rpc_call
 from ringleader.storage import durable
 
+pytestmark = pytest.mark.ci
+
 
 def run(*words: object) -> Result:
     return CliRunner().invoke(app, list(map(str, words)), catch_exceptions=False)

@@ -15,6 +15,8 @@ from cluster import test_wan
 from cluster.processes import Cluster, wait_until
 from cluster.test_wan import far
 
+pytestmark = pytest.mark.soak
+
 _needs_namespaces = test_wan._needs_namespaces
 
 
@@ -33,6 +35,7 @@ def counting(cluster: Cluster, name: str, db: int, done: Event) -> tuple[int, fl
     return count, longest_s
 
 
+@pytest.mark.ci("raft")
 def test_everything_is_served_while_a_link_is_broken(tmp_path: Path, consensus: str) -> None:
     with ExitStack() as stack:
         # A megabyte needs about three seconds on the detour's cold connections.

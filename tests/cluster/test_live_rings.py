@@ -20,6 +20,8 @@ from cluster.processes import inside, wait_until
 
 from ringleader import HashRing, Node, errors, live, locks
 
+pytestmark = pytest.mark.soak
+
 Keep = Callable[[Any], Any]
 _numbers = itertools.count()
 

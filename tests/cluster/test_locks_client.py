@@ -30,6 +30,8 @@ from ringleader import errors, locks
 from ringleader.cli.app import app
 from ringleader.locks import aio
 
+pytestmark = pytest.mark.ci
+
 CACHE_S = 1.0
 PATIENCE_S = 60
 #: The end of the request that deletes the second claim on a lock, whatever its version.
@@ -118,6 +120,7 @@ def everyday_jobs(cell: locks.Cell) -> None:
     wait_until(lambda: b"5" in rates, "the callback has read the cache")
 
 
+@pytest.mark.daily
 def test_everyday_jobs_on_three_nodes(cell: locks.Cell) -> None:
     everyday_jobs(cell)
 
@@ -137,6 +140,7 @@ def test_the_python_of_the_manual(hosts: str, capsys: pytest.CaptureFixture[str]
     assert [line for line in said if not line.startswith("leading")] == shown
 
 
+@pytest.mark.daily
 def test_the_examples_of_the_api_reference(hosts: str) -> None:
     written = []
 
@@ -154,6 +158,7 @@ def test_the_examples_of_the_api_reference(hosts: str) -> None:
     assert [each.partition("/")[2] for each in written] == ["backup", "backup"]
 
 
+@pytest.mark.soak
 def test_everyday_jobs_on_five_nodes(tmp_path: Path) -> None:
     with cell_of(tmp_path, 5) as hosts, locks.connect(hosts, timeout=PATIENCE_S) as cell:
         everyday_jobs(cell)
@@ -193,6 +198,8 @@ def test_everyday_jobs_on_one_node_with_password_and_tls(tmp_path: Path) -> None
 # --- locks --------------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
+@pytest.mark.ci("ours")
 @on_both
 def test_threads_and_kazoo_exclude_each_other(hosts: str, cell: locks.Cell, path: str) -> None:
     kazoo = pytest.importorskip("kazoo.client").KazooClient(hosts, timeout=30)
@@ -217,6 +224,8 @@ def test_threads_and_kazoo_exclude_each_other(hosts: str, cell: locks.Cell, path
         kazoo.close()
 
 
+@pytest.mark.soak
+@pytest.mark.daily("kazoo-ours", "curator-ours", "curator-rw-ours")
 @on_both
 @pytest.mark.parametrize("like", ["kazoo", "curator", "curator-rw"])
 def test_shared_locks_and_sequencers(cell: locks.Cell, path: str, like: Any) -> None:
@@ -240,6 +249,7 @@ def test_shared_locks_and_sequencers(cell: locks.Cell, path: str, like: Any) -> 
     assert states(cell, path) == ["holds"]
 
 
+@pytest.mark.daily
 def test_a_release_has_no_delay(cell: locks.Cell, other: locks.Cell, path: str) -> None:
     other.lock(path, delay=60).release()
     cell.lock(path, timeout=30).release()
@@ -249,6 +259,8 @@ def test_a_release_has_no_delay(cell: locks.Cell, other: locks.Cell, path: str) 
     assert cell.lock(path, timeout=0)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("lose_request-ours", "lose_reply-ours")
 @on_both
 @pytest.mark.parametrize("what", ["lose_request", "lose_reply"])
 def test_lost_packets(other: locks.Cell, relay: Relay, path: str, what: str) -> None:
@@ -312,6 +324,8 @@ def test_a_timeout_on_a_broken_connection_strands_no_claim(
             assert len(waiter.contenders(path)) == 1
 
 
+@pytest.mark.soak
+@pytest.mark.ci("ours")
 @on_both
 def test_kazoo_strands_that_claim_and_the_remedies_of_the_manual_work(
     cell: locks.Cell, relay: Relay, path: str
@@ -367,6 +381,8 @@ def test_an_interrupt_strands_no_claim(cell: locks.Cell, path: str) -> None:
     assert moment > 20
 
 
+@pytest.mark.soak
+@pytest.mark.ci("ours")
 @on_both
 def test_a_deleted_claim_is_lost(hosts: str, cell: locks.Cell, path: str) -> None:
     with locks.connect(hosts, timeout=4) as holder, holder.lock(path) as held:
@@ -428,6 +444,8 @@ def test_fork_and_exit_without_extras(
 # --- znodes, watches, caches --------------------------------------------------------------------
 
 
+@pytest.mark.soak
+@pytest.mark.ci("ours")
 @on_both
 def test_znodes(cell: locks.Cell, other: locks.Cell, path: str) -> None:
     assert cell.exists(path) is None
@@ -452,6 +470,8 @@ def test_znodes(cell: locks.Cell, other: locks.Cell, path: str) -> None:
         other.set(path, b"")
 
 
+@pytest.mark.soak
+@pytest.mark.daily("ours")
 @on_both
 def test_watches(cell: locks.Cell, other: locks.Cell, relay: Relay, path: str) -> None:
     changes: Queue[locks.Change] = Queue()
@@ -492,6 +512,7 @@ def test_no_cache_is_older_than_a_write(
     assert (caches[1].get("/k"), caches[1].children()) == (None, [])
 
 
+@pytest.mark.soak
 def test_what_a_zookeeper_lacks(zookeeper: str, path: str) -> None:
     with locks.connect(zookeeper) as cell, cell.cache(path) as cache:
         assert not cache.strict
@@ -534,6 +555,7 @@ def test_cell_commands(hosts: str, cell: locks.Cell, path: str, python: Start) -
     assert "not a time" in run("ls", "--timeout=soon", code=2)
 
 
+@pytest.mark.daily
 def test_a_command_says_that_a_write_got_no_reply(relay: Relay) -> None:
     relay.lose_request = b"/lost"
     assert CliRunner().invoke(app, ["cell", "rm", "/lost", "--hosts", relay.host]).exit_code == 3

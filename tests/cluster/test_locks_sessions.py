@@ -22,6 +22,8 @@ from ringleader import Node, errors, live, locks
 from ringleader.cli.app import app
 from ringleader.locks import aio
 
+pytestmark = pytest.mark.soak
+
 LONG_S = 60
 #: The shortest timeout that the ZooKeeper of these tests grants.
 SHORT_S = 2
@@ -72,6 +74,7 @@ def in_loop(main):
 # --- threads ------------------------------------------------------------------------------------
 
 
+@pytest.mark.daily("ours")
 def test_a_released_lock_is_free_for_another_session(hosts, cell, path):
     with locks.connect(hosts, timeout=LONG_S) as other:
         for _ in range(20):
@@ -86,6 +89,7 @@ def test_a_released_lock_is_free_for_another_session(hosts, cell, path):
         assert (bool(held), held.release(), bool(held)) == (True, True, False)
 
 
+@pytest.mark.daily("ours")
 def test_an_election_outlives_a_partition(relay, cell, path):
     states = Queue()
     with (
@@ -106,6 +110,7 @@ def test_an_election_outlives_a_partition(relay, cell, path):
     assert (second.lost.is_set(), [*election], cell.contenders(path)) == (True, [], [])
 
 
+@pytest.mark.daily("ours")
 def test_close_ends_the_loop_of_a_waiting_candidate(hosts, cell, path):
     with ThreadPoolExecutor() as pool, cell.lock(path):
         with locks.Election(hosts, path, timeout=LONG_S) as election:
@@ -132,6 +137,7 @@ def name(hosts, relay, monkeypatch):
     return "cell.test", healthy
 
 
+@pytest.mark.daily("ours")
 def test_a_name_fails_over_to_its_other_addresses(name, relay, path):
     host, healthy = name
     with locks.connect(host, timeout=LONG_S) as cell, cell.lock(path) as held:
@@ -140,6 +146,7 @@ def test_a_name_fails_over_to_its_other_addresses(name, relay, path):
         assert cell.check(held.sequencer)
 
 
+@pytest.mark.daily("ours")
 def test_a_chroot_also_holds_for_caches_members_and_commands(hosts, cell, path):
     rooted = hosts + path
     with locks.connect(rooted, timeout=LONG_S) as inside, inside.cache("/") as cache:
@@ -157,6 +164,7 @@ def test_a_chroot_also_holds_for_caches_members_and_commands(hosts, cell, path):
 # --- asyncio ------------------------------------------------------------------------------------
 
 
+@pytest.mark.daily("ours")
 def test_asyncio_has_all_calls(hosts, path):
     async def main():
         async with aio.connect(hosts + path, timeout=LONG_S) as cell:
@@ -187,6 +195,7 @@ def test_asyncio_has_all_calls(hosts, path):
     in_loop(main())
 
 
+@pytest.mark.ci("ours")
 def test_tasks_and_threads_exclude_each_other(hosts, cell, path):
     def in_thread():
         for _ in range(5):
@@ -233,6 +242,7 @@ class CancelledAt:
                 awaited = next(steps)
 
 
+@pytest.mark.daily("ours-False", "ours-True")
 @pytest.mark.parametrize("is_late", [False, True])
 def test_a_task_that_is_cancelled_at_any_await_strands_no_lock(hosts, path, is_late):
     async def use(cell, lock):
@@ -263,6 +273,7 @@ def test_a_task_that_is_cancelled_at_any_await_strands_no_lock(hosts, path, is_l
     in_loop(main())
 
 
+@pytest.mark.daily("ours")
 def test_tasks_release_their_locks_when_all_tasks_are_cancelled(hosts, cell, path):
     async def hold(own):
         async with own.lock(path):
@@ -282,6 +293,7 @@ def test_tasks_release_their_locks_when_all_tasks_are_cancelled(hosts, cell, pat
     assert cell.contenders(path) == []
 
 
+@pytest.mark.daily("ours")
 def test_an_asyncio_election_outlives_a_partition(hosts, relay, path):
     async def main():
         sessions, states = [], asyncio.Queue()
@@ -308,6 +320,7 @@ def test_an_asyncio_election_outlives_a_partition(hosts, relay, path):
     in_loop(main())
 
 
+@pytest.mark.daily("ours")
 def test_asyncio_fails_over_to_the_other_addresses_of_a_name(name, relay, path):
     async def main():
         async with aio.connect(host, timeout=LONG_S) as cell, cell.lock(path) as held:
@@ -319,6 +332,7 @@ def test_asyncio_fails_over_to_the_other_addresses_of_a_name(name, relay, path):
     in_loop(main())
 
 
+@pytest.mark.daily("ours")
 def test_a_connect_that_fails_or_is_cancelled_leaves_nothing_behind(relay):
     async def main():
         with pytest.raises(errors.CellUnavailable, match="does not answer"):

@@ -19,6 +19,8 @@ from ringleader._internal import features
 from ringleader.cli.app import app
 from ringleader.runtime.datadir import identity
 
+pytestmark = pytest.mark.soak
+
 KEYS = [f"k{number}" for number in range(50)]
 
 
@@ -32,6 +34,7 @@ def has_logged(cluster: Cluster, name: str, event: str) -> bool:
     return event in cluster.nodes[name].log.read_text("utf-8")
 
 
+@pytest.mark.ci("raft")
 def test_what_two_of_three_acknowledged_survives_a_lost_disk(
     tmp_path: Path, consensus: str
 ) -> None:

@@ -10,6 +10,8 @@ import pytest
 from cluster.pages import health
 from cluster.processes import Cluster, wait_until
 
+pytestmark = pytest.mark.soak
+
 
 def only_holder(cluster: Cluster, replicas: str) -> str:
     """Give database 1 one replica and the key "only", and return the node that holds it."""
@@ -54,6 +56,7 @@ def put_back_older_image(cluster: Cluster, name: str, leader: str, third: str) -
     cluster.start(name)
 
 
+@pytest.mark.ci("True-paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("has_map", [True, False])
 def test_a_follower_with_an_older_image_counts_again(

@@ -12,6 +12,8 @@ from cluster.processes import Cluster, wait_until
 from cluster.test_identity import refusal
 from cluster.test_lost_disk import KEYS, write
 
+pytestmark = pytest.mark.soak
+
 VALUES = [f"v of {key}".encode() for key in KEYS]
 SETTINGS = {"shards": 3, "replicas": 1, "limits": {"patience_ms": 1000}}
 FOUNDER = "eu-1"

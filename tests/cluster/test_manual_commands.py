@@ -28,6 +28,8 @@ from ringleader.cli.app import app
 from ringleader.cli.cluster import readdress, settings
 from ringleader.runtime.peers import rpc, secret
 
+pytestmark = pytest.mark.ci
+
 NOT_RUN = {
     r"(sudo )?apt-get |(RINGLEADER_PURE=\w+ )?pip |python3? -m (venv|pip) ": "it installs software",
     r"make |git clone |cd ringleader": "it makes or builds a clone",

@@ -7,6 +7,8 @@ import pytest
 from cluster.processes import wait_until
 from cluster.test_manual_commands import Reader, shape, tokens, write_inputs
 
+pytestmark = pytest.mark.soak
+
 
 class Operator(Reader):
     def leave_running(self, line, sign):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
@@ -19,6 +20,7 @@ def map_of(cluster: CellCluster, name: str) -> ClusterMap:
     return stored_map(cluster.nodes[name].directory) or EMPTY
 
 
+@pytest.mark.soak
 def test_new_addresses_and_a_lock_service_for_a_cluster_that_has_grown(tmp_path: Path) -> None:
     with CellCluster(tmp_path / "c", dcs={"eu": 2}) as cluster:
         cluster.start()

@@ -7,12 +7,15 @@ import subprocess
 import time
 from pathlib import Path
 
+import pytest
 from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.pages import status as node_status
 from cluster.processes import Cluster, wait_until
 from cluster.releases import FIRST, FOURTH, release
 from support.scale import SEED, scaled
+
+pytestmark = pytest.mark.soak
 
 #: Snapshots go from one version to the other.  And logs stay short: an uncompiled log is slow.
 BALLAST_BYTES = 30_000
@@ -81,6 +84,7 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
         print(*nemesis.story, sep="\n")
 
 
+@pytest.mark.ci("raft")
 def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consensus: str) -> None:
     old = with_fast_crc(release(FOURTH, tmp_path / "fourth"))
     # On a busy machine, the uncompiled release needs half a second for a round trip.

@@ -16,6 +16,8 @@ from cluster.processes import wait_until
 from support import deploy
 from support.certificates import Authority
 
+pytestmark = pytest.mark.ci
+
 RULES = deploy.PACKAGED / "alerts.yml"
 #: The alerts that a metric raises with these values: one a minute, in promtool's notation.
 ALERTS = [

@@ -5,12 +5,15 @@ from __future__ import annotations
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
 from cluster import wan
 from cluster.history import Load
 from cluster.nemesis import Nemesis
 from cluster.processes import Cluster
 from support.needs import give_up
 from support.scale import SEED, scaled
+
+pytestmark = pytest.mark.soak
 
 BALLAST_BYTES = 100_000
 #: Apart enough that messages overtake what others do, near enough to get much done.
@@ -29,6 +32,7 @@ def test_kills_and_stops(tmp_path: Path, consensus: str) -> None:
         load.verify()
 
 
+@pytest.mark.ci("paxos")
 def test_kills_stops_and_cuts(tmp_path: Path, consensus: str) -> None:
     """A network namespace for each node, and a router that cuts single directions between them."""
     if reason := wan.missing():

@@ -19,6 +19,8 @@ UNNEEDED = (
 COMMANDS = ("SET k v", "GET k", "MSET a 1 b 2", "ZADD z 1 m", "KEYS *", "INFO", "CLUSTER SLOTS")
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1-raft")
 @pytest.mark.skipif(kernels.PURE, reason="the reference implementations use NumPy")
 @pytest.mark.parametrize(
     ("nodes", "protocol"),

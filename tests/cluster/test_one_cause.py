@@ -66,6 +66,7 @@ def expect(cluster: Cluster, *words: str) -> None:
     assert get(cluster, "eu-1", "/health/all").count(b"\n") == 1
 
 
+@pytest.mark.soak
 def test_one_cause_is_one_problem(tmp_path: Path) -> None:
     if reason := wan.missing():
         pytest.skip(reason)

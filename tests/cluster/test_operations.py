@@ -31,6 +31,8 @@ sys.path.append(str(ROOT))
 
 from bench.failover import clients
 
+pytestmark = pytest.mark.soak
+
 FIRST = {"eu-1": "10.0.1.1", "us-1": "10.0.2.1", "ap-1": "10.0.3.1"}
 DCS = [name[:2] for name in FIRST]
 INIT = "ringleader init orders eu="

@@ -14,6 +14,7 @@ from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
@@ -74,6 +75,7 @@ def shown_names(cluster: CellCluster) -> Iterator[tuple[str, Iterator[str] | lis
     yield "cluster add --json", json_keys(cluster.admin("eu-1", "add", "eu-9", "--dry-run"))
 
 
+@pytest.mark.ci
 def test_recorded_names_are_shown(tmp_path: Path) -> None:
     recorded: dict[str, list[str]] = json.loads(VECTORS.read_text("utf-8"))
     seen: defaultdict[str, set[str]] = defaultdict(set)

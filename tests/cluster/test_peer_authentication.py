@@ -18,6 +18,8 @@ from cluster.processes import Cluster, Connection, Node, wait_until
 from ringleader.cli.app import app
 from ringleader.runtime.membership.map.effective import stored_map
 
+pytestmark = pytest.mark.soak
+
 
 class Locked(Cluster):
     """Each node has its own password file, as on its own machine."""

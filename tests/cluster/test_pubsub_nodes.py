@@ -10,6 +10,8 @@ import pytest
 from cluster.processes import Cluster, wait_until
 from cluster.releases import SEVENTH, release
 
+pytestmark = pytest.mark.soak
+
 
 def test_messages_reach_all_nodes_in_order_also_across_a_crash(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"shards": 1, "limits": {"client_idle_s_max": 1}}) as cluster:
@@ -38,6 +40,7 @@ def test_messages_reach_all_nodes_in_order_also_across_a_crash(tmp_path: Path) -
             assert near.reply()[-1] == far.reply()[-1] == b"m"
 
 
+@pytest.mark.ci
 def test_a_subscriber_is_closed_if_it_has_missed_a_message(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings={"shards": 1}) as cluster:
         cluster.start()

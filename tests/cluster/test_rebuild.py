@@ -27,6 +27,7 @@ def init(*words: object) -> str:
     return result.output
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("has_tls", [True, False])
 def test_the_folder_has_the_settings_and_the_present_nodes(tmp_path: Path, has_tls: bool) -> None:
     settings: dict[str, object] = {"shards": 1, "replicas": 2, "timing": {"election_ms": 1000}}

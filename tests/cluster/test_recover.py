@@ -17,6 +17,8 @@ from cluster.test_refetch import damage, log_of
 
 from ringleader import locks
 
+pytestmark = pytest.mark.soak
+
 VALUES = [f"v of {key}".encode() for key in KEYS]
 
 
@@ -26,6 +28,7 @@ def token(cluster: Cluster, name: str) -> int:
         return held.generation
 
 
+@pytest.mark.ci("raft")
 def test_one_command_recovers_from_a_dead_and_a_damaged_node(
     tmp_path: Path, consensus: str
 ) -> None:

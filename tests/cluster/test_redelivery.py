@@ -16,6 +16,7 @@ from support.certificates import Authority
 LARGE = b"x" * 2**15
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform != "linux", reason="Only Linux reports acknowledged bytes.")
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_only_unconfirmed_elements_return(tmp_path, has_tls):

@@ -15,6 +15,8 @@ from cluster.test_clients import NODES, client_of
 from cluster.test_residency import database as status_of
 from redis.exceptions import OutOfMemoryError
 
+pytestmark = pytest.mark.soak
+
 
 def accepts_data(client: redis.Redis) -> bool:
     try:

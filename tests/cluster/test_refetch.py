@@ -10,6 +10,8 @@ import pytest
 from cluster.pages import health, status
 from cluster.processes import Cluster, wait_until
 
+pytestmark = pytest.mark.soak
+
 
 def log_of(cluster: Cluster, name: str) -> Path:
     return cluster.nodes[name].directory / "log"

@@ -16,6 +16,8 @@ from cluster.cells import LONG_S, CellCluster, exchange, greet, sized
 from cluster.processes import STOP_SECONDS_MAX, Cluster, Connection, inside, wait_until
 from support.certificates import Authority
 
+pytestmark = pytest.mark.soak
+
 NAMES = "subjectAltName=DNS:eu-1,DNS:eu-2,IP:127.0.0.1"
 TLS = {"cert": "node.pem", "key": "node.key", "ca": "ca.pem", "clients": True, "peers": True}
 FIRST = {"node.pem": "old.pem", "node.key": "old.key", "ca.pem": "old-ca.pem"}

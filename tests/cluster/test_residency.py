@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 from cluster.cells import CellCluster
 from cluster.processes import Cluster, wait_until
 from cluster.test_backup import run
@@ -49,6 +50,7 @@ def wait_until_whole(cluster: Cluster, without: str = "") -> set[str]:
     return found
 
 
+@pytest.mark.soak
 def test_repair_replacement_and_restore_keep_a_database_in_eu(
     tmp_path: Path, consensus: str
 ) -> None:

@@ -23,6 +23,8 @@ from support.needs import give_up
 
 from ringleader import locks
 
+pytestmark = pytest.mark.soak
+
 
 def single(client):
     return len([client.incr("single")])
@@ -186,6 +188,7 @@ def test_the_lock_services_own_client(tmp_path):
                 writer.result()
 
 
+@pytest.mark.ci
 def test_the_stop_of_a_distant_leader_leaves_no_write_uncertain(tmp_path):
     """These writes have no request id, so their node could not send them again."""
     done = threading.Event()

@@ -5,9 +5,11 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
 from cluster.cells import CellCluster
 
 
+@pytest.mark.soak
 def test_changed_settings_are_kept_or_named(tmp_path: Path) -> None:
     settings, saved = {"replicas": 1, "timing": {"election_ms": 500}}, str(tmp_path / "saved")
     with CellCluster(tmp_path / "old", {"eu": 2}, settings) as old:

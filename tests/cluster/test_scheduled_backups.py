@@ -8,12 +8,15 @@ import time
 from pathlib import Path
 
 import kazoo.security
+import pytest
 from click.testing import CliRunner
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
 
 from ringleader.cli.app import app
 from ringleader.runtime.membership.map.effective import stored_map
+
+pytestmark = pytest.mark.soak
 
 
 def metric(cluster: CellCluster, node: str, name: str) -> float | None:
@@ -61,6 +64,7 @@ def test_backups_are_taken_pruned_kept_through_failures_and_restored(tmp_path: P
         assert cluster.call("eu-1", "GET", "key") == b"value"
 
 
+@pytest.mark.ci
 def test_a_cluster_that_is_founded_anew_keeps_the_backups_of_the_old_one(tmp_path: Path) -> None:
     schedule = {"nodes": ["eu-1"], "dir": str(tmp_path), "interval_s": 2, "keep": 1}
     with CellCluster(tmp_path / "c", {"eu": 1}, {"backup": schedule}) as cluster:

@@ -14,6 +14,8 @@ from cluster.test_residency import database
 
 from ringleader.runtime.config.timing import ELECTION_MS, HEARTBEAT_MS
 
+pytestmark = pytest.mark.soak
+
 ENDLESS = (
     "while true do end",
     "while true do pcall(function() while true do end end) end",

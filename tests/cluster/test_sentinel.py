@@ -21,6 +21,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.ci
 def test_clients_leave_a_node_that_dies_or_is_cut_off(cluster: Cluster) -> None:
     addresses = [(node.host, node.port) for node in cluster.nodes.values()]
     ask = ("SENTINEL", "get-master-addr-by-name", "demo")
@@ -74,6 +75,7 @@ def test_clients_leave_a_node_that_dies_or_is_cut_off(cluster: Cluster) -> None:
         assert str(lost.call(*ask)).endswith(f"use its client port {node.port}")
 
 
+@pytest.mark.soak
 def test_a_user_fails_over_with_tls(tmp_path: Path) -> None:
     authority = Authority(tmp_path / "tls", extensions=["keyUsage=critical,keyCertSign"])
     cert = authority.issue("nodes", "subjectAltName=IP:127.0.0.1")

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
 from cluster.cells import CellCluster
 from cluster.processes import wait_until
 
 
+@pytest.mark.soak
 def test_a_new_cluster_spreads_over_its_hosts_and_survives_the_loss_of_one(tmp_path: Path) -> None:
     def warnings() -> list[str]:
         return json.loads(cluster.run("status", "--json")[1])["warnings"]

@@ -12,6 +12,8 @@ import pytest
 import redis
 from cluster.processes import Cluster, Connection, wait_until
 
+pytestmark = pytest.mark.soak
+
 #: With the default timeout, a busy machine would change the leader before a test kills it.
 SETTINGS = {"shards": 1, "timing": {"election_ms": 2000}}
 UNDECLARED = "return redis.call('HSET', 'job:' .. redis.call('INCR', KEYS[1]), 'name', 'x')"
@@ -128,6 +130,7 @@ def test_events_channels_and_unions_outlast_a_leader(
         assert room.reply() == [b"smessage", b"room", b"hi"]
 
 
+@pytest.mark.ci
 def test_a_transaction_across_shards_has_each_event_once(tmp_path: Path) -> None:
     with Cluster(tmp_path, settings=SETTINGS | {"shards": 3, "replicas": 1}) as cluster:
         cluster.start()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
 from cluster.processes import Cluster, wait_until
 
 COUNT = 50_000
@@ -16,6 +17,7 @@ def write_all(cluster: Cluster, name: str, value: bytes) -> None:
         wait_until(lambda pairs=pairs: cluster.call(name, "MSET", *pairs) == b"OK", "a write")
 
 
+@pytest.mark.soak
 def test_a_copy_is_never_seen_in_part(tmp_path: Path, consensus: str) -> None:
     old, new = b"old", b"new" * 70
     some = range(0, COUNT, 5000)

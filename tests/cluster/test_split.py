@@ -6,6 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from cluster.processes import Cluster
 
 KEYS = 96
@@ -24,6 +25,7 @@ def count_up(cluster: Cluster, name: str, stop: threading.Event) -> dict[str, in
     return counts
 
 
+@pytest.mark.ci
 def test_nothing_is_lost_and_no_command_fails(tmp_path: Path) -> None:
     # An election on a busy machine would be an excuse for errors.
     settings = {"shards": 2, "timing": {"election_ms": 1500}}

@@ -5,8 +5,11 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
+import pytest
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
+
+pytestmark = pytest.mark.soak
 
 #: Longer than any lease and any election time-out of these clusters.
 STALL_SECONDS = 1.5
@@ -25,6 +28,7 @@ def write(cluster: Cluster, name: str, key: str, value: str) -> None:
         time.sleep(0.02)
 
 
+@pytest.mark.ci("raft")
 def test_a_leader_that_wakes_up_reads_nothing_stale(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path / "c", settings={"consensus": consensus}) as cluster:
         cluster.start()

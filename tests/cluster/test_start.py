@@ -15,6 +15,8 @@ from support import deploy
 
 from ringleader.storage.directory import locked
 
+pytestmark = pytest.mark.soak
+
 UNIT = deploy.PACKAGED / "ringleader@.service"
 AGAIN, NEVER = 1, 2
 #: Of the addresses for documentation (RFC 5737): no machine has it.

@@ -63,6 +63,7 @@ def test_the_watchdog_is_fed_and_is_off_while_the_data_loads(
         assert asyncio.run(beats()) == [on, b"WATCHDOG=1\n", b"WATCHDOG=1\n"]
 
 
+@pytest.mark.soak
 def test_a_node_is_ready_only_with_a_majority(tmp_path: Path) -> None:
     name = f"ringleader-test-{os.getpid()}"
     with (

@@ -6,9 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from cluster.processes import ROOT
 
 
+@pytest.mark.soak
 def test_two_runs_of_the_fixture_get_their_own_ports(tmp_path: Path) -> None:
     page = (ROOT / "docs/howto/testing.md").read_text("utf-8")
     (tmp_path / "test_app.py").write_text(page.split("```")[1].removeprefix("python"), "utf-8")

@@ -13,6 +13,8 @@ from support.certificates import Authority
 
 from ringleader.limits import PEER_UNAUTHENTICATED_MAX
 
+pytestmark = pytest.mark.ci
+
 
 @pytest.mark.needs("openssl")
 def test_nodes_trust_each_other_by_certificates(tmp_path: Path) -> None:

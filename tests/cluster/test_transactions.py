@@ -30,6 +30,8 @@ from ringleader.cli.cluster.held_shards import HeldShards
 from ringleader.node.backup.file import Backup, new_store
 from ringleader.runtime.config.slots import slot_of
 
+pytestmark = pytest.mark.soak
+
 #: The longest time for which a lock may outlive its coordinator or a leader.
 LOCK_SECONDS_MAX = 5.0
 
@@ -76,6 +78,7 @@ def has_running_job(cluster: Cluster) -> bool:
     return any(job["state"] == "running" for job in jobs)
 
 
+@pytest.mark.ci("raft")
 def test_transfers_keep_their_total_through_kills_and_splits(
     tmp_path: Path, consensus: str
 ) -> None:

@@ -93,6 +93,7 @@ def before_step(monkeypatch: pytest.MonkeyPatch, step: str, action: Callable[[],
     monkeypatch.setattr(redis_copy._Database, "_scan", act_and_scan)
 
 
+@pytest.mark.ci
 def test_a_database_that_the_source_does_not_use_is_spared(source: Redis, target: Redis) -> None:
     target("MSET order:1 1 order:2 2", db=2)
     assert "end the URL with /0" in reasons(copy(source.url, target, code=1))["*"]
@@ -103,6 +104,7 @@ def test_a_database_that_the_source_does_not_use_is_spared(source: Redis, target
     assert (target("DBSIZE"), target("DBSIZE", db=2)) == (2, 2)
 
 
+@pytest.mark.ci
 def test_a_queue_that_has_drained_does_not_come_back(source: Redis, target: Redis) -> None:
     source("RPUSH jobs pay", db=1)
     copy(source.url, target)
@@ -114,6 +116,7 @@ def test_a_queue_that_has_drained_does_not_come_back(source: Redis, target: Redi
     copy(source.url, target, *LAST_STEP)
 
 
+@pytest.mark.ci
 def test_functions_are_no_success(source: Redis, target: Redis) -> None:
     source(["FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() end)"])
     for url in (source.url, source.limited_url):
@@ -124,6 +127,7 @@ def test_functions_are_no_success(source: Redis, target: Redis) -> None:
     assert not copy(source.url, target, *LAST_STEP)["warnings"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("database", ["", "/0"])
 def test_keys_of_another_application_stay(source: Redis, target: Redis, database: str) -> None:
     copy(url := source.url + database, target)
@@ -138,6 +142,7 @@ def test_keys_of_another_application_stay(source: Redis, target: Redis, database
     assert copy(url, target, *LAST_STEP, "--force")["deleted"] == 1
 
 
+@pytest.mark.ci
 def test_keys_from_another_source_stay(
     start: Callable[..., Redis], source: Redis, target: Redis
 ) -> None:
@@ -149,6 +154,7 @@ def test_keys_from_another_source_stay(
         assert reasons(result) == dict.fromkeys("abc", NOT_WRITTEN)
 
 
+@pytest.mark.ci
 def test_a_run_after_the_switch_changes_nothing(source: Redis, target: Redis) -> None:
     fill(source.connection)
     source(*(f"XGROUP CREATE s{n} g 0 MKSTREAM" for n in range(3)))
@@ -185,6 +191,7 @@ def test_an_emptied_target_is_filled_only_by_a_new_import(source: Redis, target:
     assert copy(source.url, target, *LAST_STEP)["copied"] == 1
 
 
+@pytest.mark.ci
 def test_a_copy_that_has_expired_is_no_conflict(
     source: Redis, target: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -216,6 +223,7 @@ def interrupted(source: Redis, target: Redis, count: int) -> bool:
     return count < len(commands)
 
 
+@pytest.mark.ci
 def test_an_import_resumes_after_any_command(
     source: Redis, target: Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -268,6 +276,8 @@ def test_an_unusable_journal_is_refused(source: Redis, target: Redis, tmp_path: 
     assert (target("DBSIZE"), (tmp_path / "text").read_bytes()) == (0, b"notes" * 100)
 
 
+@pytest.mark.ci
+@pytest.mark.daily("words2-2", "words3-1")
 @pytest.mark.parametrize(
     ("words", "code"), [((), 2), (["--resume"], 2), (LAST_STEP, 2), (["--check"], 1)]
 )
@@ -335,6 +345,7 @@ def test_keys_that_a_later_database_evicts_are_missed(
     assert [*reasons(copy(source.url, target, code=1))] == ["a"]
 
 
+@pytest.mark.ci
 def test_a_replica_gives_only_a_first_copy(
     start: Callable[..., Redis], source: Redis, target: Redis
 ) -> None:
@@ -373,6 +384,7 @@ def test_a_user_without_info_misses_no_database(source: Redis, target: Redis) ->
     copy(f"{source.limited_url}/0", target, "--check")
 
 
+@pytest.mark.ci
 def test_a_certificate_must_be_for_the_host(
     start: Callable[..., Redis], target: Redis, tmp_path: Path
 ) -> None:

@@ -23,7 +23,7 @@ from ringleader.cli.app import app
 from ringleader.cli.transfer import redis_client, redis_copy
 from ringleader.limits import TRANSFER_PAGE_ITEMS
 
-pytestmark = pytest.mark.usefixtures("journals")
+pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("journals")]
 
 LATER_MS = int(time.time() + 86_400) * 1000 + 123
 MANY = 2 * TRANSFER_PAGE_ITEMS + 1

@@ -23,6 +23,7 @@ FILL = """for i = ARGV[1] + 1, ARGV[2] do
 end"""
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("journals")
 def test_the_size_is_announced(tmp_path):
     settings = {"shards": 1, "limits": {"memory_bytes_max": 4_000_000, "patience_ms": 60_000}}

@@ -18,6 +18,8 @@ from ringleader.cli.transfer import znode_copy
 from ringleader.cli.transfer.journal import CHANGED, DELETED, NOT_WRITTEN
 from ringleader.locks.jute import Op
 
+pytestmark = pytest.mark.soak
+
 ANN = make_digest_acl("ann", "pw", all=True)
 READ_ONLY = make_acl("world", "anyone", read=True)
 

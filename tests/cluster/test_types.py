@@ -6,6 +6,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+import pytest
 from cluster.processes import Cluster, wait_until
 from cluster.test_backup import restore, run
 
@@ -69,6 +70,7 @@ def contents(cluster: Cluster, name: str) -> dict[tuple[int, str], Any]:
     return found
 
 
+@pytest.mark.soak
 def test_every_type_survives(tmp_path: Path) -> None:
     settings = {"shards": 1, "timing": {"election_ms": 1500}}
     file = tmp_path / "backup"

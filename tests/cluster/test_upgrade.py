@@ -26,6 +26,8 @@ from ringleader._internal import features
 from ringleader.cli.app import app
 from ringleader.runtime.datadir.level import NEWEST
 
+pytestmark = pytest.mark.soak
+
 PUSH = "return redis.call('LPUSH', KEYS[1], ARGV[1])"
 REDELIVER = "set", "--db", "1", "redeliver", "on"
 
@@ -103,7 +105,9 @@ def use_level_9(cluster: Cluster, first_level: int) -> None:
         lambda: cluster.call("eu-1", "CONFIG", "SET", "notify-keyspace-events", "Ez"), "it is set"
     )
     assert cluster.call("eu-2", "ZUNIONSTORE", "{z}1", 1, "{z}2") == 0
-    assert b"cluster_enabled:%d" % (first_level < 9) in cluster.call("eu-1", "INFO", "cluster", db=1)
+    assert b"cluster_enabled:%d" % (first_level < 9) in cluster.call(
+        "eu-1", "INFO", "cluster", db=1
+    )
 
 
 def grow(cluster: Cluster) -> None:
@@ -116,6 +120,7 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
+@pytest.mark.ci("raft-7056923-1", "raft-63fb26fa-9", "paxos-63fb26fa-9")
 @pytest.mark.parametrize(
     ("consensus", "commit", "level"),
     [
@@ -192,6 +197,7 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
         print(load.tally)
 
 
+@pytest.mark.ci("raft")
 def test_the_second_release_gets_databases_lists_and_scripts(
     tmp_path: Path, consensus: str
 ) -> None:
@@ -250,6 +256,7 @@ def test_the_second_release_gets_databases_lists_and_scripts(
         assert not (tmp_path / "backup").exists()
 
 
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensus: str) -> None:
     expected = unpack(f"first-{consensus}", tmp_path / "c")
@@ -264,6 +271,7 @@ def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensu
         assert contents(cluster, "eu-4") == expected
 
 
+@pytest.mark.ci
 def test_a_new_cluster_begins_at_the_newest_level(tmp_path: Path) -> None:
     with Cluster(tmp_path / "c", settings={"shards": 2}) as cluster:
         cluster.launch("eu-1", "eu-2")

@@ -22,6 +22,8 @@ from ringleader import locks
 from ringleader.errors import AccessDenied
 from ringleader.runtime.config.password import hashed
 
+pytestmark = pytest.mark.soak
+
 SETTINGS = {"shards": 2, "timing": {"election_ms": 1500}}
 APP = ("on", ">app-secret", "~app:*", "+@all", "-@dangerous", "locks=/app", "console")
 

@@ -16,6 +16,8 @@ from cluster import wan
 from cluster.history import Load
 from cluster.processes import Cluster, wait_until
 
+pytestmark = pytest.mark.soak
+
 DCS = ("eu", "us", "ap")
 ROUNDS = 60
 #: Of a linearizable read in the leader's datacenter: far less than a round trip.

@@ -27,6 +27,8 @@ class Shifting(Cluster):
         return [sys.executable, "-c", SHIFTED.format(self.ahead_s), *super().command(node)[3:]]
 
 
+@pytest.mark.soak
+@pytest.mark.ci("600-down0")
 @pytest.mark.parametrize(("ahead_s", "down"), [(600, []), (-600, ["us-2"])])
 def test_keys_live_as_long_as_asked(tmp_path: Path, ahead_s: int, down: list[str]) -> None:
     settings = {"shards": 1, "leaders": ["eu"]}

@@ -254,6 +254,7 @@ async def test_a_request_outlives_the_last_server(fleet: Fleet) -> None:
     assert await answer.read() == b"done"
 
 
+@pytest.mark.soak
 @pytest.mark.needs("haproxy")
 def test_the_comparison_with_haproxy_runs() -> None:
     command = [

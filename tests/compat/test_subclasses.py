@@ -161,6 +161,7 @@ def test_pickles_of_the_last_release_open(name: str) -> None:
         assert "a" not in owners(ring)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("protocol", [0, pickle.HIGHEST_PROTOCOL])
 def test_adapters_work_in_a_new_process(protocol: int) -> None:
     rings = [ADAPTERS[name][0](list(NODES)) for name in ("uhashring", "hashring", "pymemcache")]

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import search
 
 from ringleader.consensus.paxos import (
     Acceptor,
@@ -944,6 +944,7 @@ SYSTEMS = [
 ]
 
 
+@pytest.mark.ci
 @settings(max_examples=150, deadline=None)
 @given(st.integers(0, 2**32), st.sampled_from(SYSTEMS))
 def test_whatever_happens_one_value_is_chosen(seed: int, system: QuorumSystem) -> None:
@@ -1079,7 +1080,7 @@ def test_mistakes_are_caught(mistake: str) -> None:
             return True
         return False
 
-    assert with_recorded_seed("a violation", is_caught, range(2_000))
+    assert search("a violation", is_caught, range(2_000))
 
 
 def decide(group: Group, value: bytes) -> set[bytes | None]:
@@ -1118,6 +1119,7 @@ ANY_MESSAGE: Any = st.one_of(
 )
 
 
+@pytest.mark.ci
 @settings(max_examples=300, deadline=None)
 @given(st.lists(ANY_MESSAGE | st.integers(1, 20), max_size=40))
 def test_any_messages_leave_roles_that_work(given: list[Any]) -> None:

@@ -299,6 +299,7 @@ def test_a_slow_disk_does_not_stop_replication() -> None:
     assert [message.block.first for message in node.take() if message.to == 2] == [2, 3, 4]
 
 
+@pytest.mark.ci
 def test_a_group_on_slow_disks() -> None:
     net = Net(3)
     net.elect(1)
@@ -788,6 +789,8 @@ def test_a_snapshot_is_restored_in_the_next_life() -> None:
     assert again.core.last_applied == 3
 
 
+@pytest.mark.soak
+@pytest.mark.ci("True")
 @pytest.mark.parametrize("lazy", [False, True])
 def test_a_snapshot_arrives(lazy: bool) -> None:
     """Written, restored, answered, in this order; what waited for its entries is told."""
@@ -959,6 +962,7 @@ def test_a_driver_elects_by_itself() -> None:
 # --- a disk that hangs -----------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_reads_do_not_wait_for_a_disk_that_hangs() -> None:
     """Another node leads by then; what was proposed is not given up: it may be committed."""
     net = Net(3, Config(election_ticks=10, lease=True), patience_ticks=1000)

@@ -751,6 +751,7 @@ def test_rest_with_leases() -> None:
     cluster.until(cluster.all_led, 120)
 
 
+@pytest.mark.ci("2")
 @pytest.mark.parametrize("seed", range(4))
 def test_churn_and_then_liveness(seed: int) -> None:
     """Kill, start, cut and heal at random under load; then everything has to come to rest."""
@@ -1072,6 +1073,7 @@ def test_bytes_of_envelopes_at_random() -> None:
 # --- ten thousand ---------------------------------------------------------------------------
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(kernels.PURE, reason="plain Python takes its time")
 def test_ten_thousand_groups() -> None:
     """Elect, write, rest, lose a node, elect again."""
@@ -1272,6 +1274,7 @@ def test_an_answered_beat_is_what_its_message_is(
 # --- memory ---------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(kernels.PURE, reason="counts the compiled objects")
 def test_bytes_of_an_idle_group() -> None:
     """A follower of three voters at rest: its core, its log, its row."""

@@ -220,6 +220,8 @@ def test_a_disk_that_is_slow_but_works_keeps_its_leader(family: str) -> None:
     assert leaders(group) == [1]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("raft-True", "paxos-True")
 @pytest.mark.parametrize("hangs", [False, True])
 def test_a_preferred_node_that_hangs_again_and_again_leads_less_and_less(
     family: str, hangs: bool

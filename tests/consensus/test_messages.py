@@ -406,6 +406,7 @@ def elect_somehow(core: Raft) -> None:
         core.step(VoteReply(3, 1, core.term + pre, True, pre))
 
 
+@pytest.mark.ci
 @settings(max_examples=400)
 @given(st.integers(0, 2), st.lists(STEPS, max_size=40), st.booleans())
 def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) -> None:

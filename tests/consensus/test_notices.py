@@ -151,6 +151,7 @@ def test_a_notice_may_call_the_driver():
     assert (kinds(outcomes), node.machine.commands) == (["applied"], [b"mine"])
 
 
+@pytest.mark.ci("MultiPaxos-ConfChange(voters=(4, 5), remove=(3,))-Membership((1, 2, 4, 5))")
 @pytest.mark.parametrize(
     ("change", "after"),
     [

@@ -187,6 +187,7 @@ def test_a_received_snapshot_replaces_a_half_applied_entry(group: Group) -> None
     assert (third.restores, third.commands) == (1, group.leader.commands)
 
 
+@pytest.mark.ci
 def test_a_backlog_is_bounded() -> None:
     group, size = Group("raft"), 2**22
     group.third.is_busy = True
@@ -195,6 +196,7 @@ def test_a_backlog_is_bounded() -> None:
     assert len(group.third.commands) == 2
 
 
+@pytest.mark.ci
 def test_writes_go_on_while_a_cut_is_saved(group: Group) -> None:
     third = group.third
     group.write(2, limits.SNAPSHOT_PIECE_BYTES + 5)
@@ -370,6 +372,7 @@ def test_replicas_share_one_budget_for_each_turn() -> None:
     assert done[10:] == [0]
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(
     sys.platform != "linux" or "_reference" in Log.__module__, reason="needs remapped pages"
 )

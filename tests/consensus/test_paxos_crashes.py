@@ -32,6 +32,7 @@ class PaxosWorld(World):
     transitions = ("auto",)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(10 if kernels.PURE else 40))
 def test_crashes_between_any_two_records(seed: int) -> None:
     world = PaxosWorld(seed)

@@ -432,6 +432,7 @@ def seen_of(core: MultiPaxos) -> tuple[Any, ...]:
     )
 
 
+@pytest.mark.ci
 @settings(max_examples=400)
 @given(st.integers(0, 2), st.lists(STEPS, max_size=40), st.booleans())
 def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) -> None:
@@ -470,6 +471,7 @@ def test_any_messages_in_any_order(commit: int, steps: list[Any], lazy: bool) ->
     work(core)
 
 
+@pytest.mark.ci
 @settings(max_examples=300)
 @given(st.sampled_from(sorted(CAST)), st.lists(MESSAGES, max_size=6))
 def test_any_messages_in_every_role(role: str, hostile: list[Any]) -> None:

@@ -183,6 +183,9 @@ def simulate(family: Any, seed: int, module: Any = quiescence) -> None:
         assert leader.reads_now() or (leader, leader.core.term) in transfers, "no lease"
 
 
+@pytest.mark.soak
+@pytest.mark.daily("1-paxos")
+@pytest.mark.ci("4-raft", "7-raft", "7-paxos")
 @both
 @pytest.mark.parametrize("seed", SEEDS)
 def test_under_faults(family: Any, seed: int) -> None:
@@ -209,6 +212,7 @@ def test_a_quiesced_group_repairs_a_member_that_lost_its_last_entry(family: Any)
     assert world.all_quiesced
 
 
+@pytest.mark.ci
 def test_an_acceptor_quiesces_with_a_value_that_was_never_chosen() -> None:
     simulate(paxos, 72)
 
@@ -258,6 +262,7 @@ def test_a_group_quiesces_after_a_failed_transfer_but_its_reads_ask_a_quorum(fam
     assert transferee in world.leaders()
 
 
+@pytest.mark.ci
 @both
 def test_failover_takes_no_longer(family: Any) -> None:
     def steps(seed: int, is_allowed: bool) -> int:
@@ -399,6 +404,12 @@ MUTANTS = {
 }
 
 
+@pytest.mark.ci(
+    "heard is not advanced-paxos",
+    "a lease counts from now-raft",
+    "a lease counts from now-paxos",
+    "ticks are not caught up-paxos",
+)
 @both
 @pytest.mark.parametrize("name", MUTANTS)
 def test_injected_bugs_are_found(family: Any, name: str) -> None:

@@ -375,6 +375,7 @@ def families(draw: st.DrawFn, voters: list[int], depth: int = 2) -> AtLeast:
 VOTERS = [1, 2, 3, 4, 5, 6]
 
 
+@pytest.mark.ci
 @given(families(VOTERS), families(VOTERS))
 def test_disjoint_pairs_are_those_of_brute_force(one: AtLeast, other: AtLeast) -> None:
     every = set(one.voters) | set(other.voters)
@@ -426,6 +427,7 @@ def systems() -> st.SearchStrategy[QuorumSystem]:
     return st.one_of(simple, st.builds(Joint, simple, simple))
 
 
+@pytest.mark.ci
 @given(systems(), matches, st.sampled_from(VOTERS), st.integers(0, 8))
 def test_committed_is_monotone(
     system: QuorumSystem, match: dict[int, int], voter: int, index: int

@@ -22,6 +22,7 @@ class RaftWorld(World):
     )
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(8 if kernels.PURE else 40))
 def test_crashes_between_any_two_records(seed: int) -> None:
     world = RaftWorld(seed)

@@ -96,6 +96,7 @@ def test_the_numbers_stay_as_they_are() -> None:
         assert rows == [(str(number), kind.__name__) for number, kind in module.KINDS.items()]
 
 
+@pytest.mark.ci
 @given(sent)
 def test_there_and_back(pair: tuple[ModuleType, Message]) -> None:
     wire, message = pair
@@ -148,6 +149,7 @@ def number_of(wire: ModuleType, name: str) -> int:
     return number
 
 
+@pytest.mark.ci
 @given(st.sampled_from([*WIRES.values()]), st.binary(max_size=200), st.integers(0, 70))
 @settings(max_examples=500)
 def test_bytes_of_any_origin_under_a_right_checksum(
@@ -161,6 +163,7 @@ def test_bytes_of_any_origin_under_a_right_checksum(
     message.problem()
 
 
+@pytest.mark.ci
 @given(sent, st.data())
 def test_altered_fields_under_a_right_checksum(
     pair: tuple[ModuleType, Message], data: st.DataObject

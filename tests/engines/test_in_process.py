@@ -73,6 +73,7 @@ def column(relation: Any) -> list[Any]:
 # --- all three ways ------------------------------------------------------------------------------
 
 
+@pytest.mark.ci("with_owner-int8")
 @pytest.mark.parametrize("kind", KEYS)
 def test_every_type_of_key(run: Any, kind: str) -> None:
     assert run(cases.table(kind)) == owners(KEYS[kind])
@@ -86,6 +87,7 @@ def test_categories(run: Any) -> None:
     assert run(pa.table({"id": pa.array(TEXTS).dictionary_encode()})) == owners(TEXTS)
 
 
+@pytest.mark.ci("with_owner")
 def test_every_locator(run: Any) -> None:
     for name, ring in cases.locators().items():
         assert run(cases.table("int64"), ring) == owners(LARGE, ring), name
@@ -96,6 +98,7 @@ def test_a_snapshot(run: Any) -> None:
     assert found == [None, *owners(LARGE)]
 
 
+@pytest.mark.ci("with_owner-1", "with_owner-256", "with_owner-257")
 @pytest.mark.parametrize("count", [1, 256, 257])
 def test_positions_at_the_end_of_a_byte(run: Any, count: int) -> None:
     ring = HashRing({f"{at:03}'\"": 500 if at == count - 1 else 1 for at in range(count)}, vnodes=1)
@@ -104,6 +107,7 @@ def test_positions_at_the_end_of_a_byte(run: Any, count: int) -> None:
     assert run(pa.table({"id": [None, *LARGE]}), ring, nulls="keep") == [None, *owners(LARGE, ring)]
 
 
+@pytest.mark.ci("with_owner")
 def test_nulls_may_be_kept(run: Any) -> None:
     assert run(pa.table({"id": [None, *TEXTS]}), nulls="keep") == [None, *owners(TEXTS)]
     assert run(pa.table({"id": pa.nulls(2, pa.int64())}), nulls="keep") == [None, None]
@@ -135,6 +139,7 @@ def test_bad_settings_are_refused(run: Any) -> None:
         run(rows, nulls="skip")
 
 
+@pytest.mark.ci
 def test_the_ring_counts_as_it_was_at_the_call(db: Any) -> None:
     ring, keys = RING.copy(), range(100)
     expression, placed = owner("id", ring), with_owner(db, "t", "id", ring)
@@ -176,6 +181,7 @@ def test_a_file_streams_into_a_file(tmp_path: Path) -> None:
 # --- DuckDB --------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_a_uuid_and_an_enum_count_as_their_text(db: Any) -> None:
     ids = [str(uuid.UUID(int=number * 2**120 + number)) for number in range(20)]
     register(db, "owner", RING)
@@ -194,6 +200,7 @@ def test_the_bytes_of_a_uuid_are_never_the_key(db: Any) -> None:
     assert [name for _, name in rows] == owners(str(key) for key, _ in rows)
 
 
+@pytest.mark.ci
 def test_other_columns_keep_their_names_types_and_values(db: Any) -> None:
     values = [
         *(f"{2**127 - 1}::HUGEINT", f"{2**128 - 1}::UHUGEINT", "uuid()", "'b'::ENUM('a', 'b')"),
@@ -209,6 +216,7 @@ def test_other_columns_keep_their_names_types_and_values(db: Any) -> None:
     assert placed.select("COLUMNS(*)::VARCHAR").fetchall() == [(*row, name) for row, name in rows]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("threads", [1, 4])
 def test_a_relation_of_many_batches_is_read_again(
     db: Any, threads: int, monkeypatch: pytest.MonkeyPatch
@@ -225,6 +233,7 @@ def test_a_relation_of_many_batches_is_read_again(
     assert column(db.sql("SELECT owner FROM stored ORDER BY id")) == owners(range(101))
 
 
+@pytest.mark.soak
 def test_a_program_ends_after_it_has_read_only_some_rows() -> None:
     program = """
 import duckdb, ringleader
@@ -237,6 +246,7 @@ print(placed.limit(1).fetchall(), db.execute("FROM placed").fetchone())
     assert "[(0, 'a')] (0, 'a')" in said.splitlines()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "source",
     [
@@ -255,6 +265,7 @@ def test_an_empty_source_is_refused(db: Any, source: str) -> None:
         with_owner(db, source, "id", RING)
 
 
+@pytest.mark.ci
 def test_the_search_path_and_the_time_zone_are_those_of_the_session(db: Any) -> None:
     db.execute("CREATE SCHEMA s; USE s; SET SESSION TimeZone = 'Asia/Tokyo'")
     db.execute("CREATE TABLE t AS SELECT TIMESTAMPTZ '2020-01-01 23:00:00+00' AS seen")
@@ -262,6 +273,8 @@ def test_the_search_path_and_the_time_zone_are_those_of_the_session(db: Any) -> 
     assert placed.fetchall() == [("2020-01-02", RING["2020-01-02"])]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("1::HUGEINT::UNION(a HUGEINT, b VARCHAR)")
 @pytest.mark.parametrize("value", ["to_hours(3000000)", "1::HUGEINT::UNION(a HUGEINT, b VARCHAR)"])
 def test_values_that_arrow_would_change_are_kept(db: Any, value: str) -> None:
     source = f"SELECT 1 AS id, {value} AS it"
@@ -305,6 +318,7 @@ def test_the_rows_are_those_that_the_session_sees(db: Any, before: str, after: s
     assert sorted(placed.fetchall()) == [*zip(ids, owners(ids), strict=True)]
 
 
+@pytest.mark.ci
 def test_a_collation_stays(db: Any) -> None:
     db.execute(
         "CREATE TABLE c (id VARCHAR COLLATE NOCASE); INSERT INTO c VALUES ('a'), ('A'), (NULL)"
@@ -313,6 +327,7 @@ def test_a_collation_stays(db: Any) -> None:
     assert placed.filter("id = 'a'").fetchall() == [("a", RING["a"]), ("A", RING["A"])]
 
 
+@pytest.mark.ci
 def test_other_sources_are_read_in_large_batches(db: Any, tmp_path: Path) -> None:
     db.execute(f"COPY t TO '{tmp_path}/t.parquet'; COPY t TO '{tmp_path}/t.csv'")
     db.execute("CREATE TEMP TABLE id (x INT); SET enable_progress_bar = false")
@@ -341,6 +356,13 @@ def test_bad_input_is_refused_at_the_call(db: Any) -> None:
 # --- the manual and the extras -------------------------------------------------------------------
 
 
+@pytest.mark.ci(
+    "signed integers of any width",
+    "bytes",
+    "UUIDs",
+    'UUIDs uuids="text"',
+    'UUIDs as text uuids="bytes"',
+)
 @cases.key_types
 def test_the_table_of_key_types(row: dict[str, str], database: Any, tmp_path: Path) -> None:
     def in_polars(path: str, **options: Any) -> Any:
@@ -371,6 +393,7 @@ def test_the_table_of_key_types(row: dict[str, str], database: Any, tmp_path: Pa
         cases.check_key_type(row, engine, tmp_path, run, "keys are integers|no defined key bytes")
 
 
+@pytest.mark.ci("with_owner")
 def test_uuids_with_nulls_and_what_is_no_uuid(run: Any) -> None:
     first = cases.UUIDS[0]
     for cells in ([None, first.bytes], [None, first.hex]):
@@ -391,6 +414,7 @@ def test_uuid_objects_in_polars() -> None:
         df.select(owner("id", RING, nulls="keep"))
 
 
+@pytest.mark.ci("DuckDB")
 @pytest.mark.parametrize(
     "heading", ["Polars", "DuckDB", "Types of keys", "Nulls and changes of the ring"]
 )

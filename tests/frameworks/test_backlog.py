@@ -27,6 +27,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from support.needs import needs
 
+pytestmark = pytest.mark.soak
+
 COUNT = 100_000
 #: With the default timeout, a busy machine would change a leader.
 SETTINGS = {"shards": 3, "timing": {"election_ms": 2000}}

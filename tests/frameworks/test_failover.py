@@ -33,6 +33,8 @@ def run(directory: Path, system: str, fault: str, names: list[str]) -> dict[str,
     return trial.run(directory, system, FAULTS[fault], names, seconds_max=seconds_max)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("silent", "cut-off")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str) -> None:
     # After other faults, a busy machine can make Celery miss its one attempt to put jobs back.
@@ -43,6 +45,7 @@ def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str)
         assert trial.broken_promises(fault, run(directory, trial.OURS, fault, some)) == []
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("part", ["short", "1", "2", "3", "4"])
 def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) -> None:
     """The soak has its 100 faults in four parts, so that none reaches the time limit of a test."""
@@ -54,6 +57,7 @@ def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) 
         assert jobs.lost == 0
 
 
+@pytest.mark.soak
 @pytest.mark.needs("redis-server")
 def test_the_same_trial_finds_the_writes_that_redis_loses(tmp_path: Path) -> None:
     outcomes = run(tmp_path, trial.PEER, "cut-off", ["plain"])

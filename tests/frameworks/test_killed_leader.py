@@ -66,6 +66,8 @@ def running(
                 os.killpg(process.pid, signal.SIGKILL)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("bullmq-0")
 @pytest.mark.parametrize("db", [0, 1])
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_no_acknowledged_job_is_lost(tmp_path: Path, framework: str, db: int) -> None:

@@ -20,6 +20,8 @@ from bench.queues import failover
 from bench.queues.application import MISSING, PYTHON, WORKERS, Application
 from bench.queues.brokers import DOOMED, HOME
 
+pytestmark = pytest.mark.soak
+
 
 @pytest.fixture(autouse=True)
 def frameworks() -> None:

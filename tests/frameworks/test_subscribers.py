@@ -20,6 +20,7 @@ from bench.queues.application import MISSING, PYTHON
 HERE = Path(__file__).parent
 
 
+@pytest.mark.soak
 def test_celery_rq_and_channels_subscribe_again(tmp_path: Path) -> None:
     if not PYTHON.exists():
         give_up(MISSING)

@@ -27,6 +27,7 @@ def program() -> str:
     return str(prefix / "bin/traefik")
 
 
+@pytest.mark.soak
 def test_traefik_follows_its_routes_through_a_killed_leader(tmp_path: Path) -> None:
     traefik, (port,) = program(), free_ports(1)
 

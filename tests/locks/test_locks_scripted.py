@@ -270,6 +270,7 @@ def test_a_frame_of_a_wrong_size(server: Server, cell: locks.Cell, size: int) ->
         cell.set("/a", b"")
 
 
+@pytest.mark.ci
 def test_damaged_replies(server: Server, cell: locks.Cell, monkeypatch: pytest.MonkeyPatch) -> None:
     attempt = wire.Servers.next
     monkeypatch.setattr(wire.Servers, "next", lambda self: attempt(self)._replace(pause_s=0))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from model import spin
 
-pytestmark = pytest.mark.needs("spin", "cc")
+pytestmark = [pytest.mark.ci, pytest.mark.needs("spin", "cc")]
 
 # Each search is a model with its bounds.
 RAFT = "raft", "TERMS=3 ENTRIES=3 LOSSES=1 ELECTIONS"

@@ -10,16 +10,16 @@ from pathlib import Path
 import pytest
 from model import spin
 from model.steps import Recorder, Step, Trace
+from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from support.injection import changes_in, patched
 from support.mutants import Mutant
 from support.scale import seeds
 
 from ringleader.runtime.datadir.disks import Disks
 from ringleader.sim.runner import SECOND, Report, Settings, run
-from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
-pytestmark = pytest.mark.needs("spin", "cc")
+pytestmark = [pytest.mark.ci, pytest.mark.needs("spin", "cc")]
 both_cores = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 Objections = Callable[[list[Trace]], list[spin.Objection]]

@@ -142,6 +142,8 @@ def test_implementations_make_the_same_points(
         ring.set(node, weight, native, reference)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("1")
 @pytest.mark.parametrize("vnodes", [1, 3, 16, 100])
 def test_implementations_agree_on_larger_rings(vnodes: int) -> None:
     rng = random.Random(vnodes)
@@ -164,6 +166,7 @@ def test_building_is_adding_one_after_the_other(vnodes: int) -> None:
         assert np.array_equal(built[1], ring.points[1])
 
 
+@pytest.mark.ci("16-native")
 @pytest.mark.parametrize("implementation", IMPLEMENTATIONS)
 @pytest.mark.parametrize("vnodes", [1, 4, 16])
 def test_a_kept_circle_changes_like_a_loaded_one(implementation: ModuleType, vnodes: int) -> None:
@@ -238,6 +241,8 @@ def test_the_first_node_stands_at_equal_distances(implementation: ModuleType) ->
     assert len(tokens) == len(counts) == 0
 
 
+@pytest.mark.soak
+@pytest.mark.daily("4")
 @pytest.mark.parametrize("vnodes", [4, 16, 160])
 def test_a_new_node_gets_exactly_its_due(vnodes: int) -> None:
     ring = Ring(100, vnodes)
@@ -246,6 +251,8 @@ def test_a_new_node_gets_exactly_its_due(vnodes: int) -> None:
         assert ring.level(node) == pytest.approx(1, abs=1e-9)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("8-300-1.07")
 @pytest.mark.parametrize(
     ("vnodes", "size", "most"), [(8, 300, 1.07), (16, 1000, 1.035), (160, 300, 1.004)]
 )
@@ -262,6 +269,8 @@ def test_even_at_every_step_of_growth(vnodes: int, size: int, most: float) -> No
         assert arcs.max() * (node + 1) / 2.0**64 < most, node
 
 
+@pytest.mark.soak
+@pytest.mark.ci("0-160-1.005")
 @pytest.mark.parametrize(("vnodes", "most"), [(16, 1.04), (160, 1.005)])
 @pytest.mark.parametrize("seed", range(3))
 def test_even_after_any_removals(vnodes: int, most: float, seed: int) -> None:
@@ -276,6 +285,8 @@ def test_even_after_any_removals(vnodes: int, most: float, seed: int) -> None:
         assert max(ring.levels()) < most
 
 
+@pytest.mark.soak
+@pytest.mark.ci("3")
 @pytest.mark.parametrize("seed", range(4))
 def test_even_under_weights_that_change(seed: int) -> None:
     rng = random.Random(seed)
@@ -288,6 +299,7 @@ def test_even_under_weights_that_change(seed: int) -> None:
         assert max(ring.levels()) < 1.05
 
 
+@pytest.mark.ci
 def test_coming_and_going_does_not_pile_up_points() -> None:
     rng = random.Random(9)
     ring = Ring(30, 16)

@@ -341,6 +341,7 @@ class Counters(RuleBasedStateMachine):
 
 
 TestCounters = Counters.TestCase
+TestCounters.pytestmark = pytest.mark.ci
 TestCounters.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)
 
 

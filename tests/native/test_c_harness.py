@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.soak
+
 TESTS = Path(__file__).resolve().parent.parent
 CSRC = TESTS.parent / "csrc"
 SOURCES = [
@@ -81,6 +83,7 @@ def test_a_keyspace_without_memory_changes_nothing(tmp_path: Path) -> None:
     assert done.stdout.endswith(": ok\n"), done.stderr
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(CC is None or os.name != "posix", reason="needs a C compiler")
 @pytest.mark.skipif(not CSRC.is_dir(), reason=f"the C sources are not here: {CSRC}")
 @pytest.mark.parametrize("is_sanitized", [False, True])  # the sanitizer's blocks are longer

@@ -24,6 +24,7 @@ def test_murmur2_of_bytes_of_every_length() -> None:
         assert native.murmur2(memoryview(data)[::2]) == reference.murmur2(data[::2])
 
 
+@pytest.mark.ci
 def test_servers_of_names_and_keys_of_every_length_and_width() -> None:
     random = Random(2)
     for size in range(60):

@@ -126,6 +126,7 @@ def test_unaligned(level: int) -> None:
             assert native.siphash13(part, bytes(16)) == native.siphash13(bytes(part), bytes(16))
 
 
+@pytest.mark.ci
 def test_huge(level: int) -> None:
     whole = RANDOM.randbytes(24_000_001)
     view, data = memoryview(whole)[1:], whole[1:]
@@ -344,6 +345,9 @@ KINDS = [(0, SEEDS_64[-1], 0), (1, SEEDS_64[-1], 0), (2, SEEDS_32[-1], 0), (3, 5
 FOREIGN = {"ketama": (4, 0, 0), "crc32": (5, 0, 0), "cassandra": (6, 0, 0), "redis": (7, 0, 0)}
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=7)
+@pytest.mark.ci(every=113)
 @pytest.mark.parametrize("kind", [*KINDS, *FOREIGN.values()], ids=[*public.HASHES, *FOREIGN])
 @pytest.mark.parametrize("keys", COLUMNS.values(), ids=COLUMNS)
 def test_hash_column(keys: Any, kind: tuple[int, int, int], level: int) -> None:
@@ -365,6 +369,7 @@ DIGEST_COLUMNS: list[tuple[str, tuple[int, ...], Any, int | None]] = [
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("name", "setting", "dtype", "width"), DIGEST_COLUMNS)
 @pytest.mark.parametrize("keys", COLUMNS.values(), ids=COLUMNS)
 def test_digest_columns(

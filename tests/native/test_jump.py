@@ -74,6 +74,8 @@ def test_one_bucket_more(value: int, count: int) -> None:
         assert native.bucket(value, count + 1) in (here, count)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("scalar-2", "avx2-1")
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 def test_implementations(simd: str, kind: int) -> None:
     names = [str(number) for number in range(37)]

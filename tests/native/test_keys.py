@@ -648,6 +648,8 @@ def test_a_list_that_changed_its_size_is_refused(keys: ModuleType) -> None:
             column.tolist()
 
 
+@pytest.mark.ci
+@pytest.mark.daily("reference")
 @keeps_the_list
 def test_keys_that_change_their_list_while_it_is_read(keys: ModuleType) -> None:
     names: list[Any] = []
@@ -1192,12 +1194,14 @@ def test_fuzz_large_offsets(chunks: list[tuple[Any, Expected | None]]) -> None:
     assert_reads(schema(b"Z"), chunks)
 
 
+@pytest.mark.ci
 @settings(max_examples=150, deadline=None)
 @given(st.lists(view_arrays(), min_size=1, max_size=4))
 def test_fuzz_views(chunks: list[tuple[Any, Expected | None]]) -> None:
     assert_reads(schema(b"vz"), chunks)
 
 
+@pytest.mark.ci
 @settings(max_examples=200, deadline=None)
 @given(dictionary_arrays())
 def test_fuzz_dictionaries(made: tuple[Any, Any, Expected | None]) -> None:

@@ -110,6 +110,8 @@ def churn(seed: int, key_count: int) -> None:
     assert seen(spaces[0]) == seen(reference.Keyspace())
 
 
+@pytest.mark.soak
+@pytest.mark.ci("3-500")
 @pytest.mark.parametrize(("seed", "key_count"), [(1, 9), (2, 80), (3, 500), (4, 5000)])
 def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, key_count: int) -> None:
     before = swept()
@@ -117,6 +119,7 @@ def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, key_
     assert swept() == before
 
 
+@pytest.mark.ci
 def test_a_thread_packs_while_keys_change() -> None:
     keys, space = numbered(50_000), native.Keyspace()
     space.set_all(pairs_of(keys))
@@ -301,6 +304,7 @@ def test_a_glob_across_words(globs: ModuleType, length: int) -> None:
     assert not globs.Glob(masks, 0, length).matches(bytes(length + 1))
 
 
+@pytest.mark.ci
 def test_halves_share_their_keys_and_change_alone(kernel: ModuleType) -> None:
     def filled(keys: list[bytes]) -> Any:
         space = kernel.Keyspace()

@@ -129,6 +129,8 @@ def churn(seed: int, most: int) -> None:
             assert seen(copy, at) == wanted
 
 
+@pytest.mark.soak
+@pytest.mark.ci("3-90", "4-400")
 @pytest.mark.parametrize(("seed", "most"), [(1, 3), (2, 12), (3, 90), (4, 400), (5, 1500)])
 def test_implementations_agree_and_copies_stay_and_nothing_leaks(seed: int, most: int) -> None:
     before = swept()
@@ -145,6 +147,7 @@ def sorted_set(count: int, scores: int) -> Any:
     return space
 
 
+@pytest.mark.ci("60-1-58-1000000", "5000-0-4999-1000000", "5000-70-1-1000000")
 @pytest.mark.parametrize("scores", [1, 7, 10**6])
 @pytest.mark.parametrize(
     ("length", "start", "count"),
@@ -211,6 +214,7 @@ def test_refusals_change_nothing(kernel: Any) -> None:
         assert not space
 
 
+@pytest.mark.ci
 def test_no_change_takes_or_frees_much_memory() -> None:
     """A value that is copied when its key is renamed, or that is freed at once, would."""
     space, before = native.Keyspace(), swept()

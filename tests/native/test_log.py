@@ -205,6 +205,8 @@ def test_bytes_are_not_copied_and_other_buffers_are() -> None:
     assert memoryview(block).readonly
 
 
+@pytest.mark.ci
+@pytest.mark.daily("reference")
 def test_views_of_a_block_keep_it_alive(log: ModuleType) -> None:
     block = log.Block.pack(1, [1, 2], [b"abc", b"de"])
     views = [block[1], block[2], block.terms, block.ends, block.payload]
@@ -216,6 +218,8 @@ def test_views_of_a_block_keep_it_alive(log: ModuleType) -> None:
     assert list(iterator) == [(1, b"abc"), (2, b"de")]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("native")
 def test_pack_refuses(log: ModuleType) -> None:
     pack = log.Block.pack
     refusals: list[tuple[type[Exception], tuple[Any, ...]]] = [
@@ -353,6 +357,7 @@ def test_wrong_columns_are_found_wherever_they_are(simd: str, count: int) -> Non
         assert native.Block(with_field(6, "<H", 1, marked)).is_control(1 + at)
 
 
+@pytest.mark.ci
 def test_a_payload_over_its_bound_is_found() -> None:
     """Twice: by the check of ends, and as bytes that are really there."""
     long = bytes(PAYLOAD_BYTES_MAX + 1)
@@ -381,6 +386,7 @@ def outcome(call: Callable[[], Any]) -> Any:
         return type(error), str(error)
 
 
+@pytest.mark.ci
 @settings(max_examples=400)
 @given(data=st.data(), seal=st.booleans())
 def test_hostile_bytes_meet_the_same_answer(data: st.DataObject, seal: bool) -> None:
@@ -869,6 +875,7 @@ def test_memory_of_a_log() -> None:
     assert sys.getsizeof(made) < 250
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="/proc tells it on Linux only")
 @pytest.mark.skipif("RINGLEADER_SANITIZED" in os.environ, reason="sanitizers use memory too")
 def test_resident_memory_is_the_payload_and_17_bytes_an_entry() -> None:
@@ -914,6 +921,8 @@ def unchanged(held: list[tuple[Any, Any]]) -> None:
         assert (content(view) if hasattr(view, "first") else view.tobytes()) == shown
 
 
+@pytest.mark.ci
+@pytest.mark.daily("native")
 def test_views_never_change(log: ModuleType) -> None:
     rng = random.Random(5)
     made = log.Log()
@@ -1152,3 +1161,4 @@ class Implementations(RuleBasedStateMachine):
 
 Implementations.TestCase.settings = settings(max_examples=100, stateful_step_count=40)
 TestImplementations = Implementations.TestCase
+TestImplementations.pytestmark = pytest.mark.ci

@@ -63,6 +63,7 @@ def test_implementations_fill_alike_at_any_weight(
     assert one.slots().tolist() == two.slots().tolist()
 
 
+@pytest.mark.ci
 def test_equal_weights_are_even() -> None:
     counts = both([2.5] * 100, 65_537)[0].counts()
     assert counts.max() - counts.min() == 1
@@ -80,6 +81,7 @@ def state_of_three(slot_count: int) -> tuple[Any, list[str]]:
     return native.State(XXH64, 0, 0, 1, 0, slot_count, tuple(names), shares), names
 
 
+@pytest.mark.ci("scalar-4194301")
 @pytest.mark.parametrize("slot_count", PRIMES + LARGE_PRIMES)
 def test_the_modulus_is_exact(simd: str, slot_count: int) -> None:
     """Around every kind of multiple, where a rounded quotient would be off by one."""
@@ -115,6 +117,7 @@ def test_implementations_look_up_alike(simd: str, kind: int, slot_count: int) ->
             )
 
 
+@pytest.mark.ci("avx512")
 def test_tables_of_more_nodes_than_16_bits_count(simd: str) -> None:
     count = 65_537
     names = tuple(f"n{number}" for number in range(count))

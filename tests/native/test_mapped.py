@@ -163,6 +163,8 @@ def test_a_fault_is_named_although_the_checksum_is_right(mapped: ModuleType, fau
     assert isinstance(raised.value, VersionError) == (fault in {"version 2", "hash"})
 
 
+@pytest.mark.ci
+@pytest.mark.daily("scalar-None", "avx2-None", "avx512-None")
 @pytest.mark.parametrize("bits", [None, (9, 0)])
 def test_every_changed_bit_and_every_cut_is_refused(
     bits: tuple[int, int] | None, simd: str
@@ -200,6 +202,7 @@ def mutated(random: Random, original: bytes) -> bytes:
     return sealed(data)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds([1], soak=3))
 def test_fuzzed_files_get_the_same_verdict_and_answers(seed: int, simd: str) -> None:
     random = Random(f"{seed} {simd}")

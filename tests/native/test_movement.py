@@ -95,6 +95,7 @@ def test_owners(a: Cut, b: Cut) -> None:
     assert ends == sorted(ends)
 
 
+@pytest.mark.ci
 @given(cuts(), cuts(), st.data())
 def test_replicas(a: Cut, b: Cut, data: st.DataObject) -> None:
     zones = np.array(data.draw(st.lists(st.integers(0, 3), min_size=7, max_size=7)), np.uint32)

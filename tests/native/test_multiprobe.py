@@ -50,11 +50,13 @@ def test_implementations_with_many_nodes(simd: str, count: int) -> None:
     assert owners("_native", first, keys) == owners("_reference", second, keys)
 
 
+@pytest.mark.ci("scalar-1024", "avx2-1024", "avx512-1024")
 @pytest.mark.parametrize("probes", [1, 2, 3, 100, 1024])
 def test_numbers_of_probes(simd: str, probes: int) -> None:
     compare([1] * 7, words(17), (3, 7), probes=probes)
 
 
+@pytest.mark.ci
 def test_probes_that_are_set_aside(simd: str) -> None:
     """So many points, and so few buckets a point, that a list of them overflows again and again."""
     one, two, names = both([1500] * 50, probes=300)
@@ -117,6 +119,7 @@ def test_equal_tokens_belong_to_the_first_name(simd: str, pair: tuple[str, str])
     assert len(set(seen)) == 2
 
 
+@pytest.mark.ci
 @given(
     st.lists(st.integers(0, 5), min_size=1, max_size=30).filter(any),
     st.integers(1, 30),

@@ -147,6 +147,7 @@ def test_every_node_meets_every_other() -> None:
 # --- rebalancing --------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @settings(max_examples=60)
 @given(st.data())
 def test_implementations_rebalance_alike_and_by_the_rules(data: st.DataObject) -> None:
@@ -263,6 +264,7 @@ def column(module: ModuleType, keys: Any) -> Any:
 KEYS: list[Any] = [*range(-40, 40), *(f"user:{i}" for i in range(60)), "", 2**64 - 1, b"\xff"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("power", [0, 1, 5])
 @pytest.mark.parametrize("fraction", [False, True])
@@ -287,6 +289,9 @@ def test_implementations_look_up_alike(simd: str, kind: int, power: int, fractio
         assert found[0] == found[1]
 
 
+@pytest.mark.soak
+@pytest.mark.daily("scalar-9", "avx512-65534")
+@pytest.mark.ci("avx2-65535")
 @pytest.mark.parametrize("nodes", [9, 65_534, 65_535])
 def test_the_top_bits_of_the_hash_are_the_partition(simd: str, nodes: int) -> None:
     """Cells of 16 bits, and of 32 where there are more nodes than 16 bits can tell apart."""

@@ -52,6 +52,7 @@ def indices(groups: int, voters: int, kind: str) -> NDArray[np.uint64]:
 # --- many groups ---------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("voters", VOTERS)
 @pytest.mark.parametrize("kind", ["any", "ties", "signs"])
 def test_committed_is_the_quorum_th_largest(simd: str, voters: int, kind: str) -> None:
@@ -74,6 +75,7 @@ def test_networks_sort_every_pattern_of_zeros_and_ones(simd: str, voters: int) -
         assert committed(native, match, count) == by_sorting(match, count)
 
 
+@pytest.mark.ci
 @given(
     st.integers(1, 127).flatmap(
         lambda voters: st.tuples(
@@ -116,6 +118,7 @@ def test_joint_is_the_smaller_of_both(simd: str, voters: int, others: int) -> No
             assert out.tolist() == want
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("voters", VOTERS)
 def test_votes(simd: str, voters: int) -> None:
     rng = np.random.default_rng(voters)
@@ -245,6 +248,7 @@ def test_a_timer_fires_once_after_its_ticks(simd: str, ticks: int) -> None:
         assert timers.now == ticks + 1
 
 
+@pytest.mark.ci
 def test_rows_fire_in_order_and_leave_the_others(simd: str) -> None:
     rng = np.random.default_rng(5)
     ticks = rng.integers(1, 700, 1000).astype(np.uint16)
@@ -385,3 +389,4 @@ class TimersMachine(RuleBasedStateMachine):
 
 
 TestTimers = TimersMachine.TestCase
+TestTimers.pytestmark = pytest.mark.ci

@@ -96,6 +96,8 @@ def ring_of(implementation: Implementation, counts: list[int], seed: int = 0) ->
     return implementation.ring.Table(0, seed, 0, named(len(counts)), counts)
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=5)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(12))
@@ -129,6 +131,7 @@ def test_implementations_on_rings(simd: str, seed: int, spread: int, by_dc: bool
     assert [want.names(plain, key) for key in texts] == names
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("total", [1, 2, 3, 4, 5, 8, 9, 16, 17, 40, 255])
 def test_rows_of_every_width(simd: str, total: int) -> None:
     one, two = IMPLEMENTATIONS["native"], IMPLEMENTATIONS["reference"]
@@ -151,6 +154,7 @@ def test_rows_of_every_width(simd: str, total: int) -> None:
     assert (out[9:] == 77).all()
 
 
+@pytest.mark.ci
 def test_positions_beyond_16_bits(simd: str) -> None:
     one = IMPLEMENTATIONS["native"]
     node_count = 70_000
@@ -197,6 +201,9 @@ def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any
 reference_rows = cache(partial(rows_on_a_placer, "reference"))
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=11)
+@pytest.mark.ci(every=17)
 @pytest.mark.parametrize("by_dc", [False, True])
 @pytest.mark.parametrize("spread", range(5))
 @pytest.mark.parametrize("seed", range(6))

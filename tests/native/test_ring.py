@@ -72,6 +72,8 @@ def test_xxh3_is_undone(seed: int) -> None:
 # --- one table ----------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
+@pytest.mark.daily("0", "1")
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 def test_implementations_build_the_same_table(kind: int) -> None:
     nodes = named(*(f"node-{i}" for i in range(20)))
@@ -105,6 +107,7 @@ def test_every_instruction_level_gives_the_same_owners(simd: str, kind: int, siz
     assert owners(native, table, texts) == owners(reference, other_table, texts)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("points", [1, 2, 3, 7, 64, 1000, 40_000, 300_000])
 def test_tables_of_every_size_find_the_successor(simd: str, points: int) -> None:
     """Also keys that hit a token exactly, and its neighbours on both sides."""
@@ -126,6 +129,7 @@ def test_tables_of_every_size_find_the_successor(simd: str, points: int) -> None
         assert owners(reference, other_table, words[:5000]) == want[:5000]
 
 
+@pytest.mark.ci("scalar-counts2")
 @pytest.mark.parametrize("counts", [[1, 1], [40, 40], [3, 160], [160, 3]])
 def test_equal_tokens_belong_to_the_first_name(simd: str, counts: list[int]) -> None:
     """Pairs of names with one hash: each token of the smaller node is one of the larger, too."""
@@ -156,6 +160,7 @@ def test_equal_tokens_belong_to_the_first_name(simd: str, counts: list[int]) -> 
             assert second not in want
 
 
+@pytest.mark.ci("avx2")
 def test_more_ids_than_slices_hold(simd: str) -> None:
     nodes = named(*(f"n{i:06}" for i in range(70_000)))
     table = native.Table(XXH3, 0, 0, nodes, [1] * len(nodes))
@@ -305,6 +310,7 @@ class Rings(RuleBasedStateMachine):
 
 
 TestRings = Rings.TestCase
+TestRings.pytestmark = pytest.mark.ci
 TestRings.settings = settings(max_examples=40, stateful_step_count=25, deadline=None)
 
 
@@ -401,6 +407,7 @@ def test_a_table_is_built_once_and_whole(ring: ModuleType) -> None:
     assert native.Table.__new__(native.Table).counts().tolist() == []
 
 
+@pytest.mark.ci
 def test_slices_return_when_ids_fit_again() -> None:
     nodes = named(*(f"n{i:06}" for i in range(65_540)))
     base = native.RingBase()

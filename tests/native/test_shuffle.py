@@ -19,6 +19,7 @@ entries = st.tuples(
 )
 
 
+@pytest.mark.ci
 @settings(max_examples=60)
 @given(st.lists(st.lists(entries, min_size=1, max_size=6), min_size=1, max_size=5), st.data())
 def test_implementations(zones: list[list[tuple[int, float]]], data: st.DataObject) -> None:

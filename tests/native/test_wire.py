@@ -66,6 +66,7 @@ def sealed(data):
     return struct.pack("<I", crc32c(rest)) + rest
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(2), 50))
 def test_random_messages_and_damaged_ones_are_read_alike(seed):
     rng, accepted, refused = random.Random(seed), 0, set()

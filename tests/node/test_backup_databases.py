@@ -67,6 +67,7 @@ def test_version_4_opens_with_its_policies() -> None:
     assert [(it["number"], it["keys"]) for it in summary["databases"]] == [(1, 1), (2, 1)]
 
 
+@pytest.mark.ci
 def test_a_node_gets_only_what_the_policies_allow_also_from_a_copy(tmp_path: Path) -> None:
     config, copy = cluster_file(tmp_path), tmp_path / "copy"
     run("backup", copy, "--copy-of", DATABASES, "--for-dc", "us")
@@ -94,6 +95,7 @@ def test_a_node_gets_only_what_the_policies_allow_also_from_a_copy(tmp_path: Pat
     assert Backup(tmp_path / "plain").manifest.version == 1
 
 
+@pytest.mark.ci
 def test_a_policy_that_cannot_be_met_is_refused_before_anything_is_written(tmp_path: Path) -> None:
     config = cluster_file(tmp_path, ("ap-1", "eu-1"))
     said = restore(DATABASES, config, "ap-1", code=2)

@@ -42,6 +42,7 @@ def test_version_1_opens() -> None:
     assert store.read([b"GET", b"b"]) == b"value"
 
 
+@pytest.mark.ci
 def test_every_changed_byte_and_every_cut_is_found(tmp_path: Path) -> None:
     data = FROZEN.read_bytes()
     for at, byte in enumerate(data):
@@ -103,6 +104,7 @@ def test_fencing_tokens_rise_from_restore_to_restore() -> None:
         cell_without_sessions(BytesSource(machine.snapshot()), now)
 
 
+@pytest.mark.ci
 def test_a_shard_without_survivors_is_never_dropped_silently(tmp_path: Path) -> None:
     def counts(file: str, names: str, **options: Any) -> list[int]:
         options = {"with_locks": True, "older": None, "allow_empty": False} | options
@@ -123,6 +125,7 @@ def test_a_shard_without_survivors_is_never_dropped_silently(tmp_path: Path) -> 
     assert counts("filled", "a", older=Backup(FROZEN)) == [1, 1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", ["log", "snapshot"])
 def test_an_unusable_directory_is_named(tmp_path: Path, kind: str) -> None:
     restore(Backup(FROZEN), config(), "a", tmp_path / "mine", int(time.time()), quiet)

@@ -10,6 +10,8 @@ from node.test_backup_databases import DATABASES, cluster_file, restore, run
 
 from ringleader.runtime.membership.map import restored
 
+pytestmark = pytest.mark.ci
+
 #: Its cluster had one shard, 3 replicas, the leaders eu, 3 lock-replicas, `moves 5` and
 #: `repair-after never`. eu-1 had the zone "a", eu-2 the weight 2, and us-1 nothing of its own.
 SETTINGS = DATABASES.with_name("backup-1-settings.bin")
@@ -26,6 +28,7 @@ def same_cluster(folder: Path) -> Path:
     return path
 
 
+@pytest.mark.daily
 def test_the_settings_are_shown() -> None:
     shown = json.loads(run("backup", SETTINGS, "--verify", "--json"))
     assert (shown["policy"]["replicas"], shown["policy"]["leaders"]) == (3, ["eu"])
@@ -39,6 +42,10 @@ def test_equal_settings_get_no_warning_and_those_without_a_key_are_kept(tmp_path
     assert (policy.moves, policy.repair_after_s, policy.replicas) == (5, 0, 3)
 
 
+@pytest.mark.daily(
+    'leaders = ["eu"]--leaders: the old cluster had eu, the new one has none',
+    "[locks]-[locks]\\nreplicas = 1-lock-replicas: the old cluster had 3,",
+)
 @pytest.mark.parametrize(
     ("old", "new", "warning"),
     [

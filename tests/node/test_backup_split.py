@@ -29,6 +29,8 @@ from ringleader.services.store.split_log import SplitLog
 from ringleader.storage.directory import Directory
 from ringleader.storage.wal import Wal
 
+pytestmark = pytest.mark.ci
+
 #: Three shards with these slots, and `KEYS`.  Each is a hash that expires at 2**50.
 SPLIT = FROZEN.with_name("backup-2.bin")
 ENDS = (0, 4096), (8192, 16384), (4096, 8192)
@@ -110,6 +112,7 @@ def test_only_the_members_of_the_newest_map_are_a_quorum(restored: Path) -> None
     assert salvaged(restored, "ab", read_map=read_map).manifest.doubtful == [1, 2, 3]
 
 
+@pytest.mark.daily
 def test_a_seed_is_salvaged_with_the_map_from_before_or_after_it() -> None:
     store, lower, upper = Store(), range(8192), range(8192, 16384)
     store.apply([(1, store.encode(1, [[b"SET", key, b""] for key in KEYS]))])

@@ -184,6 +184,7 @@ def test_only_the_last_log_is_kept_unless_its_refetch_is_unfinished(used: Path) 
     assert len([*used.glob("log.replaced-*")]) == 1
 
 
+@pytest.mark.ci
 def test_a_retired_log_stays_retired_until_it_is_fetched_again(used: Path) -> None:
     def retire(node: Node) -> None:
         node.admission.retire("it is too old")
@@ -478,6 +479,7 @@ def test_shards_that_are_back_stay_back(used: Path) -> None:
     assert "its log cannot be trusted" in damaged.waiting
 
 
+@pytest.mark.ci('{"incarnation": 5, "shards": []}')
 @pytest.mark.parametrize("content", [b"", b"{}", b"[]", b'{"incarnation": 5, "shards": []}'])
 def test_a_damaged_record_is_made_again_as_advised(used: Path, content: bytes) -> None:
     Boot(used, refetch=True).run()

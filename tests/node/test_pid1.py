@@ -26,6 +26,8 @@ def test_a_program_that_imports_ringleader_keeps_its_signals() -> None:
     subprocess.run([*UNSHARE, sys.executable, "-c", code], check=True, timeout=30)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("store-0", "class-0")
 @pytest.mark.parametrize("delay_s", [0, 0.1, 0.3, 0.6, 1, 4])
 @pytest.mark.parametrize("mode", ["store", "class"])
 def test_sigterm_stops_a_node_that_starts_or_waits_for_peers(

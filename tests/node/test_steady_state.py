@@ -84,6 +84,7 @@ async def measure(directory):
                 return costs
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(
     turn.__file__.endswith(".py"),
     reason="The counts are those of the compiled modules.",

@@ -104,6 +104,7 @@ def test_history_counts() -> None:
     assert there.to_bytes() != back.to_bytes()
 
 
+@pytest.mark.ci("replicas2")
 @pytest.mark.parametrize("replicas", [None, Replicas(2, spread="zone"), Replicas(2)])
 def test_a_ring_of_several_nodes_takes_them_in_the_order_of_their_names(replicas: Any) -> None:
     nodes = [Node(name, 1 + i % 3, zone=f"z{i % 2}") for i, name in enumerate(names(20))]
@@ -140,6 +141,8 @@ def test_copies_change_on_their_own() -> None:
 # --- evenness -----------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
+@pytest.mark.daily("16-1.05")
 @pytest.mark.parametrize(("vnodes", "most"), [(16, 1.05), (160, 1.01)])
 def test_even_at_each_step_and_after_removals(vnodes: int, most: float) -> None:
     size = 8 if kernels.PURE else 120
@@ -155,6 +158,8 @@ def test_even_at_each_step_and_after_removals(vnodes: int, most: float) -> None:
     assert ring.stats().peak_to_mean == 1
 
 
+@pytest.mark.ci
+@pytest.mark.daily("16-1.05")
 @pytest.mark.skipif(kernels.PURE, reason="a thousand nodes")
 @pytest.mark.parametrize(("vnodes", "most"), [(16, 1.05), (160, 1.01)])
 def test_a_thousand_nodes(vnodes: int, most: float) -> None:
@@ -275,6 +280,7 @@ class Histories(RuleBasedStateMachine):
 
 
 TestHistories = Histories.TestCase
+TestHistories.pytestmark = pytest.mark.ci
 TestHistories.settings = settings(max_examples=40, stateful_step_count=25, deadline=None)
 
 
@@ -356,6 +362,8 @@ def test_replicas_are_even_where_each_zone_or_datacenter_holds_one(policy: Repli
     assert max(hashed.values()) > 1.1 * max(shares.values())
 
 
+@pytest.mark.soak
+@pytest.mark.ci("policy0-1-1.06")
 @pytest.mark.parametrize(
     ("policy", "zones", "most"),
     [
@@ -425,6 +433,8 @@ THREE_ZONES = [
 ]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("16-1.05")
 @pytest.mark.parametrize(("vnodes", "most"), [(16, 1.05), (160, 1.01)])
 def test_a_fleet_of_three_datacenters_of_three_zones(vnodes: int, most: float) -> None:
     policy = Replicas({"eu": 2, "us": 2, "ap": 1}, spread="zone")
@@ -433,6 +443,7 @@ def test_a_fleet_of_three_datacenters_of_three_zones(vnodes: int, most: float) -
     assert ring.stats(policy).peak_to_mean < balanced(THREE_ZONES).stats(policy).peak_to_mean
 
 
+@pytest.mark.ci("2-160-1.1-1.01")
 @pytest.mark.parametrize(("vnodes", "most", "end"), [(16, 1.2, 1.05), (160, 1.1, 1.01)])
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_few_nodes_in_zones_in_any_order(seed: int, vnodes: int, most: float, end: float) -> None:
@@ -456,6 +467,8 @@ def test_few_nodes_in_zones_in_any_order(seed: int, vnodes: int, most: float, en
     assert against_the_feasible(ring, policy) < end
 
 
+@pytest.mark.soak
+@pytest.mark.ci("policy1-1-160-1.01", "policy3-5-160-1.08")
 @pytest.mark.parametrize(
     ("policy", "zones", "vnodes", "most"),
     [
@@ -505,6 +518,7 @@ def replica_sets(ring: HashRing, policy: Replicas, keys: range) -> list[set[str]
     ]
 
 
+@pytest.mark.ci
 def test_replicas_move_to_and_from_the_node_that_changes_only() -> None:
     policy = Replicas(3, spread="zone")
     nodes = [Node(name, zone=f"z{i % 3}") for i, name in enumerate(names(24))]
@@ -519,6 +533,7 @@ def test_replicas_move_to_and_from_the_node_that_changes_only() -> None:
         assert all(old - new <= {"x"} for old, new in zip(after, again, strict=True))
 
 
+@pytest.mark.ci
 def test_zones_that_come_and_go_change_the_circles() -> None:
     policy = Replicas(3, spread="zone")
     ring = balanced(vnodes=16, replicas=policy)
@@ -657,6 +672,7 @@ def test_points_max_bounds_what_is_read() -> None:
     assert HashRing.from_bytes(DATA).to_bytes() == DATA
 
 
+@pytest.mark.ci
 def test_mutated_bytes_never_crash() -> None:
     rng = random.Random(5)
     outcomes = set()

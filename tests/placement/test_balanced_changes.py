@@ -49,6 +49,7 @@ def some_change(rng: random.Random, ring: HashRing) -> tuple[str, tuple[Any, ...
     )
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("vnodes", "policy"), [(1, None), (4, None), (16, None), (4, Replicas(3, spread="zone"))]
 )

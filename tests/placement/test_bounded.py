@@ -399,6 +399,7 @@ class Balancer(RuleBasedStateMachine):
 
 
 TestBalancer = Balancer.TestCase
+TestBalancer.pytestmark = pytest.mark.ci
 TestBalancer.settings = settings(max_examples=40, stateful_step_count=30, deadline=None)
 
 
@@ -571,6 +572,7 @@ class Workers(RuleBasedStateMachine):
 
 
 TestWorkers = Workers.TestCase
+TestWorkers.pytestmark = pytest.mark.ci
 TestWorkers.settings = settings(max_examples=50, stateful_step_count=30, deadline=None)
 
 

@@ -319,6 +319,7 @@ def test_bytes_keep_everything(make: Callable[..., Any]) -> None:
     assert (again.lookup(KEYS) == on.lookup(KEYS)).all()
 
 
+@pytest.mark.ci
 def test_damaged_bytes_are_refused(make: Callable[..., Any]) -> None:
     on = make(["a", "b", "c"])
     on.remove_node("b")
@@ -431,6 +432,8 @@ class MementoChanges(Changes):
 
 
 TestAnchorChanges = AnchorChanges.TestCase
+TestAnchorChanges.pytestmark = pytest.mark.ci
 TestAnchorChanges.settings = settings(max_examples=40, stateful_step_count=25)
 TestMementoChanges = MementoChanges.TestCase
+TestMementoChanges.pytestmark = pytest.mark.ci
 TestMementoChanges.settings = settings(max_examples=40, stateful_step_count=25)

@@ -51,6 +51,7 @@ def test_any_tokens_give_the_table_of_the_reference(spread: str, count: int) -> 
     ]
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(kernels.ring is reference, reason="the reference has no partitions")
 @pytest.mark.parametrize(("spread", "count"), [("random", 2**22 + 1), ("first bucket", 10**6)])
 def test_a_large_table_is_sorted(spread: str, count: int) -> None:

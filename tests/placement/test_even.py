@@ -28,6 +28,7 @@ def test_five_in_three_places(make: Any, across: str) -> None:
     assert shapes(f"even-{across}") == {(1, 2, 2)}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("spread", ["even-zone", "even-dc"])
 def test_it_is_the_first_of_the_most_even_sets(spread: str) -> None:
     def cost(some: tuple[Node, ...]) -> list[int]:
@@ -57,6 +58,7 @@ def test_by_datacenter() -> None:
         Replicas({"a": 1}, "even-dc")
 
 
+@pytest.mark.ci
 def test_a_balanced_ring_from_a_file(tmp_path: Path) -> None:
     text = '[ring]\nplacement="balanced"\nvnodes=16\nreplicas="5"\nspread="even-zone"\n'
     text += "".join(f'[[node]]\nname="{node.name}"\nzone="{node.zone}"\n' for node in NODES)

@@ -173,6 +173,7 @@ def test_an_exclusion_is_a_set_that_can_be_sent() -> None:
     assert type(pickle.loads(pickle.dumps(down))) is Exclusion
 
 
+@pytest.mark.ci
 @of_kinds([KINDS[0], KINDS[9]])
 def test_tables_are_freed_without_the_garbage_collector(kind: Kind) -> None:
     gc.collect()
@@ -236,6 +237,7 @@ def test_local_first_puts_empty_places_last() -> None:
 # --- the cost of a retry ------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("make", [HashRing, placement.Rendezvous])
 def test_a_shared_rule_chooses_as_the_policy_does(make: Any, seed: int) -> None:

@@ -81,6 +81,8 @@ def test_slots_of_ints() -> None:
         table.diff(RedisSlots(NAMES))
 
 
+@pytest.mark.ci
+@pytest.mark.daily("_native")
 @pytest.mark.parametrize("implementation", ["_native", "_reference"])
 def test_columns_as_text(implementation: str) -> None:
     column = import_module(f"ringleader.{implementation}.keys").Column

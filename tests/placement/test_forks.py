@@ -24,6 +24,7 @@ from ringleader._reference.writer import Writer
 from ringleader.storage import freeing
 
 pytestmark = [
+    pytest.mark.ci,
     pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork"),
     pytest.mark.filterwarnings(r"ignore:.*fork\(\)"),
 ]
@@ -71,6 +72,8 @@ def under_load(work: Callable[[], object], check: Callable[[], object]) -> None:
             in_child(check)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("HashRing", "TokenRing", "MultiProbe")
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
 def test_a_locator_that_is_changing(kind: Kind) -> None:
     is_table = kind.name == "Partitions"
@@ -137,6 +140,7 @@ def test_a_movement_that_is_being_summed_up() -> None:
     under_load(work, work)
 
 
+@pytest.mark.daily
 def test_a_change_that_does_not_end(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "FORK_WAIT_S_MAX", 0.01)
     ring = HashRing(NODES)
@@ -145,6 +149,7 @@ def test_a_change_that_does_not_end(monkeypatch: pytest.MonkeyPatch) -> None:
     ring.add_node("new")
 
 
+@pytest.mark.daily
 def test_the_locks_of_the_disk(tmp_path: Path) -> None:
     writer = Writer()
     with writer._lock:

@@ -72,6 +72,8 @@ def test_ketama_hashes_as_published() -> None:
     assert ring.space.bits == 32
 
 
+@pytest.mark.soak
+@pytest.mark.ci("weights1", "weights3")
 @pytest.mark.parametrize("weights", [[1] * 10, [1] * 3, [3, 1, 4, 1, 5], [100, 300, 25]])
 def test_ketama_is_what_uhashring_says(weights: list[int], sized: Callable[[int], int]) -> None:
     uhashring = pytest.importorskip("uhashring")
@@ -122,6 +124,7 @@ def test_rounding_takes_points_of_equal_servers() -> None:
     assert ring.point_count == 61 * 39 * 4
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("vector", RECORDED["libmemcached"], ids=lambda v: str(len(v["servers"])))
 def test_libmemcached_recorded(vector: dict[str, Any], sized: Callable[[int], int]) -> None:
     check_recorded(
@@ -182,6 +185,7 @@ def test_a_weight_moves_unrelated_keys() -> None:
 # --- nginx --------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("vector", RECORDED["nginx"], ids=["equal", "weighted"])
 def test_nginx_recorded(vector: dict[str, Any], sized: Callable[[int], int]) -> None:
     check_recorded(NginxRing(vector["servers"]), vector, sized(vector["count"]))
@@ -579,6 +583,7 @@ def braced_keys(count: int) -> list[bytes]:
     ]
 
 
+@pytest.mark.ci
 def test_slots_of_random_keys_are_redis_pys(simd: str, sized: Callable[[int], int]) -> None:
     key_slot = pytest.importorskip("redis.crc").key_slot
     keys = random_keys(sized(100_000)) + braced_keys(sized(20_000))
@@ -677,6 +682,7 @@ def fewest_moves(before: Any, table: RedisSlots) -> int:
     return SLOTS - kept
 
 
+@pytest.mark.ci
 @given(
     st.lists(
         st.tuples(st.sampled_from("abcdefg"), st.sampled_from([0, 1, 1, 1, 2, 0.3, 7])),

@@ -469,6 +469,9 @@ def test_no_nodes(kind: Kind) -> None:
         empty.get_nodes("k", 1)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("HashRing balanced", "Rendezvous", "Rendezvous pymemcache")
+@pytest.mark.ci("Maglev")
 @of_kinds(CHANGING)
 def test_readers_see_whole_states(kind: Kind, locator: Any) -> None:
     """While another thread adds and removes, every row has the nodes of one state."""
@@ -562,6 +565,7 @@ def test_tables_with_a_history_keep_it() -> None:
         assert np.array_equal(table.cells, cells)
 
 
+@pytest.mark.ci
 def test_all_that_is_sent_to_a_worker_works_in_a_new_process() -> None:
     down, shards = placement.Exclusion(NAMES[:3]), placement.ShuffleShards(NODES, 5)
     locators = [*(kind.make(NODES) for kind in KINDS), shards.subset("t")]

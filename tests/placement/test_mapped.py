@@ -79,6 +79,8 @@ def test_the_file_does_not_depend_on_earlier_changes(path: Path) -> None:
     assert path.read_bytes() == changed
 
 
+@pytest.mark.ci
+@pytest.mark.daily("65537")
 @compiled
 @pytest.mark.parametrize("count", [2**16, 2**16 + 1])
 def test_as_many_nodes_as_slices_can_name_and_more(count: int, path: Path) -> None:

@@ -188,6 +188,8 @@ def test_integers_that_gaps_made_floats_get_advice() -> None:
     assert ring.lookup(keys.astype("Int64"), nulls="skip").tolist() == [0]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=2)
 @pytest.mark.parametrize(
     "kind", ["int8", "uint32", "int64", "string", "large_binary", "string_view", "dictionary"]
 )

@@ -687,6 +687,8 @@ def reseal(data: bytes) -> bytes:
     return bytes(body) + struct.pack("<I", kernels.hashing.crc32c(bytes(body)))
 
 
+@pytest.mark.ci
+@pytest.mark.daily("False")
 @pytest.mark.parametrize("sealed", [False, True])
 def test_damaged_bytes_are_refused_or_read(sealed: bool, sized: Callable[[int], int]) -> None:
     """Bits flipped, cut, and added at random: an error of ours, or a table that works."""
@@ -933,6 +935,7 @@ class Histories(RuleBasedStateMachine):
 
 
 TestHistories = Histories.TestCase
+TestHistories.pytestmark = pytest.mark.ci
 TestHistories.settings = settings(max_examples=50, stateful_step_count=20, deadline=None)
 
 

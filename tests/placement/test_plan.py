@@ -92,6 +92,7 @@ def replay(plan: Plan, concurrent: int) -> None:
     assert copied == movement.length
 
 
+@pytest.mark.ci
 @given(
     rings(),
     rings(),

@@ -91,6 +91,7 @@ policy_strategy = st.one_of(
 )
 
 
+@pytest.mark.ci
 @settings(max_examples=200)
 @given(nodes_strategy, policy_strategy, st.integers(1, 8), st.integers(0, 2**64 - 1))
 def test_is_the_definition(
@@ -204,6 +205,7 @@ def test_all_doors_agree_before_and_after_the_rows_are_made() -> None:
     assert (pickle.loads(pickle.dumps(ring)).lookup_replicas(keys, policy) == rows).all()
 
 
+@pytest.mark.ci
 def test_threads_share_a_large_column(sized: Callable[[int], int]) -> None:
     for locator in (HashRing(fleet(), vnodes=20), Jumping(fleet())):
         policy = Replicas({"eu": 2, "us": 2, "ap": 1}, "zone")

@@ -217,6 +217,7 @@ def test_policies(make: Callable[..., Rendezvous]) -> None:
 # --- pymemcache ---------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_is_pymemcache() -> None:
     """Against the package itself, if it is there; its scores are murmur3's in any case."""
     nodes = [f"10.0.0.{i}:11211" for i in range(20)]
@@ -340,6 +341,8 @@ def test_copies_go_their_own_ways(make: Callable[..., Rendezvous]) -> None:
         assert (clone.lookup(KEYS) == on.lookup(KEYS)).all()
 
 
+@pytest.mark.ci
+@pytest.mark.daily("pymemcache")
 def test_damaged_bytes_are_refused(make: Callable[..., Rendezvous]) -> None:
     data = make([Node("a", 1, "eu", "z", "addr", {"k": "v"}), "b"]).to_bytes()
     for size in range(len(data)):

@@ -415,6 +415,7 @@ class _Special(HashRing):
     pass
 
 
+@pytest.mark.ci
 def test_readers_never_fail_while_nodes_come_and_go(sized: Callable[[int], int]) -> None:
     """Each lookup sees the ring before a change or after it, whole."""
     stable = [f"stable-{i}" for i in range(20)]

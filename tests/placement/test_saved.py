@@ -170,6 +170,7 @@ def test_mutated_bytes_never_crash() -> None:
     assert outcomes == {"refused", "read"}
 
 
+@pytest.mark.ci
 def test_the_limits_of_dump_and_load_agree() -> None:
     tags = {f"{i:05}": "" for i in range(65_535)}
     ring = HashRing([Node("n" * 65_535, tags=tags)], vnodes=1)

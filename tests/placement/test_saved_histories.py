@@ -128,6 +128,14 @@ class History(RuleBasedStateMachine):
         check_loads(self.locator)
 
 
+@pytest.mark.ci(
+    "EnvoyRing",
+    "balanced for Replicas(3, spread='even-zone')",
+    "balanced for Replicas(3, spread='zone')",
+    "balanced for Replicas(2, spread='zone')",
+    "balanced for Replicas(2, spread='node')",
+    "balanced for Replicas({'eu': 2, 'us': 1}, spread='even-zone')",
+)
 @pytest.mark.parametrize("kind", MAKERS)
 def test_whatever_changes_reach_loads(kind):
     examples = scaled(25 if kind.startswith("balanced") else 4, 100)

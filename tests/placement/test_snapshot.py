@@ -122,6 +122,7 @@ def test_many_threads_share_one() -> None:
     assert found == [[ring[key] for key in keys]] * 70
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(kernels.PURE, reason="a large ring takes long in plain Python")
 def test_taking_one_copies_nothing_and_dropping_it_frees_all() -> None:
     ring = HashRing(map("node-{}".format, range(5_000)), vnodes=4)

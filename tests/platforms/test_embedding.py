@@ -9,7 +9,10 @@ from pathlib import Path
 import pytest
 from support.ports import free_ports
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="limits and signals of POSIX")
+pytestmark = [
+    pytest.mark.ci,
+    pytest.mark.skipif(sys.platform == "win32", reason="limits and signals of POSIX"),
+]
 
 UNUSUAL = {
     "1,100 open files": """

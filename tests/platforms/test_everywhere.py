@@ -33,6 +33,7 @@ class Counter:
         return self.total
 
 
+@pytest.mark.ci
 def test_a_member_restarts_serves_clients_and_is_restored(tmp_path: Path) -> None:
     data, backup, secret = tmp_path / "données 東京", tmp_path / "backup", new_secret()
     (port,) = free_ports(1)
@@ -105,6 +106,7 @@ def test_a_directory_has_one_user(tmp_path: Path) -> None:
     Directory(tmp_path, segment_bytes=0).close()
 
 
+@pytest.mark.ci
 def test_assign_escapes_a_name_that_its_output_cannot_encode(tmp_path: Path) -> None:
     keys, owners = tmp_path / "keys.txt", tmp_path / "owners.csv"
     keys.write_bytes(b"user:1\n")
@@ -118,6 +120,7 @@ def test_assign_escapes_a_name_that_its_output_cannot_encode(tmp_path: Path) -> 
     assert owners.read_bytes() == "key,node\nuser:1,東京\n".encode()
 
 
+@pytest.mark.ci
 def test_assign_ends_quietly_when_its_reader_leaves(tmp_path: Path) -> None:
     keys = tmp_path / "keys.txt"
     keys.write_bytes(b"user:1\n" * 200_000)

@@ -20,6 +20,8 @@ from support.local_nodes import running_nodes
 from ringleader import live, locks
 from ringleader.locks import aio
 
+pytestmark = pytest.mark.soak
+
 LOCKS_OFFSET = 300
 
 

@@ -55,6 +55,7 @@ def output_on(system: str, source: str, folder: Path) -> str:
     return done.stdout
 
 
+@pytest.mark.ci
 def test_on_macos_every_sync_is_a_full_one(tmp_path: Path) -> None:
     more = """
 from ringleader.storage.directory import Directory
@@ -69,6 +70,7 @@ with Directory("other") as disk:
         assert any(name in line.removeprefix(f"full {tmp_path}") for line in lines), name
 
 
+@pytest.mark.ci
 def test_on_windows_a_member_can_only_be_alone(tmp_path: Path) -> None:
     more = """
 from ringleader.errors import SettingError
@@ -116,6 +118,7 @@ def test_c_hides_no_error_of_a_full_sync(tmp_path: Path) -> None:
         assert (tmp_path / f"{number}").read_bytes() == b"two pieces"
 
 
+@pytest.mark.ci
 def test_only_one_module_syncs_or_selects() -> None:
     forbidden = {"os.fsync", "os.fdatasync", "fcntl.F_FULLFSYNC", "select.select"}
     users = {

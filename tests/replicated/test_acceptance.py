@@ -14,10 +14,13 @@ from runtime.counter import wait_for
 
 from ringleader.limits import OBJECT_CALL_TIMEOUT_S
 
+pytestmark = pytest.mark.soak
+
 ITEMS = 1_000_000
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
+@pytest.mark.ci("20-raft")
 @both
 @pytest.mark.parametrize("count", [20, 200])
 def test_kills_lose_and_repeat_no_command(tmp_path: Path, consensus: str, count: int) -> None:

@@ -154,6 +154,7 @@ class Bell2(Bell):
         return 0
 
 
+@pytest.mark.ci
 def test_an_alarm_outlasts_a_restart_a_restore_and_a_new_signature(tmp_path: Path) -> None:
     with replicate(Bell, directory=tmp_path / "data") as member:
         member.get().plan("first", HOUR)
@@ -210,6 +211,7 @@ def alarm_counts(member: Member[Any]) -> list[int]:
     return counts
 
 
+@pytest.mark.ci
 def test_an_atomic_alarm_that_raises_runs_again_and_then_stays_as_failed(tmp_path: Path) -> None:
     IS_UP[0] = True
     with replicate(Rates, directory=tmp_path) as member:
@@ -251,6 +253,8 @@ def test_an_alarm_that_is_undone_never_fails_for_good() -> None:
         assert alarm_counts(member) == [1, 1, 0]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("10")
 @pytest.mark.parametrize("count", [10, 1000])
 def test_a_method_reads_its_alarms_with_its_own_changes(count: int) -> None:
     keys = [*map(str, range(count))]
@@ -279,6 +283,7 @@ class UpgradedBell(RenamedBell):
         return cls(old.rung)
 
 
+@pytest.mark.ci
 def test_a_class_that_would_strand_alarms_is_refused(tmp_path: Path) -> None:
     stranded = r"alarms wait for the command ring\(text: str\), which \w+ lacks"
     with replicate(Bell, directory=tmp_path) as member:
@@ -296,6 +301,7 @@ def test_a_class_that_would_strand_alarms_is_refused(tmp_path: Path) -> None:
         assert member.get().heard() == ["a"]
 
 
+@pytest.mark.ci
 def test_alarms_that_an_earlier_release_has_stranded_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -310,6 +316,7 @@ def test_alarms_that_an_earlier_release_has_stranded_are_reported(
         assert "alarms wait for the command ring(text: str)" in member.status()["warnings"][0]
 
 
+@pytest.mark.soak
 def test_alarms_ring_once_through_a_failover() -> None:
     keys = [str(number) for number in range(300)]
     with local_members(Bell) as members:

@@ -50,6 +50,8 @@ from ringleader.services.objects.hosting import backup_gateway as gateway
 from ringleader.services.objects.hosting import backups as messages
 from ringleader.services.objects.models import Catalog
 
+pytestmark = pytest.mark.ci
+
 VECTORS = Path(__file__).parents[1] / "vectors"
 #: Two shards, in which the tallies "a" and "b" have the totals 1 and 2.
 FROZEN = VECTORS / "backup-3.bin"
@@ -170,6 +172,8 @@ def trouble(member: Member[Tally]) -> str:
     return member._calls.trouble()
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 @both
 def test_all_shards_are_saved_and_restored_on_other_members(tmp_path: Path, consensus: str) -> None:
     path, notes = tmp_path / "backup", OBJECT_BACKUP_PIECE_BYTES // 4
@@ -201,6 +205,8 @@ def save(directory: Path, path: Path, *options: str, code: int = 0) -> str:
     return result.output
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 @both
 def test_the_command_saves_objects_through_any_member(tmp_path: Path, consensus: str) -> None:
     notes = OBJECT_BACKUP_PIECE_BYTES // 4
@@ -269,6 +275,7 @@ def test_messages_that_arrive_twice_do_no_harm(
         assert new.get().size() == notes
 
 
+@pytest.mark.daily
 def test_a_snapshot_with_a_doubled_piece_is_not_verified(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -283,6 +290,7 @@ def test_a_snapshot_with_a_doubled_piece_is_not_verified(
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.daily
 def test_a_failed_backup_releases_its_snapshot(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -327,6 +335,7 @@ def test_the_command_waits_for_a_restart_and_for_a_new_key(
     assert total_in(tmp_path / "backup") == 5
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize(
     ("kinds", "raised", "seconds"),
     [
@@ -427,6 +436,8 @@ def test_fencing_tokens_rise_through_two_restores_of_one_file(tmp_path: Path) ->
     assert tokens == sorted(set(tokens))
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 @both
 def test_a_replica_that_differs_is_not_the_source(tmp_path: Path, consensus: str) -> None:
     with cluster(tmp_path, "abc", cls=ReplayedTally, consensus=consensus) as members:
@@ -454,6 +465,7 @@ def test_no_backup_is_made_without_a_majority_that_agrees(tmp_path: Path) -> Non
     assert not any(folder.iterdir())
 
 
+@pytest.mark.daily
 def test_a_state_that_cannot_be_restored_is_not_saved(tmp_path: Path) -> None:
     with replicate(ReplayedTally) as member:
         member.get("odd").halve()
@@ -462,6 +474,7 @@ def test_a_state_that_cannot_be_restored_is_not_saved(tmp_path: Path) -> None:
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.daily
 def test_bad_messages_and_abandoned_transfers_prevent_no_backup(tmp_path: Path) -> None:
     with replicate(Tally) as member:
         member.get().add(5)
@@ -496,6 +509,7 @@ def test_a_member_with_another_file_or_none_is_refused(tmp_path: Path) -> None:
         assert members["c"].get().value() == 5
 
 
+@pytest.mark.soak
 def test_a_member_of_the_old_cluster_is_refused(tmp_path: Path) -> None:
     with cluster(tmp_path / "old", "abc") as members:
         members["a"].get().add(5)
@@ -512,6 +526,7 @@ def test_a_member_of_the_old_cluster_is_refused(tmp_path: Path) -> None:
         assert members["c"].get().value() == 5
 
 
+@pytest.mark.soak
 @both
 def test_a_lost_disk_does_not_go_back_to_the_backup(tmp_path: Path, consensus: str) -> None:
     path = backup_of(5, tmp_path / "backup")
@@ -530,6 +545,7 @@ def test_a_lost_disk_does_not_go_back_to_the_backup(tmp_path: Path, consensus: s
         wait_for(lambda: read() == value.encode_result(6), "the data")
 
 
+@pytest.mark.soak
 @both
 def test_a_large_backup_under_load_causes_no_election(tmp_path: Path, consensus: str) -> None:
     with cluster(tmp_path, "abc", consensus=consensus) as members:
@@ -566,6 +582,7 @@ def test_version_3_is_restored_also_by_a_newer_class() -> None:
         assert [newer.get(name).value() for name in "ab"] == [10, 20]
 
 
+@pytest.mark.daily
 def test_a_file_that_does_not_fit_changes_nothing(tmp_path: Path) -> None:
     data = FROZEN.read_bytes()
     (tmp_path / "short").write_bytes(data[:-1])
@@ -603,6 +620,7 @@ def restore_arguments(folder: Path) -> list[str]:
     return ["restore", str(FROZEN), f"--config={file}", "--node=a", f"--dir={folder / 'store'}"]
 
 
+@pytest.mark.daily
 def test_the_commands_of_the_store_say_what_to_use(tmp_path: Path) -> None:
     with replicate(Tally, directory=tmp_path / "data") as member:
         member.get().add(1)
@@ -631,6 +649,7 @@ def test_serve_passes_the_file_to_its_member(tmp_path: Path) -> None:
     assert "number of shards from 2 to 1" in result.stderr
 
 
+@pytest.mark.soak
 def test_the_last_release_does_not_restore_objects_as_a_store(tmp_path: Path) -> None:
     environment = {"PYTHONPATH": str(release(FOURTH, tmp_path / "old")), "RINGLEADER_PURE": "1"}
     program = [sys.executable, "-m", "ringleader", *restore_arguments(tmp_path)]

@@ -203,6 +203,7 @@ def test_a_slow_query_holds_up_no_other_call(
         assert slow.result() == 1
 
 
+@pytest.mark.soak
 def test_a_long_query_through_a_follower_runs_once(tmp_path: Path, released: Any) -> None:
     """It takes longer than a command waits for a leader and then for a majority."""
     with running(tmp_path, cls=Account) as cluster:
@@ -237,6 +238,7 @@ def test_objects_of_two_classes_are_listed_and_deleted(
         member.get(cls=Counter)
 
 
+@pytest.mark.ci
 def test_a_key_holds_across_restarts_until_it_expires(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -288,6 +290,7 @@ SHOPS = [
 ]
 
 
+@pytest.mark.ci
 def test_callers_and_keys_outlast_changes_of_a_signature(tmp_path: Path) -> None:
     [port] = free_ports(1)
     for at, cls in enumerate(SHOPS):
@@ -354,6 +357,7 @@ class Edited:
         return self.sum
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_rolling_restart_changes_the_class_under_load(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus) as cluster:
@@ -374,6 +378,7 @@ def test_a_rolling_restart_changes_the_class_under_load(tmp_path: Path, consensu
         assert 0 < edited.count() < edited.value.local() == len(results)
 
 
+@pytest.mark.ci
 def test_replicas_agree_on_what_a_command_has_drawn(tmp_path: Path) -> None:
     with running(tmp_path, "ab", cls=Account) as cluster:
         drawn = (0, {"drawn": cluster["b"].get().draw()})
@@ -383,6 +388,7 @@ def test_replicas_agree_on_what_a_command_has_drawn(tmp_path: Path) -> None:
         assert repr(cluster["b"].get().plan(BERLIN)) == repr(BERLIN)
 
 
+@pytest.mark.ci
 def test_an_edit_rewrites_no_history_and_a_lost_field_is_refused(tmp_path: Path) -> None:
     with replicate(Counter, directory=tmp_path) as member:
         member.get().add(300)
@@ -414,6 +420,7 @@ class Queue2(Queue):
         return cls({None if job == "bad" else job.upper() for job in old.jobs})  # type: ignore[misc]
 
 
+@pytest.mark.ci
 def test_an_upgrade_converts_every_object_or_none(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -451,6 +458,7 @@ def level_5(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(level, "founding_level", lambda own, peers: 5)
 
 
+@pytest.mark.ci
 def test_a_new_cluster_never_replays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A member that joins later reads the log from its first entry, and begins with rows too."""
     built: list[Any] = []
@@ -486,6 +494,7 @@ class Forced(Counter):
     __replay__ = False
 
 
+@pytest.mark.ci
 def test_a_shard_that_would_become_slow_waits_for_a_choice(
     tmp_path: Path, level_5: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -561,6 +570,7 @@ class Willing(Database):
     __replay__ = False
 
 
+@pytest.mark.ci
 def test_a_class_with_its_own_snapshot_is_replayed_unless_it_opts_out() -> None:
     with replicate(Database) as member:
         assert (member.get().is_at_home(), replays(member)) == (True, True)
@@ -575,6 +585,7 @@ class Kept(Account):
     __replay__ = False
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("cls", "count"), [(Account, 3), (Kept, 8)])
 def test_objects_that_are_reset_do_not_pile_up(
     cls: type[Account], count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -94,11 +94,13 @@ class ReplayedJobs(Jobs):
     __replay__ = True
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("cls", [Jobs, ReplayedJobs])
 def test_a_correct_class_passes(cls: type[Jobs], two_processes: None) -> None:
     check(cls, use_jobs, invariant=lambda jobs: len(jobs.running) <= 1, seeds=[1], steps=30)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_correct_class_passes_with_many_seeds(consensus: str) -> None:
     check(Jobs, use_jobs, seeds=range(20), consensus=consensus)
@@ -209,6 +211,8 @@ def test_a_mistake_is_found(method: str, place: str, remedy: str) -> None:
     assert remedy in text
 
 
+@pytest.mark.soak
+@pytest.mark.ci("use_hash-the result of-zlib.crc32")
 @pytest.mark.parametrize(
     ("method", "place", "remedy"),
     [
@@ -239,6 +243,7 @@ class NotReplayed(Faulty):
             self.groups["all"] = []
 
 
+@pytest.mark.ci
 def test_without_replay_only_a_value_that_would_be_lost_is_a_mistake() -> None:
     harmless = calling("store_clock", "return_random", "use_set_order", "int_as_float", "count")
     with pytest.warns(CheckWarning, match=r"query NotReplayed\.count.* changes the field `number`"):
@@ -386,6 +391,7 @@ check(Board, lambda board, random: board.pin(Tag("a", Color.RED)), seeds=[3], st
 """
 
 
+@pytest.mark.soak
 def test_a_class_of_a_script_is_sent_to_other_processes(tmp_path: Path) -> None:
     (tmp_path / "script.py").write_text(SCRIPT, "utf-8")
     done = subprocess.run(
@@ -423,6 +429,7 @@ def test_failover(start_members, consensus):
 """
 
 
+@pytest.mark.soak
 def test_the_fixture_starts_three_members_and_cleans_up(tmp_path: Path) -> None:
     (tmp_path / "test_counter.py").write_text(TEST_MODULE, "utf-8")
     (temporary := tmp_path / "temporary").mkdir()

@@ -128,6 +128,8 @@ def test_mutated_requests_harm_no_member(caplog: pytest.LogCaptureFixture) -> No
     assert not [record for record in caplog.records if record.levelname == "ERROR"]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("plain")
 @pytest.mark.parametrize("secret", [None, SECRET], ids=["plain", "tls"])
 def test_a_client_that_does_not_read_is_bounded_and_closed(
     monkeypatch: pytest.MonkeyPatch, secret: str | None
@@ -151,6 +153,7 @@ def test_a_client_that_does_not_read_is_bounded_and_closed(
         assert client.get().add(1) == 2
 
 
+@pytest.mark.ci
 def test_results_beyond_the_limit_are_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
     async def main(address: str) -> None:
         async with connect(Counter, address) as client:
@@ -184,6 +187,8 @@ def test_slow_and_greedy_senders_are_closed(monkeypatch: pytest.MonkeyPatch) -> 
         assert port_of(member).held_bytes == 0
 
 
+@pytest.mark.ci
+@pytest.mark.daily("plain")
 @pytest.mark.parametrize("secret", [None, SECRET], ids=["plain", "tls"])
 def test_idle_connections_keep_no_client_out(
     monkeypatch: pytest.MonkeyPatch, secret: str | None

@@ -46,6 +46,7 @@ def test_secret_needs_no_click(
     assert len(random_bytes(capsys.readouterr().out)) == 20
 
 
+@pytest.mark.ci
 def test_status_and_upgrade_need_only_the_peer_port(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -66,6 +67,7 @@ def test_status_and_upgrade_need_only_the_peer_port(
         assert re.search(r"commit\W+objects", screen)
 
 
+@pytest.mark.soak
 def test_add_replace_and_remove(tmp_path: Path) -> None:
     at = ("--dir", tmp_path / "a")
     with running(tmp_path) as cluster:
@@ -83,6 +85,7 @@ def test_add_replace_and_remove(tmp_path: Path) -> None:
         assert add(cluster.nodes["e"], 1) == 2
 
 
+@pytest.mark.ci
 def test_a_member_without_an_address_is_explained(tmp_path: Path) -> None:
     for total in (1, 2):
         node = node_of(directory=tmp_path)
@@ -100,6 +103,7 @@ def test_the_store_refuses_the_directory_of_another_service(tmp_path: Path) -> N
         store.claim(tmp_path, "a")
 
 
+@pytest.mark.ci
 def test_nodes_of_two_services_refuse_each_other(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -36,6 +36,8 @@ from ringleader.runtime.lifecycle import renewal
 from ringleader.runtime.peers.authority import Authority
 from ringleader.services.objects.hosting import client_tls
 
+pytestmark = pytest.mark.ci
+
 TESTS = Path(__file__).parents[1]
 SECRET, OTHER = new_secret(), new_secret()
 TOKEN = client_token(SECRET)
@@ -148,6 +150,7 @@ def test_calls_go_to_the_leader_and_outlast_it(tmp_path: Path, consensus: str) -
                 assert single.get("other").add(1) in (1, 2)
 
 
+@pytest.mark.daily
 def test_a_command_whose_reply_is_lost_applies_once() -> None:
     with (
         alone() as (member, address),
@@ -166,6 +169,7 @@ def test_a_command_whose_reply_is_lost_applies_once() -> None:
         assert (result.result(), member.get().value()) == (2, 2)
 
 
+@pytest.mark.daily
 def test_a_silent_member_is_left_for_another() -> None:
     with (
         alone() as (member, address),
@@ -200,6 +204,7 @@ def test_a_client_follows_the_cluster_that_replaces_its_own() -> None:
                 assert client.get().add(1) == 1
 
 
+@pytest.mark.daily
 def test_watches_beyond_the_limit_are_polled(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OBJECT_CLIENT_WATCHES_MAX", 1)
     with alone() as (member, address), connect(Counter, address) as client:
@@ -261,6 +266,7 @@ def failure(address: str, **arguments: Any) -> str:
     return str(caught.value)
 
 
+@pytest.mark.daily
 def test_a_reconnection_does_not_hide_the_cause_of_a_refusal() -> None:
     seen: list[str] = []
     with socket.create_server((HOST, 0)) as server:
@@ -372,12 +378,14 @@ def test_the_client_port_presents_a_renewed_certificate(
             assert client.get().add(1) == 1
 
 
+@pytest.mark.daily
 def test_the_token_is_the_recorded_one() -> None:
     vector = json.loads((TESTS / "vectors" / "client_token.json").read_text("utf-8"))
     assert client_token(vector["secret"]) == vector["token"]
     assert client_tls.credentials_of_token(vector["token"]).server_name == vector["server_name"]
 
 
+@pytest.mark.daily
 def test_a_damaged_token_is_refused_without_being_shown() -> None:
     for at in range(len(TOKEN) - 1):
         for token in (TOKEN[:at], TOKEN[:at] + "AB"[TOKEN[at] == "A"] + TOKEN[at + 1 :]):
@@ -386,6 +394,7 @@ def test_a_damaged_token_is_refused_without_being_shown() -> None:
             assert TOKEN[5:15] not in str(caught.value)
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize(
     ("addresses", "arguments", "message"),
     [

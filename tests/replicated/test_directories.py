@@ -18,6 +18,8 @@ from ringleader.errors import IdentityError, RingleaderError
 from ringleader.replicated import Unavailable, new_secret
 from ringleader.runtime.datadir.level import NEWEST
 
+pytestmark = pytest.mark.soak
+
 BOTH = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 #: This is several election timeouts, in which members that may vote would find a leader.
 REFUSAL_S = 2.0
@@ -41,6 +43,7 @@ def files(directory: Path) -> dict[Path, tuple[int, int]]:
     return {path: (it.st_size, it.st_mtime_ns) for path, it in stats.items()}
 
 
+@pytest.mark.ci("raft")
 @BOTH
 def test_two_lost_directories_do_not_begin_again(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus) as cluster:
@@ -118,6 +121,7 @@ def test_the_only_replica_is_never_refetched(tmp_path: Path) -> None:
             assert cluster.start("a").get().value() == 115
 
 
+@pytest.mark.ci
 def test_a_directory_in_use_keeps_its_certificates(tmp_path: Path) -> None:
     with running(tmp_path, "a") as cluster:
         before, second = files(tmp_path / "a" / "certificates"), Cluster(tmp_path, "a")

@@ -26,6 +26,8 @@ def test_it_sends_everything_except_snapshots() -> None:
         assert [*map(id, transport.send.call_args.args[0])] == [*map(id, messages[:count])]
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_it_votes_but_neither_leads_nor_takes_snapshots(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus) as cluster:

@@ -26,6 +26,8 @@ from ringleader.runtime.membership import standalone
 from ringleader.runtime.monitor.collect import fetch
 from ringleader.runtime.start import listen
 
+pytestmark = pytest.mark.soak
+
 BOTH = ["raft", "paxos"]
 
 
@@ -47,6 +49,8 @@ def leader_of(cluster: Cluster) -> EmbeddedNode:
     return wait_for(find, "a leader")
 
 
+@pytest.mark.ci
+@pytest.mark.daily("False")
 @pytest.mark.parametrize("has_uvloop", [True, False])
 def test_a_temporary_member_leaves_nothing_behind(
     has_uvloop: bool, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -73,6 +77,7 @@ def test_a_temporary_member_leaves_nothing_behind(
         node.start()
 
 
+@pytest.mark.daily("raft")
 @pytest.mark.parametrize("consensus", BOTH)
 def test_three_members_hand_over_and_restart(
     tmp_path: Path,
@@ -105,6 +110,7 @@ def test_three_members_hand_over_and_restart(
     assert not [path for path in files if path.is_file() and secret in path.read_bytes()]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("host", ["[::1]", "localhost"])
 def test_addresses_may_be_names_or_ipv6(tmp_path: Path, host: str) -> None:
     if host == "[::1]":
@@ -121,6 +127,7 @@ def test_addresses_may_be_names_or_ipv6(tmp_path: Path, host: str) -> None:
         cluster.stop()
 
 
+@pytest.mark.daily
 def test_a_port_in_use_is_reported_by_start(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     node = node_of(me="a", members={"a": f"127.0.0.1:{port}"}, directory=tmp_path)
@@ -129,6 +136,7 @@ def test_a_port_in_use_is_reported_by_start(tmp_path: Path) -> None:
     assert node.ended.done()
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize(
     ("error", "suggests_bind"),
     [
@@ -143,6 +151,7 @@ def test_an_address_of_another_machine_suggests_bind(error: OSError, suggests_bi
     assert ("set bind to" in str(raised.value)) == suggests_bind
 
 
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", BOTH)
 def test_members_join_replace_and_leave_and_the_programs_still_start(
     tmp_path: Path, consensus: str
@@ -209,6 +218,7 @@ def test_a_join_continues_after_a_crash(tmp_path: Path, monkeypatch: pytest.Monk
         wait_for(lambda: local_total(b) == 3, "the data on the new member")
 
 
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", BOTH)
 def test_a_lost_disk_is_fetched_again_and_each_label_refetches_once(
     tmp_path: Path, consensus: str, caplog: pytest.LogCaptureFixture

@@ -38,6 +38,8 @@ from ringleader.replicated import (
 from ringleader.replicated import member as member_module
 from ringleader.services.objects.hosting import service
 
+pytestmark = pytest.mark.soak
+
 BOTH = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
@@ -60,6 +62,7 @@ def skew(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, int]]:
     SKEW.clear()
 
 
+@pytest.mark.ci("raft")
 @BOTH
 def test_commands_apply_once_across_leader_changes(tmp_path: Path, consensus: str) -> None:
     leads: list[Lead[Any]] = []
@@ -106,6 +109,7 @@ def test_calls_outlast_a_leader_whose_disk_hangs(
             resume()
 
 
+@pytest.mark.ci("raft")
 @BOTH
 def test_without_a_majority(tmp_path: Path, consensus: str) -> None:
     with running(tmp_path, consensus=consensus) as cluster:
@@ -136,6 +140,7 @@ def test_without_a_majority(tmp_path: Path, consensus: str) -> None:
         assert notes in (["acknowledged", *some, "later", "last"] for some in ([], ["unknown"]))
 
 
+@pytest.mark.ci("3")
 @pytest.mark.parametrize("replicas", [3, 2])
 def test_the_first_call_waits_for_the_others_and_says_so(
     tmp_path: Path,
@@ -171,6 +176,7 @@ def test_the_first_call_waits_for_the_others_and_says_so(
         cluster.stop()
 
 
+@pytest.mark.ci("raft")
 @BOTH
 def test_a_leader_with_altered_code_is_the_one_reported(
     tmp_path: Path, consensus: str, skew: dict[str, int]
@@ -238,6 +244,7 @@ def test_an_upgrade_under_load_fails_no_call(tmp_path: Path, consensus: str) -> 
         assert cluster["c"].get().value.local() == len(results)
 
 
+@pytest.mark.ci
 def test_a_member_with_another_secret_says_so(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, "ab")
     try:
@@ -250,6 +257,7 @@ def test_a_member_with_another_secret_says_so(tmp_path: Path) -> None:
             cluster.stop(name)
 
 
+@pytest.mark.ci
 def test_a_member_with_another_class_stops(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -284,6 +292,7 @@ def test_a_lost_disk_and_a_replacement_under_load(tmp_path: Path, consensus: str
     assert sorted(results) == [*range(1, len(results) + 1)]
 
 
+@pytest.mark.ci("ReplayedCounter")
 @pytest.mark.parametrize("cls", [Counter, ReplayedCounter])
 def test_members_without_a_replica_and_with_another_python(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cls: type
@@ -356,6 +365,7 @@ def test_three_processes_survive_a_kill_and_end_on_ctrl_c(tmp_path: Path, consen
                 each.wait()
 
 
+@pytest.mark.ci
 def test_the_class_can_be_rolled_back_after_a_failed_upgrade(tmp_path: Path) -> None:
     with running(tmp_path, "a") as cluster:
         cluster["a"].get().note("unconvertible")
@@ -371,6 +381,7 @@ def test_a_member_that_joins_is_ready_only_with_its_replicas(tmp_path: Path) -> 
         assert len(joined.status()["objects"]["shards"]) == 2
 
 
+@pytest.mark.daily
 def test_an_ordinary_start_logs_no_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

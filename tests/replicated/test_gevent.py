@@ -71,6 +71,7 @@ use_database()
 """
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(not importlib.util.find_spec("gevent"), reason="It needs the package gevent.")
 @pytest.mark.parametrize("is_preloaded", ["", "preloaded"])
 def test_other_greenlets_see_no_event_loop(is_preloaded: str) -> None:

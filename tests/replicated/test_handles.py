@@ -263,6 +263,7 @@ def test_malformed_messages_of_peers_are_dropped(member: Member[Counter], counte
     assert member.status()["warnings"] == member.status()["problems"] == []
 
 
+@pytest.mark.ci
 def test_asyncio() -> None:
     leads: list[AsyncLead[Counter]] = []
 

@@ -48,6 +48,8 @@ class LazyJobs(Jobs):
     jobs: Table[int, Job] = field(default_factory=Table)  # type: ignore[assignment]
 
 
+@pytest.mark.soak
+@pytest.mark.ci("20000")
 @pytest.mark.parametrize("count", [20_000, 1_000_000])
 def test_the_status_names_a_costly_field_until_it_is_a_table(tmp_path: Path, count: int) -> None:
     with replicate(Jobs, directory=tmp_path) as member:
@@ -71,6 +73,7 @@ def test_the_status_names_a_costly_field_until_it_is_a_table(tmp_path: Path, cou
                 assert not [it for it in member.status()["warnings"] if "Table" in it]
 
 
+@pytest.mark.ci
 def test_only_the_method_itself_counts_towards_its_deadline(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -12,6 +12,7 @@ from ringleader.runtime.groups import factory
 from ringleader.runtime.peers.peers import Peers
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_lagging_follower_writes_in_batches_and_takes_over_when_the_other_stops(
     tmp_path: Path, consensus: str, monkeypatch: pytest.MonkeyPatch

@@ -123,6 +123,7 @@ def terminals(tmp_path: Path) -> Iterator[Terminals]:
         yield Terminals(tmp_path, stack)
 
 
+@pytest.mark.ci
 def test_the_quick_start(terminals: Terminals) -> None:
     assert terminals.follow(QUICK_START) == 12
     for member in terminals.members.values():  # an empty line ends it
@@ -130,6 +131,7 @@ def test_the_quick_start(terminals: Terminals) -> None:
         assert member.returncode == 0
 
 
+@pytest.mark.soak
 @pytest.mark.skipif(not shutil.which("curl"), reason="needs curl")
 def test_the_web_workers(terminals: Terminals) -> None:
     pytest.importorskip("fastapi")
@@ -144,6 +146,7 @@ def test_every_public_name_is_in_the_reference() -> None:
         assert f"\nfrom ringleader.replicated import {name}\n" in reference, name
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("page", ["howto/objects.md", "howto/backup.md"])
 def test_the_python_of_a_page(page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     text = read_page(page)

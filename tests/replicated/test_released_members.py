@@ -16,6 +16,8 @@ from cluster.releases import EIGHTH, FIFTH, NINTH, SEVENTH, SIXTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 
+pytestmark = pytest.mark.soak
+
 #: The same program runs with both releases. It evaluates each line of its input.
 PROGRAM = """\
 import enum, json, sys, threading, time
@@ -118,6 +120,7 @@ def program(
             process.kill()
 
 
+@pytest.mark.ci("63fb26fa-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH])
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:

@@ -52,6 +52,7 @@ def context(given: TlsFiles) -> ssl.SSLContext | None:
     return peer_dial(Tls(str(given.cert), str(given.key), str(given.ca), peers=True))
 
 
+@pytest.mark.ci
 def test_no_path_of_the_peer_port_is_open_without_a_members_certificate(tmp_path: Path) -> None:
     with running(tmp_path, "a") as cluster:
         a, secret = cluster.nodes["a"], cluster.common["secret"]
@@ -81,6 +82,7 @@ def test_no_path_of_the_peer_port_is_open_without_a_members_certificate(tmp_path
         assert not a.runtime.agent_host.agent.map.invitations
 
 
+@pytest.mark.ci
 def test_a_member_with_another_secret_gets_no_data(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, "abc")
     try:
@@ -95,6 +97,7 @@ def test_a_member_with_another_secret_gets_no_data(tmp_path: Path) -> None:
         cluster.stop()
 
 
+@pytest.mark.soak
 def test_three_rolling_restarts_rotate_the_secret(tmp_path: Path) -> None:
     with running(tmp_path) as cluster:
         old, new, total = cluster.common["secret"], new_secret(), 0
@@ -110,6 +113,7 @@ def test_three_rolling_restarts_rotate_the_secret(tmp_path: Path) -> None:
             cluster.start("d", "da", join=True, secret=old)
 
 
+@pytest.mark.ci
 def test_members_may_have_an_authority_of_their_own(tmp_path: Path) -> None:
     own, cluster = Authority(bytes(32)), Cluster(tmp_path, "ab", secret=None)
     try:

@@ -319,6 +319,7 @@ def test_the_stored_record_opens_and_a_damaged_one_is_refused(tmp_path: Path) ->
         addresses.read(tmp_path)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_taken", [False, True], ids=["old one free", "old one taken"])
 def test_an_address_that_was_set_while_a_node_was_down_takes_one_start(
     grown: Grown, monkeypatch: pytest.MonkeyPatch, is_taken: bool
@@ -379,6 +380,7 @@ def staging(tmp_path: Path) -> tuple[ClusterConfig, int]:
     return config, len(keys)
 
 
+@pytest.mark.ci
 def test_a_fork_has_the_data_a_new_identity_and_no_key_of_its_original(staging: Any) -> None:
     config, count = staging
     secret = msgspec.json.encode(KEY)
@@ -393,6 +395,7 @@ def test_a_fork_has_the_data_a_new_identity_and_no_key_of_its_original(staging: 
     assert not any(secret in data for data in contents(Path(config.data_dir)).values())
 
 
+@pytest.mark.ci
 def test_a_fork_can_report_in_json(staging: Any) -> None:
     config, count = staging
     said = json.loads(run("fork", "--config", config.path, "--same-addresses", "--json").output)

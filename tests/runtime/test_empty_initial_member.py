@@ -92,6 +92,7 @@ def test_an_installed_node_says_that_its_cluster_still_runs(tmp_path: Path) -> N
     asyncio.run(test())
 
 
+@pytest.mark.ci
 def test_an_only_replica_begins_empty_only_by_a_map_with_the_new_disk(tmp_path: Path) -> None:
     """An older map may lack replicas that have its data."""
     config = file(3)
@@ -159,6 +160,7 @@ def test_a_new_lock_service_has_no_replica_on_a_later_disk(tmp_path: Path, is_kn
     assert config_at_start(config, "n1", tmp_path, refetch=True).cell == config.cell
 
 
+@pytest.mark.ci
 def test_a_stray_node_stops_no_cluster_that_others_have_confirmed(tmp_path: Path) -> None:
     async def stops(config: ClusterConfig, name: str, *, has_map: bool) -> bool:
         config.check_identity(tmp_path / name, "n1")

@@ -268,6 +268,7 @@ async def forwarding(port: int, to: int) -> AsyncIterator[None]:
         yield
 
 
+@pytest.mark.ci
 def test_nodes_behind_mapped_ports_meet_once_their_names_are_right(
     dns: dict[str, str], tmp_path: Path
 ) -> None:

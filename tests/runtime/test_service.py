@@ -25,6 +25,8 @@ from ringleader.runtime.runtime import Runtime
 from ringleader.runtime.service import ClusterListener, GroupOwner, Service, Worker
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_counter_on_three_runtimes_survives_the_replacement_of_one(
     tmp_path: Path, consensus: str

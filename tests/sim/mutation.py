@@ -105,11 +105,10 @@ def row(
     changes: Changes,
     setting: Setting | None = None,
     budget: int | None = None,
-    baseline: Changes = (),
 ) -> Mutant:
     setting = setting or Setting()
     return Mutant(
-        changes, frozenset(caught_by), setting, baseline, budget, name=name, bug=bug, seen=seen
+        changes, frozenset(caught_by), setting, budget=budget, name=name, bug=bug, seen=seen
     )
 
 

@@ -27,12 +27,6 @@ PROGRESS = "consensus/paxos/progress.py"
 QUORUM = "consensus/quorum.py"
 FAMILY = "sim/family.py"
 
-#: A new group refuses reads, as in release 0.6.0. The seeds of two rare bugs were found that way.
-_NO_FIRST_READS = _in(
-    CORE,
-    ("if self.commit > 0:\n            CoreBase", "if True:\n            CoreBase"),
-)
-
 _ALL = Setting(seconds=8.0, consensus="paxos")
 _MAJORITY = replace(_ALL, config=(("quorum", "Majority"),))
 #: Two leaders at a time, cut off from each other, and windows that fill.
@@ -571,7 +565,6 @@ MUTANTS: tuple[Mutant, ...] = (
             ),
         ),
         setting=_DUEL,
-        baseline=_NO_FIRST_READS,
         budget=600,
     ),
     # --- learning
@@ -649,7 +642,6 @@ MUTANTS: tuple[Mutant, ...] = (
             ),
         ),
         setting=_RESTARTS,
-        baseline=_NO_FIRST_READS,
         budget=200,
     ),
     # --- membership

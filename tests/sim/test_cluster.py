@@ -20,6 +20,8 @@ from ringleader.sim.family import FAMILIES, few_commit
 from ringleader.sim.nemesis import schedule
 from ringleader.sim.workload import ClientCall, KeyValueMachine
 
+pytestmark = pytest.mark.ci
+
 SECOND = 1_000_000
 
 
@@ -41,6 +43,9 @@ def test_without_faults_everything_is_answered(consensus: str) -> None:
     assert all(machine.index == machines[0].index > 0 for machine in machines)
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=7)
+@pytest.mark.ci(every=7)
 @pytest.mark.parametrize("faults", [name for name in profiles.FAULTS if name != "none"])
 @pytest.mark.parametrize("profile", ["lan-3", "wan-3dc"])
 @pytest.mark.parametrize("consensus", FAMILIES)
@@ -49,6 +54,8 @@ def test_each_set_of_faults(consensus: str, faults: str, profile: str) -> None:
         cluster(faults, seed, profile, consensus=consensus, duration_us=10 * SECOND).run()
 
 
+@pytest.mark.soak
+@pytest.mark.ci("paxos")
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_a_crash_between_persist_and_send(consensus: str) -> None:
     """Wherever in its steps a node dies, the group and the node come back."""
@@ -63,6 +70,8 @@ def test_a_crash_between_persist_and_send(consensus: str) -> None:
         assert group.checker.coverage["restarts"] == 1
 
 
+@pytest.mark.soak
+@pytest.mark.ci("paxos-config1-False")
 @pytest.mark.parametrize("comes_back", [True, False])
 @pytest.mark.parametrize(
     ("consensus", "config"), [("raft", RaftConfig()), ("paxos", PaxosConfig())]
@@ -127,6 +136,7 @@ def test_a_lost_node_never_returns() -> None:
     assert node.boot == 1
 
 
+@pytest.mark.daily("3-0")
 @pytest.mark.parametrize(("count", "most"), [(5, 1), (3, 0)])
 def test_disks_are_lost_as_far_as_quorums_allow(count: int, most: int) -> None:
     """Two of five commit and four elect; one of three commits and all three elect."""
@@ -154,6 +164,8 @@ def test_the_last_to_have_what_a_witness_knows_is_not_lost() -> None:
     group.run()
 
 
+@pytest.mark.soak
+@pytest.mark.ci("paxos")
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_a_node_that_lost_its_disk_is_replaced(consensus: str) -> None:
     loss = profiles.LossFaults(disk_every_us=SECOND, disk_us=(1, SECOND // 4))
@@ -200,6 +212,7 @@ def test_a_group_that_elects_nobody_is_not_alive() -> None:
     assert caught.value.number == 12
 
 
+@pytest.mark.daily
 def test_an_exception_of_the_core_is_a_violation() -> None:
     group = cluster()
     group.clock.run(SECOND)
@@ -231,6 +244,7 @@ def test_a_history_that_is_not_linearizable() -> None:
         group.check_history()
 
 
+@pytest.mark.daily
 def test_a_command_that_is_committed_twice() -> None:
     group = cluster()
     command = encode(SET, 1, 2, 3, b"x")
@@ -251,6 +265,7 @@ def test_a_refused_command_that_happens() -> None:
         group.check_history()
 
 
+@pytest.mark.daily
 def test_decisions_are_drawn_from_the_seed_alone() -> None:
     faults = profiles.faults("all")
     drawn = schedule(7, faults, 60 * SECOND)
@@ -267,6 +282,7 @@ def test_decisions_are_drawn_from_the_seed_alone() -> None:
     ]
 
 
+@pytest.mark.daily
 def test_the_machine() -> None:
     machine = KeyValueMachine(padding_bytes=100)
     assert machine.run(encode(SET, 1, 0, 1, b"a")) is None

@@ -135,6 +135,7 @@ def test_geometries_are_named_once_and_led_by_one_of_theirs() -> None:
         geometry("moon")
 
 
+@pytest.mark.ci
 def test_lines_of_code() -> None:
     source = '''"""A module.
 
@@ -208,6 +209,8 @@ def test_numbers_as_people_read_them() -> None:
 # --- worlds -------------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
+@pytest.mark.ci("3-raft", "5-paxos")
 @BOTH
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_the_messages_of_a_commit(algorithm: Algorithm, nodes: int) -> None:
@@ -266,6 +269,7 @@ def test_a_recovery_is_the_sum_of_its_parts(algorithm: Algorithm) -> None:
     assert row == recovery(algorithm, where, MAJORITY, range(5))
 
 
+@pytest.mark.ci
 def test_gaps_are_kept_by_paxos_and_refused_by_raft() -> None:
     rows = {each.name: gaps(each, GAP_CASES[1], 300, 4) for each in (raft(), paxos())}
     assert rows["raft"].kept == 0
@@ -286,6 +290,7 @@ def test_clients_are_told_when_a_command_is_lost() -> None:
         Clients(group, clients=1, batch=1, count=2).run()
 
 
+@pytest.mark.ci
 def test_a_comparison_survives_json() -> None:
     found = Comparison(quick=True, seed=1, compiled=True)
     found.costs.append(cost(raft(), 3, WORKLOADS[0], 20))

@@ -237,6 +237,7 @@ class FileModel:
         self.old: list[bytes] = []
 
 
+@pytest.mark.ci
 @settings(max_examples=200)
 @given(st.data(), st.integers(0, 2**32))
 def test_what_survives_is_what_is_promised(data: st.DataObject, seed: int) -> None:

@@ -68,6 +68,7 @@ def find(machine, hash_seeds=(1, 2)):
     return simulate(machine, name, seeds=[7], duration_s=0.2, faults="none", hash_seeds=hash_seeds)
 
 
+@pytest.mark.ci
 def test_a_script_without_a_main_guard_gets_the_same_finding_with_any_hash_seed(tmp_path):
     (tmp_path / "jobs.py").write_text(SCRIPT, encoding="utf-8")
     first, second = (
@@ -85,6 +86,7 @@ def test_a_script_without_a_main_guard_gets_the_same_finding_with_any_hash_seed(
     assert "Use sorted(items)" in first
 
 
+@pytest.mark.ci
 def test_the_hash_of_a_string_is_found():
     class Hashes(Names):
         def run(self, name):
@@ -96,6 +98,7 @@ def test_the_hash_of_a_string_is_found():
     assert "zlib.crc32" in str(findings)
 
 
+@pytest.mark.ci
 def test_a_snapshot_in_the_order_of_a_set_is_found():
     class Unsorted(Names):
         def snapshot(self):
@@ -104,6 +107,7 @@ def test_a_snapshot_in_the_order_of_a_set_is_found():
     assert "two processes disagree on snapshot() after" in str(find(Unsorted))
 
 
+@pytest.mark.soak
 def test_the_process_id_is_not_blamed_on_the_hash_seed():
     class Pid(Names):
         def run(self, name):
@@ -112,11 +116,13 @@ def test_the_process_id_is_not_blamed_on_the_hash_seed():
     assert "even with the same hash seed" in str(find(Pid))
 
 
+@pytest.mark.soak
 def test_equal_sets_are_no_difference():
     findings = find(Names)
     assert (findings.ok, findings.unchecked) == (True, "")
 
 
+@pytest.mark.ci
 def test_a_result_with_nan_is_no_difference():
     class Mean(Names):
         def run(self, name):

@@ -470,6 +470,8 @@ def test_a_partitioned_leader_and_a_crash() -> None:
     lab.finish()
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("seed", range(2))
 def test_figure_8(seed: int) -> None:
     """A thousand leaders, many of which crash just after they have appended something."""
@@ -582,6 +584,8 @@ def test_snapshots_of_each_alone() -> None:
     lab.finish()
 
 
+@pytest.mark.soak
+@pytest.mark.daily("1-reliable-disconnect", "1-unreliable-disconnect")
 @pytest.mark.parametrize("how", ["disconnect", "crash"])
 @pytest.mark.parametrize("network", [None, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("seed", range(2))
@@ -669,6 +673,8 @@ STORE_FAULTS = {
 }
 
 
+@pytest.mark.soak
+@pytest.mark.ci("unreliable-0")
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("faults", STORE_FAULTS)
 def test_linearizability_with_15_clients(faults: str, seed: int) -> None:

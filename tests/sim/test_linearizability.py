@@ -288,6 +288,7 @@ def exhausting(key: str = "x") -> list[Operation]:
     return operations
 
 
+@pytest.mark.ci
 def test_it_gives_up_and_says_so() -> None:
     verdict = check(exhausting(), MODEL, steps_max=1_000)
     assert verdict.outcome == "unknown"
@@ -298,6 +299,7 @@ def test_it_gives_up_and_says_so() -> None:
     assert "1 of the 2 operations that returned were placed" in verdict.explanation
 
 
+@pytest.mark.ci
 def test_a_key_found_wrong_comes_before_one_given_up() -> None:
     operations = exhausting("a") + history(BAD["a stale read"])
     verdict = check(operations, MODEL, steps_max=1_000)
@@ -418,6 +420,7 @@ def _keeps_results(order: tuple[Operation, ...]) -> bool:
     return True
 
 
+@pytest.mark.ci
 @settings(max_examples=300)
 @given(
     st.integers(0, 2**32),
@@ -486,6 +489,7 @@ def test_a_search_that_looks_ahead_says_so_where_it_must() -> None:
     assert verdict.steps < 1_000
 
 
+@pytest.mark.ci
 def test_long_histories_take_few_steps() -> None:
     """Near one step an operation, also with many unknown outcomes."""
     for kinds in ("get get set cas", "get append", "get set delete"):

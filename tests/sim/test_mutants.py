@@ -10,6 +10,7 @@ from sim.mutants import ALL, DOCUMENT, MUTANTS, TABLE, document
 from ringleader.sim import invariants, paxos_invariants
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", TABLE.seeds())
 def test_the_mutant_is_caught(name: str) -> None:
     """KNOWN_BUGS.md explains the mutants that no seed is known to catch."""

@@ -81,6 +81,7 @@ def trace(seed: int) -> str:
     return hashlib.sha256(repr((world.got, counts)).encode()).hexdigest()
 
 
+@pytest.mark.ci
 def test_the_same_seed_gives_the_same_run_to_the_byte() -> None:
     assert trace(3) == trace(3)
     assert trace(3) != trace(4)
@@ -120,6 +121,7 @@ def test_latencies_have_their_percentiles(name: str, ends: tuple[int, int], rtt_
     assert cuts[989] - rtt_us // 2 == pytest.approx(way.p99_us - rtt_us // 2, rel=0.25)
 
 
+@pytest.mark.ci
 def test_rates_are_what_they_are_said_to_be() -> None:
     world = World("lan-3", 5, LOSSY)
     count = 50_000
@@ -135,6 +137,7 @@ def test_rates_are_what_they_are_said_to_be() -> None:
     assert world.numbers() != sorted(world.numbers())
 
 
+@pytest.mark.ci
 @given(st.data())
 def test_every_message_is_accounted_for(data: st.DataObject) -> None:
     world = World("lan-5", data.draw(st.integers(0, 2**32)), LOSSY)

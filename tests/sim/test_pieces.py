@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 from sim.mutation import DRIVER, GROUP_LOG, Setting, run
 from support.mutants import Mutant
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import search
 
 from ringleader.sim import runner
 from ringleader.sim.profiles import SECOND, faults
@@ -31,6 +31,8 @@ BUGS = {
 MUTANTS = {name: Mutant(((file, old, new),)) for name, (file, old, new, _) in BUGS.items()}
 
 
+@pytest.mark.soak
+@pytest.mark.ci("2-paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(4))
 def test_all_faults_between_slices(consensus: str, seed: int) -> None:
@@ -40,6 +42,7 @@ def test_all_faults_between_slices(consensus: str, seed: int) -> None:
     assert runner.run(settings).failure is None
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("bug", BUGS)
 def test_an_injected_bug_is_found(bug: str) -> None:
     changes, said = MUTANTS[bug].changes, BUGS[bug][-1]
@@ -49,4 +52,4 @@ def test_an_injected_bug_is_found(bug: str) -> None:
         return said in run(changes, setting, seed).text
 
     for consensus in ("raft", "paxos"):
-        assert with_recorded_seed(f"the {consensus} bug", partial(is_found, consensus), range(20))
+        assert search(f"the {consensus} bug", partial(is_found, consensus), range(20))

@@ -31,6 +31,8 @@ def digest(settings: dict[str, object], pure: bool) -> list[object]:
     return answer
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft-3-wan-3dc", "paxos-3-wan-3dc")
 @pytest.mark.parametrize("profile", ["lan-3", "wan-3dc"])
 @pytest.mark.parametrize("seed", [3, 8])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])

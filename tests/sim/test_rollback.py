@@ -13,6 +13,8 @@ from ringleader.sim.scenarios.store.scenario import StoreScenario
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
+@pytest.mark.ci
+@pytest.mark.daily("map-paxos")
 @both
 @pytest.mark.parametrize(
     "scenario", [None, StoreScenario(), CellScenario()], ids=["map", "store", "cell"]
@@ -26,6 +28,7 @@ def test_rolled_back_followers_are_repaired(
     assert report.coverage["disks rolled back"]
 
 
+@pytest.mark.soak
 @both
 @pytest.mark.parametrize("faults", ["network,crash,membership,rollback", "all,pieces,rollback"])
 @pytest.mark.parametrize("seed", seeds(range(6), soak=30))
@@ -41,6 +44,7 @@ def test_acknowledgements_from_before_the_loss_may_arrive_after_it() -> None:
     assert runner.run(settings).failure is None
 
 
+@pytest.mark.ci
 def test_a_candidate_is_repaired_in_the_term_that_it_lost() -> None:
     faults = "network,crash,membership,rollback"
     report = runner.run(runner.Settings(490467019, "lan-5", faults, 10 * SECOND, clients=2))

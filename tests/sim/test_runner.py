@@ -12,7 +12,7 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner, Result
 from sim.broken_cores import Broken
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import search
 from support.scale import SOAK
 
 from ringleader.cli.app import app
@@ -35,6 +35,7 @@ def invoke(*arguments: str) -> Result:
     return CliRunner().invoke(app, ["simulate", *arguments])
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_the_same_seed_gives_the_same_run(consensus: str) -> None:
     small = replace(SMALL, consensus=consensus)
@@ -48,6 +49,8 @@ def test_the_same_seed_gives_the_same_run(consensus: str) -> None:
     assert first.digest != other.digest
 
 
+@pytest.mark.soak
+@pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_the_same_in_another_process(consensus: str) -> None:
     """Whatever the hashes of texts are there."""
@@ -64,6 +67,7 @@ def test_the_same_in_another_process(consensus: str) -> None:
     assert len(digests) == 1
 
 
+@pytest.mark.soak
 def test_many_seeds_in_processes() -> None:
     total = Total()
     digests = {}
@@ -79,6 +83,7 @@ def test_many_seeds_in_processes() -> None:
     }
 
 
+@pytest.mark.ci
 def test_a_broken_core_is_caught_and_the_failure_shrunk() -> None:
     core = Broken("votes for anyone")
     settings = Settings(0, profile="lan-5", duration_us=12 * SECOND)
@@ -87,7 +92,7 @@ def test_a_broken_core_is_caught_and_the_failure_shrunk() -> None:
         report = run(replace(settings, seed=seed), core)
         return report if report.failure else None
 
-    failed = with_recorded_seed("a failure", failing, range(1, 20))
+    failed = search("a failure", failing, range(1, 20))
     assert failed.failure is not None
     tried: list[int] = []
     runs_max = 60 if SOAK else 6
@@ -146,6 +151,7 @@ def test_settings_that_cannot_be(change: dict[str, object], text: str) -> None:
 
 
 class TestCommand:
+    @pytest.mark.ci
     @pytest.mark.parametrize("consensus", FAMILIES)
     def test_seeds(self, consensus: str) -> None:
         result = invoke(
@@ -160,6 +166,7 @@ class TestCommand:
         for state in FAMILIES[consensus].states:
             assert state in result.output
 
+    @pytest.mark.ci
     @pytest.mark.parametrize("consensus", FAMILIES)
     def test_one_seed_and_its_digest(self, consensus: str) -> None:
         arguments = ("--consensus", consensus, "--seed", "3", "--profile", "lan-3")
@@ -171,6 +178,7 @@ class TestCommand:
         assert some.exit_code == 0, some.output
         assert "digest" in some.output
 
+    @pytest.mark.ci
     def test_a_machine_that_depends_on_the_hash_seed_ends_with_1(self, monkeypatch) -> None:
         from ringleader.cli import simulate
         from ringleader.sim.workload import KeyValue, KeyValueMachine
@@ -191,6 +199,7 @@ class TestCommand:
         assert "two processes disagree on the snapshot of node" in failure["text"]
         assert failure["command"].startswith("ringleader simulate --first 1 --seeds 1 ")
 
+    @pytest.mark.soak
     def test_a_failure_is_shrunk_and_ends_with_1(self, monkeypatch: pytest.MonkeyPatch) -> None:
         from ringleader.cli import simulate
 

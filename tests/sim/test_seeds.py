@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 import pytest
+from support.rare_events import reach
 from support.scale import seeds
 
-from ringleader.sim.runner import Settings, Total, run, run_many
+from ringleader.sim.runner import Report, Settings, Total, run
+
+pytestmark = pytest.mark.ci
 
 #: How many new seeds of Raft a search runs. Multi-Paxos gets half as many.
 SOAK_SEEDS = 400
-#: The recorded seeds. Together they reach all states below. If a change of the simulator
-#: loses a state, add a seed that reaches it.
-RECORDED = {
+#: These seeds always run. Further ones follow until all states below are reached.
+FIRST = {
     "raft": {"wan-3dc": [1, 2, 3], "wan-5dc": [1], "lan-3": [1], "lan-5": [1, 8]},
     "paxos": {"wan-3dc": [1, 2, 8], "wan-5dc": [1, 6], "lan-3": [1], "lan-5": [1]},
 }
@@ -75,17 +79,24 @@ MUST_REACH_OF = {"raft": MUST_REACH, "paxos": PAXOS_MUST_REACH}
 def test_seeds(consensus: str) -> None:
     """One test for all profiles: separate tests could run in separate processes, and only their
     sum reaches every state."""
+
+    def runs(profile: str, chosen: Iterable[int]) -> Iterator[Report]:
+        for seed in chosen:
+            settings = Settings(
+                seed, profile, duration_us=DURATION_US[profile], consensus=consensus
+            )
+            report = run(settings)
+            failure = report.failure
+            assert failure is None, "\n".join([settings.command, failure.text, *failure.story])
+            yield report
+
     total = Total()
     for profile, share in SHARES.items():
         more = round(SOAK_SEEDS * share * (PAXOS_SHARE if consensus == "paxos" else 1))
-        settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
-        for report in run_many(settings, seeds(RECORDED[consensus][profile], soak=more), jobs=1):
-            failure = report.failure
-            assert failure is None, "\n".join(
-                [report.settings.command, failure.text, *failure.story]
-            )
+        for report in runs(profile, seeds(FIRST[consensus][profile], soak=more)):
             total.add(report)
-    assert not MUST_REACH_OF[consensus] - total.coverage.keys()
+    further = (it for seed in range(9, 60) for profile in SHARES for it in runs(profile, [seed]))
+    reach(MUST_REACH_OF[consensus], further, total)
 
 
 @pytest.mark.parametrize(

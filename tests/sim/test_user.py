@@ -57,6 +57,8 @@ def broken(findings: Findings) -> int:
     return findings.smallest.failure.number
 
 
+@pytest.mark.soak
+@pytest.mark.ci("paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_a_sound_machine_passes(consensus: str) -> None:
     findings = find(
@@ -68,6 +70,7 @@ def test_a_sound_machine_passes(consensus: str) -> None:
     assert "nothing was found" in str(findings)
 
 
+@pytest.mark.ci
 def test_a_snapshot_that_forgets_is_found_by_results() -> None:
     class Forgets(Counter):
         def restore(self, source: SnapshotSource) -> None:
@@ -79,6 +82,7 @@ def test_a_snapshot_that_forgets_is_found_by_results() -> None:
     assert "gives" in str(findings)
 
 
+@pytest.mark.ci
 def test_a_snapshot_that_forgets_is_found_by_the_state() -> None:
     class Forgets(Counter):
         def restore(self, source: SnapshotSource) -> None:

@@ -355,6 +355,8 @@ class Lives:
             model.check(wal.group(number).load())
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("seed", range(200 if not kernels.PURE else 3))
 def test_what_any_group_was_acknowledged_survives_every_crash(seed: int) -> None:
     lives = Lives(seed, HARSH)
@@ -362,6 +364,7 @@ def test_what_any_group_was_acknowledged_survives_every_crash(seed: int) -> None
     lives.check()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(40 if not kernels.PURE else 2))
 def test_what_failed_is_never_acknowledged_to_any_group(seed: int) -> None:
     lives = Lives(seed, replace(HARSH, sync_error_rate=0.02))
@@ -369,6 +372,8 @@ def test_what_failed_is_never_acknowledged_to_any_group(seed: int) -> None:
     lives.check()
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=23)
 @pytest.mark.parametrize("how", ["flipped", *LOST_ENDS])
 @pytest.mark.parametrize("seed", range(150 if not kernels.PURE else 1))
 def test_damage_to_the_end_is_refused_and_changes_no_file(seed: int, how: str) -> None:
@@ -381,6 +386,8 @@ def test_damage_to_the_end_is_refused_and_changes_no_file(seed: int, how: str) -
     assert lives.disk.image() == before
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=23)
 @pytest.mark.parametrize("seed", range(300 if not kernels.PURE else 1))
 def test_after_a_killed_process_any_lost_end_is_refused_or_harmless(seed: int) -> None:
     lives = Lives(seed, HARSH)
@@ -415,6 +422,7 @@ def test_a_synced_watermark_outlasts_a_power_failure(cause: str, delay_us: int) 
         GroupStorage(disk, IDENTITY).load()
 
 
+@pytest.mark.ci
 def test_spoiled_bytes_of_a_shared_log_are_refused_or_harmless() -> None:
     refused = 0
     for seed in range(seeds := 40 if not kernels.PURE else 3):
@@ -430,6 +438,8 @@ def test_spoiled_bytes_of_a_shared_log_are_refused_or_harmless() -> None:
     assert refused > seeds // 3
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=5)
 @pytest.mark.parametrize("seed", range(300 if not kernels.PURE else 3))
 def test_what_was_acknowledged_survives_every_crash(seed: int) -> None:
     disk, model = lives(seed, HARSH)
@@ -442,6 +452,7 @@ def test_what_failed_is_never_acknowledged(seed: int) -> None:
     model.check(GroupStorage(disk, IDENTITY).load())
 
 
+@pytest.mark.ci
 def test_spoiled_bytes_are_refused_or_harmless() -> None:
     """A bit flips in what was durable: recovery refuses, or gives what it gives without."""
     refused = 0

@@ -143,6 +143,7 @@ def test_a_damaged_snapshot_leaves_the_segments_as_they_are(tmp_path: Path) -> N
     assert_refused(tmp_path / "copy", {**files, name: flipped(files[name], 0)})
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(60))
 def test_torn_writes_and_damage_in_recycled_segments(
     tmp_path: Path, seed: int, caplog: pytest.LogCaptureFixture

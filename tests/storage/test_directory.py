@@ -895,6 +895,8 @@ while True:
 """
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("seed", range(2))
 def test_a_killed_process_loses_nothing_that_it_acknowledged(tmp_path: Path, seed: int) -> None:
     random = Random(seed)

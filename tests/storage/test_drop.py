@@ -96,6 +96,7 @@ class Lives:
         return "whole" if was_dropping else "kept"
 
 
+@pytest.mark.ci
 def test_a_crash_leaves_all_of_a_group_or_nothing() -> None:
     outcomes: Counter[str] = Counter()
     for seed in range(100):

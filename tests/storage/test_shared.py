@@ -425,6 +425,7 @@ def test_snapshots_are_written_a_few_at_a_time() -> None:
         assert source.read(0, 9) == b"%d" % group
 
 
+@pytest.mark.ci
 def test_every_cut_leaves_a_prefix_of_what_was_written() -> None:
     """Of the log, and so of each group."""
     random = Random(5)
@@ -619,6 +620,7 @@ RECORDS = st.sampled_from(sorted(PAYLOADS)).flatmap(
 )
 
 
+@pytest.mark.ci
 @given(st.lists(RECORDS, max_size=12), st.booleans())
 def test_whole_records_of_any_words_are_refused_or_read(
     rows: list[tuple[int, int, bytes, bytes]], is_damaged: bool
@@ -730,6 +732,7 @@ disk.close()
 """
 
 
+@pytest.mark.ci
 def test_the_first_release_passes_over_it(tmp_path: Path) -> None:
     """A node may be put back to it; what it writes says nothing of the founding."""
     code = release(FIRST, tmp_path / "code")

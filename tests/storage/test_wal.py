@@ -178,6 +178,7 @@ def test_the_commit_hint_never_points_past_the_log() -> None:
     assert found.hard_state == HardState(1, 1, 0)
 
 
+@pytest.mark.ci
 def test_recovery_at_every_byte() -> None:
     disk, steps = written(*BATCHES)
     whole = bytes(disk.contents[FIRST])
@@ -220,6 +221,7 @@ def flips(data: bytes, start: int, end: int) -> list[bytes]:
     return out
 
 
+@pytest.mark.ci
 def test_a_flipped_bit_in_the_last_record_is_a_torn_write() -> None:
     disk, steps = written(*BATCHES)
     whole = bytes(disk.contents[FIRST])
@@ -228,6 +230,7 @@ def test_a_flipped_bit_in_the_last_record_is_a_torn_write() -> None:
         assert recovered({FIRST: damaged}) == before
 
 
+@pytest.mark.ci
 def test_a_flipped_bit_in_a_record_with_a_witness_is_refused() -> None:
     disk, steps = written(*BATCHES)
     whole = bytes(disk.contents[FIRST])
@@ -260,6 +263,7 @@ def test_after_a_mark_the_last_record_has_a_witness() -> None:
     assert len(disk.contents[FIRST]) == len(whole)
 
 
+@pytest.mark.ci
 def test_after_a_start_the_last_record_has_a_witness() -> None:
     disk, steps = written(*BATCHES)
     opened(disk)
@@ -366,6 +370,7 @@ def test_segments_follow_each_other() -> None:
     assert found.hard_state == HardState(1, 1, 0)
 
 
+@pytest.mark.ci
 def test_damage_in_any_segment_but_the_last_is_refused() -> None:
     files = {name: bytes(data) for name, data in grown().contents.items()}
     names = sorted(files)
@@ -398,6 +403,7 @@ def test_the_entry_before_those_kept_is_kept_for_its_term() -> None:
     assert bytes(found.log[8]) == b"other"
 
 
+@pytest.mark.ci
 def test_old_segments_stay_until_what_repeats_them_has_a_witness() -> None:
     disk = MemoryDisk()
     storage, _ = opened(disk, segment_bytes=1)
@@ -456,6 +462,7 @@ def test_a_snapshot_frees_the_segments_before_it() -> None:
     assert again.snapshot.index == 30
 
 
+@pytest.mark.ci
 def test_a_damaged_snapshot_is_refused() -> None:
     disk = grown()
     storage, _ = opened(disk)
@@ -596,6 +603,8 @@ def spelled(batch: Ready, before: State) -> list[State]:
     return steps
 
 
+@pytest.mark.soak
+@pytest.mark.ci("400")
 @pytest.mark.parametrize("segment_bytes", [1, 400, 10**6])
 def test_what_stands_aside_at_every_byte(segment_bytes: int) -> None:
     """A crash between any two bytes leaves what is before them, in the order of the `Ready`; what

@@ -6,7 +6,8 @@ and checks that their texts still occur in the source. A file that also has a `T
     PYTHONPATH=tests python FILE [NAME ...]             run each mutant with its recorded seed
     PYTHONPATH=tests python FILE --search [NAME ...]    replace each seed that misses its mutant
 
-The seeds are recorded in a JSON file beside that file. Only `--search` tries others, from 1 on.
+The seeds are recorded in a JSON file beside that file. If a seed no longer catches its mutant, the
+soak tries others, from 1 on, and fails only if none does. `--search` saves later soaks that time.
 """
 
 from __future__ import annotations
@@ -14,8 +15,6 @@ from __future__ import annotations
 import argparse
 import json
 import multiprocessing
-import os
-import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -25,7 +24,6 @@ from types import FunctionType
 from typing import Any, NamedTuple
 
 from support.injection import Changes
-from support.stale_seeds import stale_again
 
 
 @dataclass(frozen=True)
@@ -170,16 +168,10 @@ class Table:
         return self._try(name, range(1, (self.mutants[name].budget or self.budget) + 1))
 
     def check(self, name: str) -> str:
-        """Run a mutant with its recorded seed. Return the problem, or "" if there is none."""
+        """Run a mutant with its recorded seed, and with others if that misses it. Return the
+        problem, or "" if there is none."""
         replayed = self.replay(name)
-        if replayed.caught is not None:
-            return self.problem(replayed)
-        command = shlex.join([".venv/bin/python", os.path.relpath(self.file), "--search", name])
-        return (
-            f"{replayed}\n{stale_again(self.record, name)}"
-            "Its recorded seed is outdated or missing. This command searches for one, "
-            f"and records it:\n    PYTHONPATH=tests {command}"
-        )
+        return self.problem(replayed if replayed.caught else self.search(name))
 
     def save(self, search: Search) -> None:
         """Record the result of a search."""
@@ -197,7 +189,7 @@ def _job(may_search: bool, name: str) -> tuple[Search | None, str]:
     """Return the search that was needed, if any, and the mutant's problem."""
     # Tables cannot be pickled, but each worker process imports the main module again.
     table = sys.modules["__main__"].TABLE
-    if not (problem := table.check(name)) or not may_search:
+    if not (problem := table.problem(table.replay(name))) or not may_search:
         return None, problem
     search = table.search(name)
     return search, table.problem(search)

@@ -213,6 +213,7 @@ def test_any_bytes(data: bytes) -> None:
     unpacks_or_refuses(data)
 
 
+@pytest.mark.ci
 @settings(max_examples=300)
 @given(replies, st.data())
 def test_damaged_bytes(value: Any, data: st.DataObject) -> None:

@@ -302,6 +302,7 @@ KEYS = [
 ]
 
 
+@pytest.mark.ci
 @given(st.dictionaries(st.sampled_from(KEYS), JSON), st.dictionaries(st.text(max_size=8), JSON))
 @settings(max_examples=60, deadline=None)
 def test_anything_else_is_refused_with_a_message(
@@ -354,6 +355,7 @@ def valid(draw: st.DrawFn) -> dict[str, Any]:
     }
 
 
+@pytest.mark.ci
 @given(valid())
 @settings(max_examples=60, deadline=None)
 def test_every_right_file_reads_again_what_it_writes(given: dict[str, Any]) -> None:
@@ -432,6 +434,7 @@ def test_a_short_timeout_between_near_nodes_suits_them() -> None:
     assert config.timing_warning("eu-0", far) is not None
 
 
+@pytest.mark.ci
 @given(
     rtt=st.floats(0, 3000),
     timing=st.fixed_dictionaries(

@@ -108,6 +108,7 @@ def test_a_check_warns_of_a_missing_password_and_writes_nothing(tmp_path: Path) 
     assert not any(tmp_path.iterdir())
 
 
+@pytest.mark.ci
 def test_random_values_raise_only_errors_of_the_settings() -> None:
     rng = random.Random(1)
     names = ["PEERS", "NODE", "HOST", "REPLICAS", "SHARDS", "ROUND_TRIPS", "PEER_PORT", "WEIGHT"]

@@ -47,6 +47,7 @@ def layouts(draw: st.DrawFn) -> tuple[list[Node], int, int | dict[str, int], lis
     return nodes, draw(st.integers(1, 80)), replicas, leaders
 
 
+@pytest.mark.ci
 @given(layouts(), st.randoms(use_true_random=False))
 @settings(max_examples=40, deadline=None)
 def test_every_node_computes_the_same(
@@ -103,6 +104,7 @@ def test_slots_are_cut_evenly(shards: int) -> None:
         assert len(shard.slots) in {SLOTS // shards, SLOTS // shards + 1}
 
 
+@pytest.mark.ci
 @given(SHAPES, st.integers(1, 100), st.integers(1, 5))
 @settings(max_examples=50, deadline=None)
 def test_replicas_and_leaders_are_even_within_a_datacenter(

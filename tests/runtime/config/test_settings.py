@@ -125,6 +125,7 @@ def test_each_key_arrives(key: str, tmp_path: Path) -> None:
     assert with_it != without
 
 
+@pytest.mark.ci
 def test_somebody_reads_each_setting() -> None:
     """A setting that only `CONFIG` reads has no effect, unless that function is called."""
     used: set[str] = set()
@@ -150,6 +151,7 @@ def test_somebody_reads_each_setting() -> None:
     assert not settings - used
 
 
+@pytest.mark.ci
 def test_a_new_setting_needs_one_row() -> None:
     program = Path(__file__).with_name("new_setting.py")
     done = subprocess.run([sys.executable, program], capture_output=True, encoding="utf-8")

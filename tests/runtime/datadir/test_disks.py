@@ -213,6 +213,7 @@ def run(root: Path, seed: int, *, is_new: bool = False) -> str:
     return ""
 
 
+@pytest.mark.ci
 def test_no_lost_disk_is_taken_for_a_new_one(tmp_path: Path) -> None:
     for seed in seeds(range(15), soak=RUNS):
         assert run(tmp_path / str(seed), seed) == "", seed

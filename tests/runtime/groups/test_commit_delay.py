@@ -97,6 +97,8 @@ class Node:
         return mean(self.waits_us)
 
 
+@pytest.mark.ci
+@pytest.mark.daily("2-1", "2-3")
 @pytest.mark.parametrize("shards", [1, 3])
 @pytest.mark.parametrize("callers", [2, 32])
 def test_prompt_callers_wait_for_one_commit_instead_of_two(shards, callers):
@@ -111,6 +113,7 @@ def test_a_lone_caller_never_waits():
     assert max(node.waits_us) <= COMMIT_US + 1
 
 
+@pytest.mark.ci("20000")
 @pytest.mark.parametrize("rate", [100, 1000, 20_000])
 def test_independent_callers_are_hardly_delayed(rate):
     without = Node(may_wait=False).with_arrivals(rate)
@@ -119,6 +122,7 @@ def test_independent_callers_are_hardly_delayed(rate):
     assert max(node.waits_us) < 4.1 * COMMIT_US
 
 
+@pytest.mark.ci
 def test_waiting_begins_again_when_the_callers_change():
     node = Node().with_arrivals(5000)
     node.mean_wait_us()

@@ -86,6 +86,7 @@ def with_reader(group: Group) -> Replica:
     return replica
 
 
+@pytest.mark.ci
 def test_rare_readers_neither_wait_nor_wake_the_shard(group: Group) -> None:
     replica = with_reader(group)
     for tick in range(1300):

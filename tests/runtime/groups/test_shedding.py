@@ -162,6 +162,7 @@ def test_a_malformed_notice_is_ignored(rest: list[bytes]) -> None:
     assert ([it.status for it in responses], group.replica.shedder.gone) == (["done"], {})
 
 
+@pytest.mark.ci
 @through
 def test_an_overload_is_refused_early_and_ends(name: str) -> None:
     group, answers = Group(), []
@@ -178,6 +179,7 @@ def test_an_overload_is_refused_early_and_ends(name: str) -> None:
     assert group.value() == len(done) + 1 > 0.9 * 400 / 3
 
 
+@pytest.mark.ci
 @through
 def test_the_backlog_of_one_long_script_is_served(name: str) -> None:
     group, answers = Group(), []
@@ -194,6 +196,7 @@ def test_the_backlog_of_one_long_script_is_served(name: str) -> None:
     assert answers == [[at + 1] for at in range(160)]
 
 
+@pytest.mark.ci
 def test_clients_that_wait_for_their_replies_are_never_refused() -> None:
     group = Group()
     answers = [group.ask("a", script(2)) for _ in range(50)]  # each waits for 1.5 s

@@ -23,6 +23,7 @@ def world(consensus):
     return World(consensus)
 
 
+@pytest.mark.ci
 def test_all_initial_members_are_replaced(world):
     for name in "def":
         world.join(name)
@@ -115,6 +116,7 @@ def test_a_replica_stays_until_its_group_confirms(world):
     assert len(world.up["c"].disks) == 3
 
 
+@pytest.mark.ci
 def test_a_dead_node_is_repaired_and_cleans_up_when_it_returns(world):
     world.join("d")
     world.submit(requests.SetPolicy(repair_after_s=10))
@@ -126,6 +128,7 @@ def test_a_dead_node_is_repaired_and_cleans_up_when_it_returns(world):
     assert not dead.disks
 
 
+@pytest.mark.ci
 def test_a_pause_halts_moves_but_not_a_drain(world):
     world.join("d", replaces="c")
     world.until(lambda: world.step(0) == MoveStep.CATCH_UP)
@@ -139,6 +142,7 @@ def test_a_pause_halts_moves_but_not_a_drain(world):
     world.settle()
 
 
+@pytest.mark.ci
 def test_the_status_names_a_move_that_stands_still(world):
     world.loses = lambda to, group, message: (to, group) == ("d", 0)
     world.join("d", replaces="c")
@@ -151,6 +155,7 @@ def test_the_status_names_a_move_that_stands_still(world):
     assert 30 < job.left_s < 40
 
 
+@pytest.mark.ci
 def test_a_copy_that_begins_again_and_again_is_put_off_until_the_rate_rises(world):
     def second_half(to, group, message):
         return (to, group) == ("d", 0) and getattr(message, "offset", 0) > 0

@@ -4,11 +4,15 @@ import itertools
 import random
 from collections import Counter
 
+import pytest
+
 from ringleader import placement
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.config.layout import Layout
 from ringleader.runtime.membership.map.cluster_map import NodeDescriptor, total_replicas
 from ringleader.runtime.membership.planner.balance import ordered, placed, quotas
+
+pytestmark = pytest.mark.ci
 
 
 def cluster(rng, most):

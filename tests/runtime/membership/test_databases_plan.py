@@ -381,6 +381,8 @@ def random_request(dice, map, fresh):
     )
 
 
+@pytest.mark.soak
+@pytest.mark.ci("few")
 @pytest.mark.parametrize("seeds", [range(10), range(10, 200)], ids=["few", "many"])
 def test_any_requests_and_failures_end_with_every_group_within_its_policy(seeds):
     """The map refuses each change that breaks a policy, and `commit` asserts that it took all."""

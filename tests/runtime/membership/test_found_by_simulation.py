@@ -85,6 +85,7 @@ def test_a_former_coordinator_gives_up_a_change_to_a_map_with_fewer_groups():
     assert agent.map == world.map
 
 
+@pytest.mark.ci
 def test_a_paxos_source_stays_until_a_quorum_of_the_new_voters_has_the_log():
     world = World("paxos", shards=1)
     stays = world.leader(0).name

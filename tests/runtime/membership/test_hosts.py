@@ -32,6 +32,7 @@ def fatal(map):
     return finish(fatal_hosts({name: it.host for name, it in map.nodes.items()}, groups))
 
 
+@pytest.mark.ci
 def test_shards_share_no_host_if_each_zone_has_enough():
     for seed in range(200):
         rng = random.Random(seed)

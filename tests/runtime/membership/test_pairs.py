@@ -49,6 +49,13 @@ def pair_of_three(consensus):
     return world
 
 
+@pytest.mark.soak
+@pytest.mark.ci(
+    "raft-admin_request1-b",
+    "raft-admin_request1-c",
+    "paxos-admin_request1-a",
+    "paxos-admin_request1-b",
+)
 @pytest.mark.parametrize("victim", "abc")
 @pytest.mark.parametrize(
     "admin_request", [requests.SetNode("b", weight=0), requests.SetPolicy(replicas=3)]
@@ -109,6 +116,8 @@ def test_the_successor_does_not_rely_on_a_node_that_was_given_up(monkeypatch, is
     assert [message.survivor.member for message in sent] == told
 
 
+@pytest.mark.ci
+@pytest.mark.daily("raft")
 def test_nobody_stands_in_for_a_voter_that_may_have_gone_on_alone(consensus):
     world = pair_of_three(consensus)
     world.submit(requests.SetPolicy(replicas=1))

@@ -220,6 +220,7 @@ def is_unprepared(host):
     return not (1 in host.files or 1 in host.kept.held or host.drivers[0].machine.prepared_split)
 
 
+@pytest.mark.ci("raft-long wait", "paxos-long wait")
 @pytest.mark.parametrize("event", ["nothing", "restart", "long wait"])
 def test_writes_while_it_is_prepared_reach_the_child(make, event):
     world = make()

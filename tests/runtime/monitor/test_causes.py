@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 from typing import Any
 
+import pytest
+
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import SHARDS_MAX
 from ringleader.runtime.base.scheduler import finish
@@ -79,6 +81,7 @@ def test_separate_causes_stay_apart() -> None:
     assert all(words in memory for words in ("b, d", "memory_bytes_max"))
 
 
+@pytest.mark.ci
 def test_there_is_a_problem_exactly_if_there_is_a_finding() -> None:
     rng, counts = random.Random(1), set()
     changes: list[dict[str, Any]] = [

@@ -22,6 +22,8 @@ from ringleader.runtime.monitor.certificates import CertificateProblems, check_c
 from ringleader.runtime.net.handshake import certificate_names
 from ringleader.runtime.net.tls import TlsContexts
 
+pytestmark = pytest.mark.ci
+
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "reference" / "certificates.md"
 SAN = "subjectAltName=DNS:eu-1,IP:10.0.1.1"
 
@@ -62,6 +64,10 @@ def test_a_good_one_has_nothing_wrong(ca: Authority) -> None:
     )  # a common name alone
 
 
+@pytest.mark.daily
+@pytest.mark.ci(
+    "how4-is for a, eu-2, not for eu-1: its subjectAltName must", "how5-is for nobody, not for eu-1"
+)
 @pytest.mark.parametrize(
     ("how", "words"),
     [
@@ -115,6 +121,7 @@ def test_for_clients_alone(ca: Authority) -> None:
     assert any("that check the host name 10.0.1.1 may refuse" in words for words in seen.advice)
 
 
+@pytest.mark.daily
 def test_an_end_that_is_near_is_told(ca: Authority) -> None:
     seen = found(ca, ca.issue("eu-1", SAN, to_days=12.5), clients=False)
     assert seen.fatal == seen.faults == []
@@ -122,6 +129,7 @@ def test_an_end_that_is_near_is_told(ca: Authority) -> None:
     assert "in 12 days: renew it" in seen.advice[0]
 
 
+@pytest.mark.daily
 def test_the_key_of_another_is_refused(ca: Authority) -> None:
     cert = ca.issue("eu-1", SAN)
     with pytest.raises(ClusterFileError, match=r"cannot be used: .*key values mismatch"):
@@ -143,6 +151,7 @@ def test_the_recipe_of_the_page(tmp_path: Path) -> None:
     assert "is for eu-1, not for eu-2" in check_certificate(config, "eu-2").fatal[0]
 
 
+@pytest.mark.daily
 def test_names_are_compared_without_regard_to_case(ca: Authority) -> None:
     cert = ca.issue("eu-1", "subjectAltName=DNS:EU-1")
     assert found(ca, cert, clients=False) == CertificateProblems()
@@ -151,6 +160,7 @@ def test_names_are_compared_without_regard_to_case(ca: Authority) -> None:
     assert "k-a" not in names
 
 
+@pytest.mark.daily
 def test_an_encrypted_key_is_refused_without_a_prompt(ca: Authority) -> None:
     cert = ca.issue("eu-1", SAN)
     openssl(ca.folder, "pkey", "-in", "eu-1.key", "-aes256", "-passout", "pass:words", "-out", "k")
@@ -158,6 +168,7 @@ def test_an_encrypted_key_is_refused_without_a_prompt(ca: Authority) -> None:
         found(ca, cert, key=str(ca.folder / "k"))
 
 
+@pytest.mark.daily("3650-3-ca.pem", "3-3650-ca.pem")
 @pytest.mark.parametrize("holder", ["eu-1.pem", "ca.pem"])
 @pytest.mark.parametrize(("root_days", "middle_days"), [(3650, 3), (3, 3650)])
 def test_the_first_end_in_the_chain_counts(
@@ -211,6 +222,7 @@ def test_a_running_node_follows_its_files(ca: Authority, monkeypatch: pytest.Mon
     asyncio.run(asyncio.wait_for(main(), 30))
 
 
+@pytest.mark.daily("False")
 @pytest.mark.parametrize("peers", [True, False])
 def test_of_two_authorities_the_end_of_the_signer_counts(tmp_path: Path, peers: bool) -> None:
     old, new = Authority(tmp_path / "old", days=10), Authority(tmp_path / "new")

@@ -79,6 +79,7 @@ def test_the_head_is_bounded() -> None:
     assert read(GET + b"a:\r\n" * (HTTP_HEADERS_MAX + 1) + b"\r\n", 99) == 431
 
 
+@pytest.mark.ci
 def test_damaged_requests_have_one_outcome_however_they_are_split() -> None:
     rng, outcomes = random.Random(1), Counter[type]()
     for _ in range(3000):

@@ -191,6 +191,7 @@ def test_a_large_frame_is_refused_by_its_head_even_from_a_peer(kind: int) -> Non
         frames.next()
 
 
+@pytest.mark.ci
 def test_damaged_frames_raise_only_format_errors_and_authenticate_nobody() -> None:
     chance, ours = random.Random(1), secrets("a")
     for number in range(300):
@@ -234,6 +235,7 @@ async def answering(made: Any, name: str, answer: bytes) -> AsyncIterator[list[t
     await until(lambda: len(asyncio.all_tasks()) == 1)
 
 
+@pytest.mark.ci("uvloop-passwords0-running")
 @pytest.mark.parametrize("own", [{}, {"level": 1, "is_new": True}], ids=["running", "new"])
 @pytest.mark.parametrize("passwords", [(), ("wrong",)])
 @on_uvloop

@@ -45,6 +45,7 @@ def only(config: Any, *names: str) -> Any:
     return replace(config, nodes=tuple(node for node in config.nodes if node.name in names))
 
 
+@pytest.mark.ci
 @on_uvloop
 def test_messages_keep_their_replica_ids(run: Any) -> None:
     async def test() -> None:

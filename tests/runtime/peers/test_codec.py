@@ -164,6 +164,7 @@ def sealed(
 # --- there and back -----------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("wire", "module"), [(raft_wire, raft_messages), (paxos_wire, paxos_messages)], ids=WIRES
 )
@@ -177,6 +178,7 @@ def test_every_kind_of_message_there_and_back(
         assert read(written(wire, [(7, message)]), wire) == (c.MESSAGES, ([(7, message)], []))
 
 
+@pytest.mark.ci
 @given(batches)
 def test_a_batch_there_and_back(pair: tuple[ModuleType, list[Any]]) -> None:
     wire, batch = pair
@@ -200,6 +202,7 @@ def test_other_frames_there_and_back(frame: tuple[int, Any]) -> None:
     assert read(c.frame(*frame)) == frame
 
 
+@pytest.mark.ci
 @given(st.lists(plain | batches.filter(lambda pair: pair[0] is raft_wire), max_size=5), st.data())
 def test_any_pieces(items: list[Any], data: st.DataObject) -> None:
     """A stream in pieces of any size gives the same as in one."""
@@ -231,6 +234,7 @@ def test_byte_by_byte() -> None:
     assert got == [(c.PING, c.Ping(1)), (c.MESSAGES, ([], [b"data"])), (c.BYE, c.Bye("x"))]
 
 
+@pytest.mark.ci
 def test_many_frames_in_one_piece() -> None:
     stream = b"".join(c.frame(c.PING, c.Ping(number)) for number in range(50_000))
     frames = reader()
@@ -297,6 +301,7 @@ def test_a_frame_that_has_grown_is_closed() -> None:
     assert all(frame == (c.MESSAGES, ([], [data])) for frame in got)
 
 
+@pytest.mark.ci
 def test_many_small_messages_become_several_frames() -> None:
     message = raft_messages.AppendReply("eu-1", "us-1", 2**62, 2**62, 2**62, True, 2**62, 2**62)
     stream = written(raft_wire, [(2**32 - 1, message)] * 100_000)
@@ -420,6 +425,7 @@ def test_random_parts_under_a_good_checksum(
         return
 
 
+@pytest.mark.ci
 @given(
     st.sampled_from([*WIRES.values()]),
     st.lists(st.integers(0, 60) | numbers, max_size=30),
@@ -438,6 +444,7 @@ def test_random_integers_under_a_good_checksum(
         message.problem()
 
 
+@pytest.mark.ci
 @given(batches.filter(lambda pair: len(pair[1]) > 0), st.data())
 @settings(max_examples=300)
 def test_changed_integers_under_a_good_checksum(

@@ -32,6 +32,8 @@ async def start(made: Cluster, name: str, **settings: Any) -> CutPeers:
     return await made.start(name, dials_back=True, **settings)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("uvloop")
 def test_two_nodes_that_call_each_other_back_connect_without_a_refusal(run: Any) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -46,6 +48,8 @@ def test_two_nodes_that_call_each_other_back_connect_without_a_refusal(run: Any)
     run(test)
 
 
+@pytest.mark.soak
+@pytest.mark.daily("uvloop")
 def test_a_copy_of_a_stopped_node_changes_nothing(run: Any, monkeypatch: Any) -> None:
     monkeypatch.setattr(dial_back, "PEER_DIAL_BACK_SECONDS", 0.05)
 

@@ -56,6 +56,8 @@ from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.peers.reader import FrameReader
 
+pytestmark = pytest.mark.soak
+
 Test = Callable[[], Coroutine[Any, Any, None]]
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
 
@@ -363,6 +365,7 @@ def nested(depth: int) -> bytes:
 # --- what arrives -------------------------------------------------------------------------------
 
 
+@pytest.mark.daily("uvloop")
 def test_two_nodes_exchange_messages_data_and_requests(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", answers=echo) as made:
@@ -407,6 +410,7 @@ def test_two_nodes_exchange_messages_data_and_requests(run: Callable[[Test], Non
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_three_nodes(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", "+ap-1") as made:
@@ -422,6 +426,7 @@ def test_three_nodes(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.ci("uvloop")
 def test_10_000_frames_in_order(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -441,6 +446,7 @@ def test_10_000_frames_in_order(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_an_announced_commit_shares_the_next_frame_or_leaves_soon(
     run: Callable[[Test], None],
 ) -> None:
@@ -467,6 +473,7 @@ def test_an_announced_commit_shares_the_next_frame_or_leaves_soon(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_delayed_messages_leave_after_the_longest_delay_or_once_they_are_large(
     run: Callable[[Test], None],
 ) -> None:
@@ -494,6 +501,7 @@ def test_delayed_messages_leave_after_the_longest_delay_or_once_they_are_large(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_node_that_stops_sends_its_delayed_messages(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -506,6 +514,7 @@ def test_a_node_that_stops_sends_its_delayed_messages(run: Callable[[Test], None
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_one_frame_for_one_turn(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -522,6 +531,7 @@ def test_one_frame_for_one_turn(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.ci("uvloop")
 def test_a_long_value(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", answers=echo) as made:
@@ -538,6 +548,7 @@ def test_a_long_value(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_call_asks_for_a_flush(run: Callable[[Test], None]) -> None:
     """Otherwise what is only passed on would wait for the next thing that happens."""
 
@@ -554,6 +565,7 @@ def test_a_call_asks_for_a_flush(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_node_without_the_other(run: Callable[[Test], None], logged: list[Any]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -581,6 +593,7 @@ def test_a_node_without_the_other(run: Callable[[Test], None], logged: list[Any]
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_peer_that_comes_is_reached_at_once(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -601,6 +614,7 @@ def test_a_peer_that_comes_is_reached_at_once(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_peer_that_is_started_again(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -636,6 +650,7 @@ def test_a_peer_that_is_started_again(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_responses_to_a_process_that_is_gone_are_dropped(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -655,6 +670,7 @@ def test_responses_to_a_process_that_is_gone_are_dropped(run: Callable[[Test], N
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_call_takes_no_longer_than_its_budget(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -675,6 +691,7 @@ def test_a_call_takes_no_longer_than_its_budget(run: Callable[[Test], None], fas
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_responses_go_back_on_the_other_connection_if_need_be(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1", "ap-1") as made:
@@ -694,6 +711,7 @@ def test_responses_go_back_on_the_other_connection_if_need_be(run: Callable[[Tes
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_done_that_raises_keeps_nobody_from_hearing(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", answers=echo) as made:
@@ -719,6 +737,7 @@ def test_a_done_that_raises_keeps_nobody_from_hearing(run: Callable[[Test], None
 # --- bounds -------------------------------------------------------------------------------------
 
 
+@pytest.mark.daily("uvloop")
 def test_a_slow_peer_costs_no_more_than_the_limit(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -766,6 +785,7 @@ def test_a_slow_peer_costs_no_more_than_the_limit(run: Callable[[Test], None]) -
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_requests_of_a_peer_that_takes_no_responses_are_refused(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -813,6 +833,7 @@ def test_requests_of_a_peer_that_takes_no_responses_are_refused(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_long_responses_that_come_all_at_once(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -840,6 +861,7 @@ def test_long_responses_that_come_all_at_once(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_one_turn_cannot_queue_without_bound(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", queue_bytes_max=1_000_000) as made:
@@ -855,6 +877,7 @@ def test_one_turn_cannot_queue_without_bound(run: Callable[[Test], None]) -> Non
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_calls_that_wait_are_bounded(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -871,6 +894,7 @@ def test_calls_that_wait_are_bounded(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_unidentified_connections_are_bounded(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch, fast: None
 ) -> None:
@@ -898,6 +922,7 @@ def test_unidentified_connections_are_bounded(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_response_too_large_for_any_frame(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -927,6 +952,7 @@ def test_a_response_too_large_for_any_frame(
 # --- the level ----------------------------------------------------------------------------------
 
 
+@pytest.mark.daily("uvloop")
 def test_a_level_is_heard_before_what_is_written_at_it(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1", "ap-1") as made:
@@ -956,6 +982,7 @@ def test_a_level_is_heard_before_what_is_written_at_it(run: Callable[[Test], Non
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_level_that_rises_while_a_peer_is_dialled(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -985,6 +1012,7 @@ def test_a_level_that_rises_while_a_peer_is_dialled(run: Callable[[Test], None])
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_release_that_does_not_know_the_level_is_refused(
     run: Callable[[Test], None], fast: None
 ) -> None:
@@ -1012,6 +1040,7 @@ def test_a_release_that_does_not_know_the_level_is_refused(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_release_without_levels_hears_one_hello(
     run: Callable[[Test], None], tmp_path: Path
 ) -> None:
@@ -1039,6 +1068,7 @@ def test_a_release_without_levels_hears_one_hello(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_node_of_another_cluster_raises_no_level(
     run: Callable[[Test], None], tmp_path: Path
 ) -> None:
@@ -1059,6 +1089,7 @@ def test_a_node_of_another_cluster_raises_no_level(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], None]) -> None:
     def full(to: int) -> None:
         raise OSError(28, "No space left on device")
@@ -1079,6 +1110,7 @@ def test_a_level_that_cannot_be_recorded_is_not_followed(run: Callable[[Test], N
 # --- what is refused ----------------------------------------------------------------------------
 
 
+@pytest.mark.daily(every=2)
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
@@ -1111,6 +1143,7 @@ def test_a_hello_that_is_refused(
     run(test)
 
 
+@pytest.mark.daily(every=2)
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
@@ -1139,6 +1172,7 @@ def test_bytes_that_are_refused(run: Callable[[Test], None], data: bytes, reason
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_half_frames_and_silence(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1", silent_seconds=0.2) as made:
@@ -1163,6 +1197,7 @@ def test_half_frames_and_silence(run: Callable[[Test], None], fast: None) -> Non
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_peer_that_dies_amid_a_frame(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1") as made:
@@ -1185,6 +1220,7 @@ def test_a_peer_that_dies_amid_a_frame(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_damage_on_the_way_costs_one_connection(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -1205,6 +1241,7 @@ def test_damage_on_the_way_costs_one_connection(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_nobody_speaks_in_anothers_name(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "us-1", "ap-1") as made:
@@ -1219,6 +1256,7 @@ def test_nobody_speaks_in_anothers_name(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop-older", "uvloop-newer")
 @pytest.mark.parametrize("second", [6, 8], ids=["older", "newer"])
 def test_a_second_process_of_one_name(run: Callable[[Test], None], second: int) -> None:
     async def test() -> None:
@@ -1251,6 +1289,7 @@ def test_a_second_process_of_one_name(run: Callable[[Test], None], second: int) 
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_another_node_answers_at_the_address(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1", "ap-1") as made:
@@ -1269,6 +1308,7 @@ def test_another_node_answers_at_the_address(run: Callable[[Test], None], fast: 
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_an_address_that_cannot_be_looked_up(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -1282,6 +1322,7 @@ def test_an_address_that_cannot_be_looked_up(run: Callable[[Test], None], fast: 
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_clusters_that_share_an_address(run: Callable[[Test], None], logged: list[Any]) -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -1301,6 +1342,7 @@ def test_clusters_that_share_an_address(run: Callable[[Test], None], logged: lis
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_cluster_files_that_contradict_each_other(
     run: Callable[[Test], None], logged: list[Any]
 ) -> None:
@@ -1322,6 +1364,7 @@ def test_cluster_files_that_contradict_each_other(
     run(test)
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize("change", ["shards", "weights", "zones", "replicas"])
 def test_what_makes_cluster_files_contradict_each_other(change: str) -> None:
     """What decides where a key is, is in what peers show each other; where leaders stand is not."""
@@ -1346,6 +1389,7 @@ def test_what_makes_cluster_files_contradict_each_other(change: str) -> None:
     assert cluster_id(given(timing={"settle_ms": 1})) == cluster_id(given())
 
 
+@pytest.mark.daily("uvloop")
 def test_random_bytes_from_a_peer(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1") as made:
@@ -1364,6 +1408,7 @@ def test_random_bytes_from_a_peer(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily
 def test_every_reason_has_advice() -> None:
     root = Path(__file__).parents[3]
     folder = root / "python" / "ringleader" / "runtime" / "peers"
@@ -1375,6 +1420,7 @@ def test_every_reason_has_advice() -> None:
     assert set(ADVICE) == used
 
 
+@pytest.mark.daily
 def test_misuse() -> None:
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -1412,6 +1458,7 @@ def test_misuse() -> None:
 WAN = {frozenset({"eu", "us"}): 60.0}
 
 
+@pytest.mark.daily("uvloop")
 def test_the_wide_area_delays(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+eu-2", "+us-1", wan=WAN, answers=echo) as made:
@@ -1445,6 +1492,7 @@ def test_the_wide_area_delays(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_what_is_on_its_way_counts_as_queued(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         wan = {frozenset({"eu", "us"}): 400.0}
@@ -1463,6 +1511,7 @@ def test_what_is_on_its_way_counts_as_queued(run: Callable[[Test], None]) -> Non
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_cut_and_heal(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", "+us-2", silent_seconds=1.0) as made:
@@ -1496,6 +1545,7 @@ def test_cut_and_heal(run: Callable[[Test], None], fast: None) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_short_cut_loses_what_was_said_and_nothing_else(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", wan=WAN) as made:
@@ -1516,6 +1566,7 @@ def test_a_short_cut_loses_what_was_said_and_nothing_else(run: Callable[[Test], 
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_clocks_that_differ(run: Callable[[Test], None], logged: list[Any], fast: None) -> None:
     async def test() -> None:
         ahead = 2000
@@ -1536,6 +1587,7 @@ def test_clocks_that_differ(run: Callable[[Test], None], logged: list[Any], fast
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_loop_that_stood_still_closes_nothing(run: Callable[[Test], None], fast: None) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", silent_seconds=0.2) as made:
@@ -1549,6 +1601,7 @@ def test_a_loop_that_stood_still_closes_nothing(run: Callable[[Test], None], fas
     run(test)
 
 
+@pytest.mark.ci
 @on_uvloop
 @pytest.mark.parametrize("seed", range(3))
 def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) -> None:
@@ -1616,6 +1669,7 @@ def test_whatever_happens(run: Callable[[Test], None], fast: None, seed: int) ->
 # --- the end ------------------------------------------------------------------------------------
 
 
+@pytest.mark.daily("uvloop")
 def test_stop_amid_work(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster("+eu-1", "+us-1", "+ap-1", "gone-1", wan=WAN, answers=echo) as made:
@@ -1643,6 +1697,7 @@ def test_stop_amid_work(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily
 @on_uvloop
 def test_stop_before_anything_is_connected(run: Callable[[Test], None]) -> None:
     async def test() -> None:
@@ -1657,6 +1712,7 @@ def test_stop_before_anything_is_connected(run: Callable[[Test], None]) -> None:
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_peer_that_never_reads_does_not_hold_up_the_end(
     run: Callable[[Test], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -1720,6 +1776,7 @@ def tls(folder: Path, name: str) -> dict[str, Any]:
     return contexts
 
 
+@pytest.mark.ci("uvloop")
 def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:
     async def test() -> None:
         names = ("eu-1", "us-1", "ap-1")
@@ -1743,6 +1800,7 @@ def test_mutual_tls(run: Callable[[Test], None], certificates: Path) -> None:
     run(test)
 
 
+@pytest.mark.ci("uvloop")
 def test_unidentified_connections_before_their_handshake_are_bounded(
     run: Callable[[Test], None], certificates: Path, logged: list[Any]
 ) -> None:
@@ -1769,6 +1827,12 @@ def test_unidentified_connections_before_their_handshake_are_bounded(
     run(test)
 
 
+@pytest.mark.daily(
+    "uvloop-foreign-unable to get local issuer certificate-unknown ca",
+    "uvloop-client-unsuitable certificate purpose-unsupported certificate",
+    "uvloop-server-unsuitable certificate purpose-unsupported certificate",
+)
+@pytest.mark.ci("uvloop-expired-certificate has expired-certificate expired")
 @pytest.mark.parametrize(
     ("certificate", "refuses", "is_told"),
     [
@@ -1805,6 +1869,7 @@ def test_both_sides_say_why_a_certificate_is_refused(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_common_name_counts_only_where_there_is_no_other(
     run: Callable[[Test], None], certificates: Path, logged: list[Any]
 ) -> None:
@@ -1818,6 +1883,7 @@ def test_a_common_name_counts_only_where_there_is_no_other(
     run(test)
 
 
+@pytest.mark.ci("uvloop")
 def test_certificates_that_are_refused(
     run: Callable[[Test], None], certificates: Path, fast: None
 ) -> None:

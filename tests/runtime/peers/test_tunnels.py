@@ -15,6 +15,8 @@ from ringleader.runtime.datadir.level import Level
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import tunnels
 
+pytestmark = pytest.mark.soak
+
 run, logged = test_peers.run, test_peers.logged
 NAMES = ("eu-1", "us-1", "ap-1")
 
@@ -56,6 +58,7 @@ def relay(path: str, action: Any = "open", number: int = 1, data: bytes = b"") -
     return [c.head(c.RELAY, c.Relay((*path.split(),), 7, number, action), len(data)), data]
 
 
+@pytest.mark.ci("uvloop")
 def test_a_request_on_a_broken_link_is_executed_once(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster(*NAMES) as made:
@@ -79,6 +82,7 @@ def test_a_request_on_a_broken_link_is_executed_once(run: Callable[[Test], None]
     run(test)
 
 
+@pytest.mark.ci("uvloop-True", "uvloop-False")
 @pytest.mark.parametrize("is_orderly", [True, False])
 def test_a_detour_moves_to_another_relay(run: Callable[[Test], None], is_orderly: bool) -> None:
     async def test() -> None:
@@ -100,6 +104,7 @@ def test_a_detour_moves_to_another_relay(run: Callable[[Test], None], is_orderly
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_no_detour_is_asked_for_before_the_upgrade_is_finished(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster(*NAMES) as made:
@@ -119,6 +124,14 @@ def test_no_detour_is_asked_for_before_the_upgrade_is_finished(run: Callable[[Te
     run(test)
 
 
+@pytest.mark.daily(
+    "uvloop-eu-1 ap-1 stranger-False",
+    "uvloop-stranger eu-1 ap-1 us-1-False",
+    "uvloop-us-1 ap-1 eu-1-True",
+    "uvloop-ap-1 eu-1 us-1-True",
+    "uvloop-eu-1 us-1 other-True",
+    "uvloop-eu-1 ap-1 eu-1-True",
+)
 @pytest.mark.parametrize(
     ("path", "is_refused"),
     [
@@ -146,6 +159,7 @@ def test_a_route_must_be_of_members_and_come_from_its_last_hop(
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_gap_closes_a_tunnel_and_no_hop_gains_trust(run: Callable[[Test], None]) -> None:
     async def test() -> None:
         async with cluster(*NAMES) as made:
@@ -161,6 +175,7 @@ def test_a_gap_closes_a_tunnel_and_no_hop_gains_trust(run: Callable[[Test], None
     run(test)
 
 
+@pytest.mark.daily("uvloop")
 def test_a_relay_bounds_what_waits(run: Callable[[Test], None], monkeypatch: Any) -> None:
     monkeypatch.setattr(tunnels, "PEER_RELAY_BYTES_MAX", 300_000)
 

@@ -124,6 +124,7 @@ def test_bytes_and_bad_requests(group: NodeGroup) -> None:
         served(group, random.choice("abc"), args)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(4), 100))
 def test_bound_and_order_hold_under_faults(seed: int) -> None:
     random, group = Random(seed), started(("raft", "paxos")[seed % 2])

@@ -174,6 +174,7 @@ def test_a_repeat_is_answered_although_memory_has_filled_up() -> None:
     assert count == [1]
 
 
+@pytest.mark.ci
 def test_more_requests_than_a_session_has_records_wait_their_turn() -> None:
     group = cluster()
     count = SESSION_RESULTS_MAX + 10

@@ -195,6 +195,7 @@ def test_large_values_make_several_entries(group: NodeGroup) -> None:
     assert replica.core.log.last > before + 1
 
 
+@pytest.mark.ci
 def test_a_queue_that_is_full_says_so(group: NodeGroup) -> None:
     node = group["a"]
     for _ in range(SHARD_QUEUE_COMMANDS_MAX):

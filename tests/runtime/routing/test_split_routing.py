@@ -169,6 +169,9 @@ ACROSS_SHARDS = (
 OVER_ALL_KEYS = ("DBSIZE", "FLUSHDB", "KEYS {x}", "CLUSTER COUNTKEYSINSLOT {slot}")
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=11)
+@pytest.mark.ci(every=11)
 @pytest.mark.parametrize("level", [1, 5])
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", range(12))

@@ -50,6 +50,7 @@ def test_a_snapshot_of_any_other_length_is_refused(lone: Lone, ann: Client) -> N
             restored(data)
 
 
+@pytest.mark.ci
 def test_a_restore_shows_no_half_state(lone: Lone, ann: Client) -> None:
     fill(ann, 3000, f.EPHEMERAL)
     ann.do(f.put("/d", bytes(2**20)))

@@ -134,6 +134,7 @@ def use_up(lone: Lone) -> None:
     restored(machine.snapshot())
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_damaged_snapshots(seed: int) -> None:
     random = Random(seed)
@@ -148,6 +149,7 @@ def test_damaged_snapshots(seed: int) -> None:
             use_up(lone)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", SEEDS)
 def test_damaged_batches(seed: int) -> None:
     random = Random(seed)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import tracemalloc
 from types import SimpleNamespace
 
+import pytest
 from services.locks import frames as f
 from services.locks.lone import Lone, restored
 
@@ -17,6 +18,7 @@ def names(prefix: object, count: int) -> list[str]:
     return [f"/{prefix}/{number:030}" for number in range(count)]
 
 
+@pytest.mark.ci
 def test_watches_stay_within_the_memory_for_clients() -> None:
     lone = Lone(clients_bytes_max=2**21)
     clients = [lone.connect() for _ in range(8)]

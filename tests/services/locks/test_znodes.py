@@ -182,6 +182,7 @@ def test_a_multi_is_all_or_nothing(lone: Lone, ann: Client) -> None:
     assert ann.events() == [(Event.CHILDREN, "/")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("subject", ["/a", "/zookeeper"])
 def test_undo_restores_every_index(lone: Lone, ann: Client, subject: str) -> None:
     random, quota = Random(subject), f"/zookeeper/quota{subject}"

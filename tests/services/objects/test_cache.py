@@ -140,6 +140,7 @@ SAMPLES = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [dict, tuple])
 @pytest.mark.parametrize("sample", SAMPLES)
 def test_the_counted_memory_is_within_a_factor_of_two(sample: str, kind: type) -> None:
@@ -159,6 +160,7 @@ def test_the_counted_memory_is_within_a_factor_of_two(sample: str, kind: type) -
     assert 0.5 < stored.model.cache.memory / real < 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_deleted", [True, False])
 def test_entries_go_with_their_rows_on_every_member(is_deleted: bool) -> None:
     with local_members(holding(dict[int, list[int]])) as members:
@@ -176,6 +178,7 @@ def test_entries_go_with_their_rows_on_every_member(is_deleted: bool) -> None:
         wait_for(lambda: not any(it.memory for it in caches), "empty caches")
 
 
+@pytest.mark.ci
 def test_the_limit_is_a_setting_and_the_status_names_a_field_above_it() -> None:
     cls = holding(dict[int, str])
     with pytest.raises(SettingError, match="cache_bytes must be a whole number"):

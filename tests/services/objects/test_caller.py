@@ -83,6 +83,7 @@ def run_with_faults(seed: int) -> set[type]:
     return {type(call.error) for call in calls}
 
 
+@pytest.mark.ci
 def test_commands_apply_at_most_once_and_in_order_under_faults() -> None:
     outcomes = set().union(*map(run_with_faults, range(40)))
     assert outcomes == {type(None), Unavailable, OutcomeUnknown}

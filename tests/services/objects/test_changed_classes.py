@@ -139,6 +139,7 @@ def test_a_change_of_a_type_keeps_all_items(change: str, forms: Any, count: int)
     check_change(*CHANGES[change], count, forms)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("change", CHANGES)
 def test_large_containers_keep_their_items_too(change: str) -> None:
     check_change(*CHANGES[change], 100_000 if change == "IntEnum" else 1000, (True, True))
@@ -198,6 +199,7 @@ def test_a_damaged_table_has_all_its_items_and_finds_the_last(count: int) -> Non
     assert [it.duplicates for it in stored.model.cache.damage.values()] == [count - 1]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("count", [10, 200])
 def test_the_status_names_a_damaged_table_until_it_is_mended(tmp_path: Path, count: int) -> None:
     def run(member: Any, step: Any) -> str:

@@ -173,6 +173,7 @@ def test_a_large_integer_is_not_stored_before_level_7() -> None:
             stored.call("put", value)
 
 
+@pytest.mark.ci
 def test_the_types_of_pydantic_are_accepted() -> None:
     pydantic = pytest.importorskip("pydantic")
     at = datetime(2027, 1, 1, tzinfo=BERLIN)

@@ -102,6 +102,7 @@ CHANGES: list[Any] = [
 ]
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("seed", seeds(range(2), soak=40))
 def test_a_stored_container_behaves_like_one_of_an_ordinary_instance(seed: int) -> None:
@@ -248,6 +249,15 @@ def test_one_item_reads_and_writes_little_also_on_a_new_leader(step: Any, large:
     assert counted.bytes_read < 12_000
 
 
+@pytest.mark.ci
+@pytest.mark.daily(
+    "dict-Table-dict-<lambda>-10",
+    "Counter-Table-Counter-<lambda>-10",
+    "OrderedDict-Table-OrderedDict-<lambda>-10",
+    "defaultdict-Table-defaultdict-<lambda>-10",
+    "set-TableSet-set-<lambda>-10",
+    "deque-TableQueue-deque-<lambda>-10",
+)
 @pytest.mark.parametrize("count", [10, 1000])
 @pytest.mark.parametrize(
     ("plain", "lazy", "factory", "add"),

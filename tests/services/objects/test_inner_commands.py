@@ -170,6 +170,7 @@ def test_an_ordinary_instance_undoes_nothing() -> None:
     assert state.name == "x"
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("module", [plain, lazy], ids=["plain", "lazy"])
 @pytest.mark.parametrize("seed", seeds(range(1), soak=30))

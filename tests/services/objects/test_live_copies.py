@@ -306,6 +306,7 @@ def tiny(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fields, "OBJECT_INLINE_ITEMS", 4)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(2), soak=60))
 def test_each_container_behaves_as_in_plain_python(seed: int, tiny: None) -> None:
     """Both the rows and the kept values are right. The level rises on the way."""
@@ -651,6 +652,8 @@ def forced(record: Any) -> None:
     object.__setattr__(record, "y", -1)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=2)
 @pytest.mark.parametrize("count", [10, 1000])
 @pytest.mark.parametrize("name", ["run", "look"])
 @pytest.mark.parametrize(
@@ -796,6 +799,7 @@ def test_a_cycle_through_kept_values_is_freed(holder: str, name: str) -> None:
     assert [it() for it in watched] == [None, None]
 
 
+@pytest.mark.ci
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("seed", seeds(range(2), soak=30))
 def test_kept_values_follow_the_rows_in_any_order(seed: int) -> None:

@@ -168,6 +168,7 @@ def mutated(data: bytes, random: Random) -> bytes:
     return data[:at] + new + data[at + random.choice([0, 1, 1, 1, 1, 9, len(data)]) :]
 
 
+@pytest.mark.ci
 def test_no_bytes_from_a_caller_stop_or_split_the_replicas() -> None:
     random, shard = Random(1), Shard(Shop2, Shop2)
     samples = [args for entry in every_verb().log for args in entries.decode_entry(entry)[2]]
@@ -208,6 +209,7 @@ def test_a_damaged_entry_is_applied_or_refused_as_a_format_error() -> None:
     assert 100 < refused < 900
 
 
+@pytest.mark.ci
 def test_a_damaged_snapshot_is_restored_or_refused_without_a_change() -> None:
     random, shard = Random(3), every_verb()
     large = shard.leader.snapshot()

@@ -209,6 +209,7 @@ def test_a_snapshot_shows_no_later_batch() -> None:
     assert snapshots.count_objects(BytesSource(before)) == 2
 
 
+@pytest.mark.ci
 def test_damaged_bytes_raise_only_format_errors() -> None:
     random, shard = Random(1), switched()
     snapshot = shard.leader.snapshot()

@@ -149,6 +149,7 @@ return cjson.encode(value)
 """
 
 
+@pytest.mark.ci
 @compiled
 def test_the_longest_text_is_handled_with_pauses(
     redis: Redis, monkeypatch: pytest.MonkeyPatch

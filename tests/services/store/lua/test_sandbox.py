@@ -167,6 +167,7 @@ return {{s:find(p)}, {s:find(p, -3)}, {s:match(p, 2)}, {s:gsub(p, '<%1%%%0>')}, 
 """
 
 
+@pytest.mark.ci
 def test_searches_in_lua_equal_those_in_c(redis: Redis, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LUA_MATCH_STEPS_MAX", 0)
     slow, rng = Sandbox(), random.Random(1)
@@ -337,6 +338,7 @@ return {all, cmsgpack.pack(x), cjson.encode(math.abs(x) < 1/0 and x)}
 """
 
 
+@pytest.mark.ci
 def test_numbers_are_encoded_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
     rng = random.Random(1)
     powers = (0, 5, 7, 8, 15, 16, 24, 31, 32, 52, 53, 63, 64, 127, 128, 1023, -126, -149, -1074)
@@ -348,6 +350,7 @@ def test_numbers_are_encoded_as_in_redis(sandbox: Sandbox, redis: Redis) -> None
         assert encoded(evaluate(sandbox, NUMBERS, *argv), 2) == theirs, argv
 
 
+@pytest.mark.ci
 def test_json_is_read_as_in_redis(sandbox: Sandbox, redis: Redis) -> None:
     text, rng = "return {cmsgpack.pack(cjson.decode(ARGV[1]))}", random.Random(1)
     words = [*'[]{},:""1e.-+a\\', "-0.5", "2e3", "1E-2", "0x1F", "007", "inf", "true", "null"]
@@ -376,6 +379,7 @@ def test_work_on_100_kb_needs_no_fast_machine(redis: Redis, text: str) -> None:
     assert encoded(evaluate(Sandbox(), text), 2) == redis(b"EVAL", text.encode(), b"0")
 
 
+@pytest.mark.ci
 def test_memory_may_run_out_anywhere(bridge: str, monkeypatch: pytest.MonkeyPatch) -> None:
     text = """local all = {}
         for i = 1, 1e9 do
@@ -430,6 +434,7 @@ def test_long_values_pass_in_pieces(sandbox: Sandbox) -> None:
     assert evaluate(sandbox, "return redis.call('echo', ARGV[1])", large) == large
 
 
+@pytest.mark.ci
 def test_scripts_leave_no_memory_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LUA_COMPILED_BYTES_MAX", 2**14)
     pause_never(monkeypatch)
@@ -449,6 +454,7 @@ def test_the_log_gets_a_few_lines() -> None:
     assert len(lines) <= 2 * limits.LUA_LOG_LINES_MAX
 
 
+@pytest.mark.ci
 def test_lupa_is_imported_by_the_first_script() -> None:
     code = f"import sys, {module.__name__} as m; m.Sandbox()"
     code += "; assert not {'lupa', 'greenlet'} & set(sys.modules)"

@@ -279,6 +279,8 @@ def test_an_entry_has_a_limited_number_of_fields() -> None:
     assert shard("XADD", "x", "1", *fields) == b"1-0"
 
 
+@pytest.mark.ci
+@pytest.mark.daily("BITCOUNT bits")
 @pytest.mark.parametrize("line", ["BITCOUNT bits", "PFCOUNT " + " ".join(map(str, range(50)))])
 def test_a_count_that_waits_for_its_reader_holds_no_copies(line: str) -> None:
     shard = Shard()

@@ -36,6 +36,7 @@ def restored(store):
     return copy
 
 
+@pytest.mark.soak("100000")
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
 def test_every_pop_replies_as_usual_and_is_undone(count):
     pops = [

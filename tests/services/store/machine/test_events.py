@@ -69,6 +69,8 @@ def compare(redis: Redis, commands: list[list[bytes]], letters: str = "KEA") -> 
     assert ours.store.snapshot() == ours.plain.snapshot()
 
 
+@pytest.mark.soak
+@pytest.mark.ci("2")
 @pytest.mark.parametrize("rounds", [2, 100])
 def test_random_commands_have_the_events_of_redis(redis: Redis, rounds: int) -> None:
     for seed in range(rounds * len(FAMILIES)):
@@ -81,6 +83,7 @@ def test_letters_choose_the_events(redis: Redis, letters: str) -> None:
     compare(redis, [line.encode().split() for line in LINES.split(";")], letters)
 
 
+@pytest.mark.soak("100000")
 @pytest.mark.parametrize("size", [10, 1000, 100_000])
 def test_a_long_command_has_the_events_of_a_short_one(redis: Redis, size: int) -> None:
     items = " ".join(map(str, range(size)))

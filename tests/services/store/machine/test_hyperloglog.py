@@ -30,6 +30,7 @@ def check(redis: Redis, shard: Shard, *args: bytes) -> None:
     assert encoded(reply, 2) == redis(*args), args[:3]
 
 
+@pytest.mark.ci
 def test_random_commands(redis: Redis) -> None:
     shard, random = Shard(), Random(1)
     check(redis, shard, b"SET", b"string", b"HYLL")
@@ -66,6 +67,7 @@ def sparse(redis: Redis, key: bytes, count: int) -> bytes:
     return value
 
 
+@pytest.mark.ci("6000")
 @pytest.mark.parametrize("count", [0, 3, 200, 6000])
 def test_sparse_values_of_redis(redis: Redis, count: int) -> None:
     shard = Shard()

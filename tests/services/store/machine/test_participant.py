@@ -226,6 +226,7 @@ class Model:
             shard.lead()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", seeds(range(4), 200))
 def test_transactions_take_effect_as_of_their_prepare(
     seed: int, monkeypatch: pytest.MonkeyPatch

@@ -81,6 +81,7 @@ class Scanning(RuleBasedStateMachine):
 
 Scanning.TestCase.settings = settings(max_examples=60, stateful_step_count=40)
 TestScanning = Scanning.TestCase
+TestScanning.pytestmark = pytest.mark.ci
 
 
 def scanned(shard: Shard, count: int) -> list[list[bytes]]:

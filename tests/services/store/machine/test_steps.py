@@ -116,6 +116,7 @@ def test_the_error_of_a_restore_holds_no_keys(shard: Shard) -> None:
     assert kernels.keyspace.held_bytes() == before, kept
 
 
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("step_bytes", [1, 7, 40, 2**14])
 def test_damage_behind_a_right_checksum_at_any_border_of_steps(
     step_bytes: int, monkeypatch: pytest.MonkeyPatch
@@ -141,6 +142,7 @@ def test_damage_behind_a_right_checksum_at_any_border_of_steps(
     assert accepted > 50
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(sys.platform != "linux" or kernels.PURE, reason="needs /proc and the pool")
 def test_memory_goes_back_to_the_system() -> None:
     program = """

@@ -47,6 +47,7 @@ def command(random: Random, depth: int = 0) -> list[bytes]:
     return [name, *random.choices(words, k=random.choice([0, 1, 2, 3, 4, 18, 19]))]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", range(4))
 def test_the_same_state_and_replies(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (arguments, batches):

@@ -261,6 +261,7 @@ def test_reading_runs_no_command_that_writes(shard: Shard) -> None:
     assert list(shard.store.data) == [b"due"]
 
 
+@pytest.mark.ci
 def test_old_expiries_leave_nothing_behind(shard: Shard) -> None:
     for at in range(200):
         shard.batch([("EXPIRE" if at else "SET", f"k{n}", 1000 + at) for n in range(100)])
@@ -583,6 +584,7 @@ def test_size_is_what_is_there(shard: Shard) -> None:
     assert not shard.store.data
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="needs /proc")
 @pytest.mark.skipif(PURE, reason="the overheads are those of the kernel")
 def test_overheads_are_near_the_truth() -> None:

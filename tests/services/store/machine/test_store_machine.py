@@ -94,6 +94,7 @@ def check_invariants(store: Store) -> None:
     assert store.faults == 0
 
 
+@pytest.mark.ci
 @settings(max_examples=150)
 @given(steps=st.lists(batches, max_size=12), cut=st.integers(0, 12), data=st.data())
 def test_the_same_entries_give_the_same_state(
@@ -127,6 +128,7 @@ def check_the_same(entries: list[tuple[int, bytes]], cut: int, data: st.DataObje
     check_invariants(restored)
 
 
+@pytest.mark.ci
 @given(
     steps=st.lists(
         st.tuples(st.integers(0, 60), st.lists(commands, max_size=6)), min_size=2, max_size=12
@@ -299,6 +301,7 @@ class Expiring(RuleBasedStateMachine):
 
 Expiring.TestCase.settings = settings(max_examples=80, stateful_step_count=40)
 TestExpiring = Expiring.TestCase
+TestExpiring.pytestmark = pytest.mark.ci
 
 
 class ExpiringInPortions(Expiring):
@@ -315,6 +318,7 @@ class ExpiringInPortions(Expiring):
 
 ExpiringInPortions.TestCase.settings = settings(max_examples=60, stateful_step_count=40)
 TestExpiringInPortions = ExpiringInPortions.TestCase
+TestExpiringInPortions.pytestmark = pytest.mark.ci
 
 
 # --- bytes ---------------------------------------------------------------------------------------
@@ -509,6 +513,7 @@ extreme_commands = st.one_of(
 )
 
 
+@pytest.mark.ci
 @settings(max_examples=300)
 @given(st.lists(extreme_commands, max_size=12))
 def test_no_number_makes_a_state_that_no_snapshot_holds(batch: list[list[bytes]]) -> None:

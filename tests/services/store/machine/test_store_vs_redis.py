@@ -257,6 +257,7 @@ def compare(redis: Redis, protocol: int, sequence: list[list[bytes]]) -> None:
 CHECKS = [HealthCheck.function_scoped_fixture, HealthCheck.too_slow]
 
 
+@pytest.mark.ci
 @settings(max_examples=250, deadline=None, suppress_health_check=CHECKS)
 @given(sequence=st.lists(any_arity, min_size=1, max_size=25))
 @example(sequence=[[b"SET", b"a", b"x", b"NX", b"GET"], [b"SET", b"a", b"y", b"NX", b"GET"]])
@@ -274,6 +275,7 @@ def test_floats(redis: Redis, protocol: int, pairs: list[tuple[bytes, bytes]]) -
     compare(redis, protocol, sequence)
 
 
+@pytest.mark.ci
 @settings(max_examples=250, deadline=None, suppress_health_check=CHECKS)
 @given(
     names=st.lists(st.text("ab[]^-\\", max_size=4).map(str.encode), max_size=8),
@@ -554,6 +556,8 @@ def steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> No
                         monkeypatch.setattr(module, limit, size)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("whole-30", "in steps-30")
 @pytest.mark.usefixtures("steps")
 @pytest.mark.parametrize("count", [30, 3000])
 def test_random_commands_on_every_type(redis: Redis, count: int) -> None:
@@ -562,6 +566,7 @@ def test_random_commands_on_every_type(redis: Redis, count: int) -> None:
         compare_types(redis, seed)
 
 
+@pytest.mark.ci
 def test_the_table_agrees_with_redis(redis: Redis) -> None:
     """No command of Redis is called unknown, and ours have the arity and keys that Redis has."""
     talk = Talk()
@@ -582,6 +587,7 @@ def test_the_table_agrees_with_redis(redis: Redis) -> None:
                 assert (flag in ours[2]) == (flag in theirs[2]), name
 
 
+@pytest.mark.soak("100000")
 @pytest.mark.parametrize("size", [10, 1000, 100_000])
 def test_sorted_sets_are_combined_in_steps(redis: Redis, size: int) -> None:
     store = Store()

@@ -316,6 +316,7 @@ def test_a_text_travels_only_when_the_leader_lacks_it() -> None:
     assert sent == [True, False, False, False, False]
 
 
+@pytest.mark.ci("2-raft", "2-paxos")
 @both
 @pytest.mark.parametrize("seed", seeds(range(3), 100))
 def test_scripts_and_watched_transactions_count_each_number_once(

@@ -127,6 +127,7 @@ def test_every_command_has_categories() -> None:
     assert set().union(*CATEGORIES.values()) <= set(NAMES)
 
 
+@pytest.mark.ci
 def test_every_command_is_refused_to_a_user_without_the_right_to_it() -> None:
     server = Server()
     for name, args in EXAMPLES.items():
@@ -522,6 +523,7 @@ def test_the_categories_are_those_of_redis(real: redis.Redis) -> None:
         assert CATEGORIES[name] == {kind for kind in NAMES if name in theirs[kind]}, name
 
 
+@pytest.mark.ci
 @pytest.mark.needs("redis-server")
 def test_commands_need_the_access_to_keys_that_they_need_in_redis(real: redis.Redis) -> None:
     server, known, differing = Server(), {*real.acl_cat("fast"), *real.acl_cat("slow")}, set()

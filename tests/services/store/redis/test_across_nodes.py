@@ -57,6 +57,7 @@ def test_a_cluster_client_that_adds_up_all_masters_counts_each_subscriber_once(n
     assert sum(net.ask(talk, "PUBSUB NUMSUB c")[1] for talk in talks) == 1
 
 
+@pytest.mark.soak("100000")
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
 def test_pubsub_shows_every_subscription_that_was_confirmed_before(net, count):
     net[AP].queued = limits.PUBSUB_PEER_BYTES_MAX
@@ -193,6 +194,7 @@ def test_a_write_whose_outcome_is_unknown_closes_those_who_await_its_message(wri
     assert worker.session.closing == (is_lost and (level == 7 or not WRITES[write][1]))
 
 
+@pytest.mark.soak("True-100000", "False-100000")
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
 @pytest.mark.parametrize("comes_back", [True, False])
 def test_a_node_that_has_dropped_a_message_and_dies_does_not_hide_that(net, count, comes_back):
@@ -317,6 +319,7 @@ def test_the_rise_of_the_level_disturbs_no_subscriber():
     assert [messages(it) for it in talks] == [[b"1", b"2"]] * 3
 
 
+@pytest.mark.ci
 def test_damaged_messages_of_a_node_raise_nothing(net):
     net.client(
         AP, "SENTINEL MASTERS", "PUBLISH c m", "CLIENT LIST ID 1", "CLIENT KILL ID 1 SKIPME no"

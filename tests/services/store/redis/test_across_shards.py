@@ -314,6 +314,7 @@ def test_a_dry_run_repeats_the_writes_that_its_keys_depend_on(cluster: Cluster) 
     assert Client(cluster, "c").eval(script, "X", "Y").replies() == [[[b"again", b"2"], b"1-0"]]
 
 
+@pytest.mark.ci
 def test_a_dry_run_leaves_out_the_writes_to_other_keys(monkeypatch: Any) -> None:
     monkeypatch.setattr(scripts, "SCRIPT_TRY_STEPS_MAX", 2)
     script = "for i = 1, 400 do redis.call('incr', '{a}' .. i % ARGV[1]) end"
@@ -321,6 +322,7 @@ def test_a_dry_run_leaves_out_the_writes_to_other_keys(monkeypatch: Any) -> None
     assert Talk().ask("EVAL", script, 2, "a", "b", 100) is None
 
 
+@pytest.mark.ci
 def test_a_script_that_saw_half_a_transaction_begins_again(cluster: Cluster) -> None:
     script = """
         local first = redis.call('get', KEYS[1])
@@ -353,6 +355,7 @@ def test_competing_scripts_and_writes_lose_no_update(cluster: Cluster) -> None:
     assert not any(state.last_on_slot for state in cluster.states.values())
 
 
+@pytest.mark.ci("while true do end-was stopped")
 @pytest.mark.parametrize(
     ("call", "error"),
     [

@@ -6,6 +6,7 @@ import contextlib
 import itertools
 from unittest import mock
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
@@ -205,7 +206,9 @@ ConnectionMachine.TestCase.settings = UnauthenticatedMachine.TestCase.settings =
     max_examples=150, stateful_step_count=40, deadline=None
 )
 TestConnection = ConnectionMachine.TestCase
+TestConnection.pytestmark = pytest.mark.ci
 TestUnauthenticated = UnauthenticatedMachine.TestCase
+TestUnauthenticated.pytestmark = pytest.mark.ci
 
 
 @given(st.lists(st.binary(min_size=1, max_size=50), max_size=20))

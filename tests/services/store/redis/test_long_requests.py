@@ -79,6 +79,7 @@ def as_map(reply: Any) -> Any:
     return reply if isinstance(reply, dict) else dict(zip(reply[::2], reply[1::2], strict=True))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("name", "level", "protocol"), [("a", 3, 3), ("b", 3, 2), ("b", 2, 3)])
 def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, level: int, protocol: int) -> None:
     group = cluster(level)
@@ -93,6 +94,7 @@ def test_a_hash_is_read_at_its_place_in_a_pipeline(name: str, level: int, protoc
     assert bool(group[name].router.relay.asked) == (name == "b" and level == 3)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("name", "ab")
 def test_many_keys(name: str) -> None:
     client = Client(cluster(), name)
@@ -113,6 +115,8 @@ def test_many_keys(name: str) -> None:
     assert got[6:] == [keys[-1:], 6001, 6000, 0]
 
 
+@pytest.mark.ci
+@pytest.mark.daily("a")
 @pytest.mark.parametrize("name", "ab")
 def test_a_large_value(name: str) -> None:
     group, value = cluster(), Random(1).randbytes(5 * 2**20)
@@ -154,6 +158,7 @@ def paused() -> Client:
     return client
 
 
+@pytest.mark.ci
 def test_a_slow_client_gets_the_old_state_from_the_old_leader(paused: Client) -> None:
     group = paused.group
     assert Client(group, "c").ask(["HSET", "h", "5999", "new"], ["DEL", "h"]) == [0, 1]
@@ -166,6 +171,7 @@ def test_a_slow_client_gets_the_old_state_from_the_old_leader(paused: Client) ->
     assert (as_map(fields), pong) == (FIELDS, b"PONG")
 
 
+@pytest.mark.ci
 def test_the_stream_of_a_client_that_left_ends(paused: Client) -> None:
     assert paused.group["a"].router.relay.exported
     paused.session.close()
@@ -228,6 +234,7 @@ def test_a_busy_leader_answers_each_pull_before_its_reader_gives_up() -> None:
     assert replies_in(b"".join(pieces)) == [[bytes(500)] * 300]
 
 
+@pytest.mark.ci
 def test_a_client_that_has_quit_may_read_for_long(paused: Client) -> None:
     server = RedisServer(ClientSettings(), paused.group["b"].router, FakeRouter())
     server.loop = loop = FakeLoop()
@@ -290,6 +297,7 @@ def test_a_long_write_says_whether_anything_happened() -> None:
     assert talk.ask("MSET", *range(10_000)).startswith("UNCERTAIN")
 
 
+@pytest.mark.ci
 def test_shards_expire_one_after_the_other() -> None:
     group = cluster()
     node = group["a"]

@@ -153,6 +153,7 @@ return names"""
 WRITE = "redis.call('set', KEYS[1], 1) "
 
 
+@pytest.mark.ci
 def test_each_name_in_the_lua_of_redis_exists_or_undoes(real):
     names = real.eval(NAMES, 0)
     assert len(names) > 100
@@ -161,6 +162,7 @@ def test_each_name_in_the_lua_of_redis_exists_or_undoes(real):
         assert is_kept == (reply is None), name
 
 
+@pytest.mark.ci
 def test_each_command_for_the_scripts_of_redis_exists_or_undoes(real):
     real.set_response_callback("COMMAND", lambda reply, **_: reply)
     names = [

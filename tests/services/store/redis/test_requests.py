@@ -150,6 +150,7 @@ class TestPieces:
         assert max(held) <= len(data)
         assert held[-1] == 0
 
+    @pytest.mark.ci
     @given(st.data())
     def test_cuts_change_nothing(self, data: st.DataObject) -> None:
         args = st.lists(st.binary(max_size=12), min_size=1, max_size=4).map(
@@ -256,6 +257,7 @@ class TestRefusals:
     def test_nothing_comes_after_an_error(self) -> None:
         assert parsed([b"*x\r\n" + GET, GET])[0] == []
 
+    @pytest.mark.ci("args3-command_args_max is 9")
     @pytest.mark.parametrize(
         ("args", "limit"),
         [
@@ -330,6 +332,7 @@ class TestFuzz:
                     assert parser.count_buffered() <= min(position, 9000 + CLIENT_INLINE_BYTES_MAX)
             assert peak() < 12 * len(stream) + 20_000
 
+    @pytest.mark.ci
     def test_it_reads_what_hiredis_reads(self) -> None:
         """All valid commands, in whatever pieces."""
         rng = random.Random(7)

@@ -191,6 +191,7 @@ def test_only_a_script_that_takes_a_job_gets_the_room_for_workers(talk: Talk) ->
     assert talk.line("ZRANGE waiting 0 -1") == [b"b"]
 
 
+@pytest.mark.ci
 def test_messages_are_sent_after_the_commit_unless_the_script_is_stopped(talk: Talk) -> None:
     listener = Talk(talk.router, state=talk.state)
     listener.line("SUBSCRIBE c")

@@ -456,6 +456,7 @@ class TestLimits:
 
         run_here(main())
 
+    @pytest.mark.ci
     def test_a_client_that_does_not_read_is_not_served(self, run: Callable[[Any], Any]) -> None:
         """Its commands wait, other clients' do not, and memory stays bounded."""
 
@@ -505,6 +506,7 @@ class TestLimits:
 
         run(main())
 
+    @pytest.mark.soak
     def test_subscriptions_begin_although_nobody_reads_their_confirmations(self, run):
         async def main():
             async with serving(FakeRouter()) as server, wire(server) as client:
@@ -568,6 +570,8 @@ class TestLimits:
 
         run(main())
 
+    @pytest.mark.soak
+    @pytest.mark.ci("asyncio")
     def test_long_replies_that_were_waited_for(self, run: Callable[[Any], Any]) -> None:
         """A client that pipelines reads of long values, and reads late: few are under way, and
         all are answered."""
@@ -597,6 +601,7 @@ class TestLimits:
 
         run(main())
 
+    @pytest.mark.ci
     def test_two_thousand_connections(self) -> None:
         count = 2000
 
@@ -1153,6 +1158,7 @@ class TestRedisPy:
 
         beside(talk)
 
+    @pytest.mark.ci
     def test_pipelines_and_transactions(self, protocol: int) -> None:
         def talk(port: int) -> None:
             with connected(port, protocol) as client, connected(port, protocol) as other:
@@ -1284,6 +1290,8 @@ class TestRedisCli:
 
 @pytest.mark.needs("redis-benchmark")
 class TestRedisBenchmark:
+    @pytest.mark.soak
+    @pytest.mark.ci("options1")
     @pytest.mark.parametrize("options", [(), ("-P", "16"), ("--cluster",), ("-3",)])
     def test_it_runs(self, options: tuple[str, ...]) -> None:
         def talk(port: int) -> None:

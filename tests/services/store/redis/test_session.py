@@ -169,6 +169,7 @@ class TestOrder:
         assert count == 100
         assert turns >= 9
 
+    @pytest.mark.ci
     @given(st.data())
     @settings(max_examples=60)
     def test_cuts_and_commits_anywhere_change_nothing(self, data: st.DataObject) -> None:
@@ -949,6 +950,7 @@ class TestKnownScripts:
 class TestFuzz:
     NAMES = sorted(name.decode() for name in Talk().state.table)
 
+    @pytest.mark.ci
     @given(st.data())
     @settings(max_examples=150)
     def test_any_command_with_any_arguments(self, data: st.DataObject) -> None:

@@ -12,6 +12,7 @@ from services.store.redis.linked import AP, EU, US, Net, messages
 from ringleader.services.store.machine.channels import SHARD
 
 
+@pytest.mark.soak("100000")
 @pytest.mark.parametrize("size", [10, 1000, 100_000])
 def test_replies_and_messages_are_those_of_redis(tmp_path: Path, size: int) -> None:
     listener = Talk()

@@ -234,6 +234,7 @@ class TestFloods:
             assert max(had) - min(had) <= 4 * 12 * CLIENT_STEP_COMMANDS
         assert [client.session.taken_count for client in clients] == [5000] * 30
 
+    @pytest.mark.ci
     def test_unauthenticated_clients_get_little_of_a_turn(self) -> None:
         crowd = Crowd(password="p")
         friend = crowd.client()
@@ -283,6 +284,7 @@ class TestFloods:
             checked.clear()
         assert crowd.server.state.held_bytes > 500 * len(clients)
 
+    @pytest.mark.ci
     def test_slow_commands_are_counted_one_by_one(self) -> None:
         crowd = Crowd()
         client = crowd.client()

@@ -206,6 +206,8 @@ class TestCursors:
         assert cursors.following(7, 2**47 + 1, shard_table(64), 2) == 2**53 + 71
         assert cursors.decode(2**53 + 71, shard_table(64)) == (7, 2**47 + 1)
 
+    @pytest.mark.ci
+    @pytest.mark.daily("33")
     @pytest.mark.parametrize("shards", [32, 33, 128, 4096])
     def test_the_two_forms_are_told_apart(self, shards: int) -> None:
         table = shard_table(shards)

@@ -32,6 +32,8 @@ def finish(group: TransactionGroup, clients: list[Client]) -> None:
     assert [reply for it in clients for reply in it.got if type(reply) is not list] == []
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("rounds", [1, 400])
 def test_two_clients_in_opposite_order_both_finish(rounds: int) -> None:
     group = TransactionGroup()
@@ -43,6 +45,7 @@ def test_two_clients_in_opposite_order_both_finish(rounds: int) -> None:
     assert group.values(0, 1) == [50 * rounds] * 2
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("woken", [2, 256])
 def test_many_clients_on_a_few_keys_finish_with_few_retries(
     monkeypatch: pytest.MonkeyPatch, woken: int

@@ -51,6 +51,8 @@ class Trap:
         return lambda peer, request, done, _: call(peer, request, self._counting(node, done))
 
 
+@pytest.mark.soak
+@pytest.mark.ci("coordinator-True-raft", "leader-True-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("commits", [True, False])
 @pytest.mark.parametrize(

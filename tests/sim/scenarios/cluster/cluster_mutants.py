@@ -14,6 +14,10 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
+from sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
+from sim.scenarios.cluster.founding import Founding, Upgrade
+from sim.scenarios.cluster.links import BrokenLinks
+from sim.scenarios.cluster.moves import HungDisk
 from support.injection import Changes, patched
 from support.mutants import Outcome, Story, Table, main
 from support.mutants import in_function as Mutant
@@ -58,13 +62,10 @@ from ringleader.runtime.routing.router import Router
 from ringleader.runtime.routing.splits import SplitRouting
 from ringleader.sim.runner import SECOND, Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
-from ringleader.sim.scenarios.cluster.disasters import EmptyVolumes, LostMajority
 from ringleader.sim.scenarios.cluster.faults import FAILED_US, fail_replica, repeat
-from ringleader.sim.scenarios.cluster.founding import Founding, Upgrade
-from ringleader.sim.scenarios.cluster.links import BrokenLinks
 from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, HungDisk, OperatedCluster
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, OperatedCluster
 
 
 def settings(seed: int, **more: Any) -> Settings:

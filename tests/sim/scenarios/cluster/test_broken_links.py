@@ -5,15 +5,16 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from sim.scenarios.cluster.links import BrokenLinks
 from sim.scenarios.cluster.test_simulated_cluster import sound
 from support.scale import seeds
 
 from ringleader.sim.runner import Settings
-from ringleader.sim.scenarios.cluster.links import BrokenLinks
 
 CUTS = [("lan-3", "one"), ("lan-5", "chain"), ("wan-3dc", "datacenters"), ("wan-3dc", "one")]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("profile", "shape"), CUTS)
 @pytest.mark.parametrize("seed", seeds([0], soak=12))
 def test_nodes_serve_during_a_cut(seed: int, profile: str, shape: Any) -> None:

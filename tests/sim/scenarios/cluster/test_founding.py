@@ -6,14 +6,15 @@ from collections.abc import Iterator
 
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
+from sim.scenarios.cluster.founding import Founding, Upgrade
 from sim.scenarios.cluster.test_simulated_cluster import sound
 from support.scale import seeds
 
 from ringleader.sim.runner import SECOND
-from ringleader.sim.scenarios.cluster.founding import Founding, Upgrade
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_from_environment", [False, True])
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
 def test_a_cluster_forms_although_directories_are_lost(
@@ -50,6 +51,8 @@ def test_two_nodes_with_single_replicas_form_a_cluster_although_one_is_lost() ->
     LostPartner(settings(1, faults="none", clients=0, nodes=2)).run()
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1-6", "2-1")
 @pytest.mark.parametrize("level", [1, 4, 5, 6])
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=12))
 def test_an_upgrade_is_finished_under_faults(seed: int, level: int) -> None:

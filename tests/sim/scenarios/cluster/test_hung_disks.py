@@ -6,15 +6,19 @@ from dataclasses import replace
 
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
+from sim.scenarios.cluster.moves import HungDisk
 from sim.scenarios.cluster.test_simulated_cluster import sound
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.runtime.membership.map.cluster_map import MoveStep
 from ringleader.sim.profiles import FAULTS, SECOND
-from ringleader.sim.runner import Settings
-from ringleader.sim.scenarios.cluster.scenario import HungDisk
+from ringleader.sim.runner import Settings, Total
+
+pytestmark = pytest.mark.soak
 
 
+@pytest.mark.ci("<MoveStep.SWAP: 6>-replace-paxos", "<MoveStep.SWAP: 6>-remove-paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("kind", ["replace", "remove"])
 @pytest.mark.parametrize("step", [None, MoveStep.LEARN, MoveStep.SWAP, MoveStep.DELETE], ids=repr)
@@ -26,6 +30,7 @@ def test_the_job_ends_whenever_the_disk_begins_to_hang(
     assert coverage["disks hung for good"] == coverage[f"jobs done: {kind}"] == 1
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_leader_with_a_hung_disk_hands_over_an_idle_shard_that_moves(seed: int) -> None:
     coverage = sound(settings(seed, faults="none"), HungDisk(is_idle=True)).coverage
@@ -36,5 +41,7 @@ def test_disks_hang_for_good_among_other_faults(monkeypatch: pytest.MonkeyPatch)
     usual = FAULTS["all"]
     often = replace(usual, disk=replace(usual.disk, hang_every_us=2 * SECOND))
     monkeypatch.setitem(FAULTS, "all", often)
-    runs = [sound(settings(seed, faults="all")) for seed in seeds(range(1, 7), soak=12)]
-    assert sum(report.coverage.get("disks hung for good", 0) for report in runs)
+    total = Total()
+    for seed in seeds(range(1, 7), soak=12):
+        total.add(sound(settings(seed)))
+    reach(["disks hung for good"], (sound(settings(seed)) for seed in range(7, 30)), total)

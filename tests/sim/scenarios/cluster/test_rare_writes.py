@@ -14,6 +14,8 @@ from ringleader.sim.runner import Settings
 from ringleader.sim.scenarios.cluster.clients import keys_of
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
+pytestmark = pytest.mark.ci
+
 
 class RareWrites(ClusterScenario):
     """Each write keeps its shard awake, and the leader fails while it has no work."""

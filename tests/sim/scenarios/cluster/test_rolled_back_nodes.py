@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from sim.scenarios.cluster.cluster_mutants import settings
 from sim.scenarios.cluster.test_simulated_cluster import sound
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import reach, search
 from support.scale import seeds
 
 from ringleader.sim.profiles import SECOND
@@ -13,13 +13,13 @@ from ringleader.sim.runner import run
 from ringleader.sim.scenarios.cluster.checker import ClusterChecker
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
+pytestmark = pytest.mark.soak
 
+
+@pytest.mark.ci
 def test_a_rolled_back_node_is_repaired() -> None:
-    def rollbacks(seed: int) -> int:
-        chosen = settings(seed, faults="rollback", duration_us=10 * SECOND)
-        return sound(chosen).coverage["disks rolled back"]
-
-    assert with_recorded_seed("a rollback", rollbacks, range(5, 30))
+    chosen = (settings(seed, faults="rollback", duration_us=10 * SECOND) for seed in range(5, 30))
+    reach(["disks rolled back"], map(sound, chosen))
 
 
 @pytest.mark.parametrize("seed", seeds(range(4), soak=24))
@@ -44,7 +44,7 @@ def test_a_loss_that_no_fault_explains_is_found(monkeypatch: pytest.MonkeyPatch)
         checker.groups[number].rolled_back = Unrecorded()
 
     monkeypatch.setattr(ClusterChecker, "started", forgetful)
-    failure = with_recorded_seed(
+    failure = search(
         "a failure",
         lambda seed: run(settings(seed, faults="rollback"), scenario=ClusterScenario).failure,
         range(5, 30),

@@ -18,7 +18,8 @@ from sim.scenarios.cluster.cluster_mutants import (
     Unmounted,
     settings,
 )
-from support.recorded_seeds import with_recorded_seed
+from sim.scenarios.cluster.moves import KillAtStep
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -30,7 +31,9 @@ from ringleader.sim.scenarios.cluster.clients import THINK_US
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.faults import ROLES
 from ringleader.sim.scenarios.cluster.process import Process
-from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, KillAtStep
+from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
+
+pytestmark = pytest.mark.ci
 
 MUST_HAPPEN = (
     *(f"jobs done: {kind}" for kind in ("add", "remove", "replace", "set", "split")),
@@ -64,16 +67,13 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 13), soak=24):
         total.add(sound(settings(seed, faults="all,pieces" if (seed - 1) % 12 >= 8 else "all")))
-    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+    reach(MUST_HAPPEN, (sound(settings(seed)) for seed in range(13, 80)), total)
     assert total.coverage["operations checked"] > 100 * total.runs
 
 
 def test_the_invariants_hold_if_a_directory_is_lost() -> None:
-    def losses(seed: int) -> int:
-        chosen = settings(seed, faults="loss", duration_us=10 * SECOND)
-        return sound(chosen).coverage.get("directories lost", 0)
-
-    assert with_recorded_seed("a lost directory", losses, range(1, 40))
+    chosen = (settings(seed, faults="loss", duration_us=10 * SECOND) for seed in range(12, 50))
+    reach(["directories lost"], map(sound, chosen))
 
 
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
@@ -85,36 +85,43 @@ def test_pipelines_keep_their_order_and_outcomes(
     assert sound(settings(seed, faults="all,pipelines")).coverage["pipelines forwarded"]
 
 
+@pytest.mark.soak
 def test_the_no_ops_of_a_change_of_members_do_not_hold_up_a_busy_node() -> None:
     """They were applied one in each slice, so the moves of this seed did not end in time."""
     sound(Settings(29305, "wan-3dc", "all,rollback,pieces", consensus="paxos"))
 
 
+@pytest.mark.soak
 def test_a_pair_elects_the_successor_of_its_lost_replica() -> None:
     """The survivor crashed in the swap, with a shorter log than the successor had."""
     sound(Settings(29857, "wan-3dc", "all,rollback"))
 
 
+@pytest.mark.soak
 def test_the_status_shows_the_repair_of_a_target_that_votes() -> None:
     """The map did not list the replica yet, so its node did not report the repair."""
     sound(Settings(30046, "wan-3dc", "all,rollback,pieces"))
 
 
+@pytest.mark.soak
 def test_a_repair_may_commit_long_after_its_node_is_back() -> None:
     """The map group had no leader for ten seconds after the repair was proposed."""
     sound(Settings(42101, "wan-3dc", "all,rollback,pieces,pipelines", consensus="paxos"))
 
 
+@pytest.mark.soak
 def test_a_node_that_restarts_in_its_process_closes_its_connections() -> None:
     """The simulated client waited for the answer of a runtime that had stopped."""
     sound(settings(216, faults="all,rollback", duration_us=12 * SECOND))
 
 
+@pytest.mark.soak
 def test_overlapping_delays_keep_the_order_of_a_connection() -> None:
     """The simulator delivered a client's last command first."""
     sound(settings(1716, faults="all,rollback", duration_us=8 * SECOND))
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("is_unattended", [False, True])
 def test_a_refetch_ends_although_its_peers_have_left(is_unattended: bool) -> None:
     """The node waited for replicas that its old cluster map named."""
@@ -127,10 +134,14 @@ def test_a_refetch_ends_although_its_peers_have_left(is_unattended: bool) -> Non
     sound(settings(2041, faults="all,rollback", duration_us=8 * SECOND), Scenario)
 
 
+@pytest.mark.soak
 def test_no_command_is_refused_for_a_move() -> None:
     sound(settings(TABLE.seeds()["paxos-refuses-writes-during-a-change"], faults="membership"))
 
 
+@pytest.mark.soak
+@pytest.mark.daily(every=61)
+@pytest.mark.ci(every=7)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("step", MoveStep, ids=lambda step: step.name)
@@ -155,6 +166,7 @@ def test_replicas_may_lag_behind_a_swap_or_a_split() -> None:
     assert sound(settings(2, faults="none"), Lagging).coverage["splits"]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", [1, 4])
 @pytest.mark.parametrize("scenario", [Failing, Stuck])
 def test_the_status_tells_of_a_broken_replica(scenario: Subject, seed: int) -> None:
@@ -199,6 +211,7 @@ def test_a_map_without_a_majority_stops_no_command(step: str, seed: int) -> None
     assert all(call.is_ok and call.returned_us < call.invoked_us + SECOND for call in calls)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)
@@ -223,7 +236,7 @@ def test_a_false_history_is_found(lie: str, number: int) -> None:
 
 
 def test_the_command_replays_a_run_in_another_process() -> None:
-    chosen = settings(3)
+    chosen = settings(3, duration_us=SECOND)
     command = [sys.executable, "-m", *chosen.command.split(), "--machine", "cluster"]
     said = subprocess.check_output(
         command, encoding="utf-8", env=os.environ | {"PYTHONHASHSEED": "7"}

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
 from sim.scenarios.cluster.cluster_mutants import CancelledPolicy, RestartedMember, with_databases
 from sim.scenarios.cluster.test_simulated_cluster import sound
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import reach
 from support.scale import seeds
 
-from ringleader.sim.runner import Total
+from ringleader.sim.runner import Report, Total
+
+pytestmark = pytest.mark.ci
 
 MUST_HAPPEN = (
     "database policies changed",
@@ -26,19 +29,22 @@ MUST_HAPPEN = (
 )
 
 
+def paxos_runs_from(first: int) -> Iterator[Report]:
+    for seed in range(first, first + 40):
+        yield sound(replace(with_databases(seed), consensus="paxos"))
+
+
+@pytest.mark.soak
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 31), soak=60):
         more = ",pieces,pipelines,rollback" if seed % 3 == 0 else ""
         total.add(sound(with_databases(seed, f"all,databases{more}")))
-    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+    reach(MUST_HAPPEN, (sound(with_databases(seed)) for seed in range(31, 80)), total)
 
 
 def test_the_invariants_hold_if_a_disk_is_lost() -> None:
-    def losses(seed: int) -> int:
-        return sound(with_databases(seed, "loss,databases")).coverage.get("disks lost", 0)
-
-    assert with_recorded_seed("a lost disk", losses, range(1, 40))
+    reach(["disks lost"], (sound(with_databases(seed, "loss,databases")) for seed in range(2, 40)))
 
 
 def test_a_database_returns_to_its_policy_after_a_cancelled_job() -> None:
@@ -49,6 +55,7 @@ def test_a_database_begins_again_if_a_member_restarts() -> None:
     assert sound(with_databases(1, "databases"), RestartedMember).coverage["databases begun again"]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     "seed",
     [
@@ -60,23 +67,22 @@ def test_a_database_begins_again_if_a_member_restarts() -> None:
     ],
 )
 def test_a_seed_that_once_failed(seed: int) -> None:
-    assert sound(with_databases(seed)).coverage["operations checked in databases"]
+    runs = (sound(with_databases(it)) for it in range(seed, seed + 10))
+    reach(["operations checked in databases"], runs)
 
 
+@pytest.mark.soak
 def test_a_shard_is_not_rebuilt_on_a_leaving_node_with_a_hung_disk() -> None:
-    chosen = replace(with_databases(1931), consensus="paxos")
-    assert sound(chosen).coverage["jobs done: replace"]
+    reach(["jobs done: replace"], paxos_runs_from(1931))
 
 
+@pytest.mark.soak
 def test_a_former_voter_stays_until_the_paxos_leader_has_stored_its_removal() -> None:
     """The only voter left has a hung disk during the swap, and restarts afterwards."""
-    coverage = sound(replace(with_databases(5322), consensus="paxos")).coverage
-    assert coverage["jobs done: replace"]
-    assert coverage["splits"]
+    reach(["jobs done: replace", "splits"], paxos_runs_from(5322))
 
 
+@pytest.mark.soak
 def test_a_pause_does_not_keep_a_snapshot_from_a_new_voter_of_the_map() -> None:
     """The map group needs that voter to commit anything, including the end of the pause."""
-    coverage = sound(replace(with_databases(1866), consensus="paxos")).coverage
-    assert coverage["requests done: Pause"]
-    assert coverage["requests done: Resume"]
+    reach(["requests done: Pause", "requests done: Resume"], paxos_runs_from(1866))

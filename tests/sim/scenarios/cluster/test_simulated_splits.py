@@ -31,6 +31,8 @@ class Splitting(ClusterScenario):
             self.clock.after(self.settings.end_us // 20, self._split)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("seed", SEEDS)
 def test_splits_hold(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     random, prepare_split = Random(seed), StoreService._prepare_split

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from sim.scenarios.cluster.test_simulated_cluster import sound
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import search
 from support.scale import seeds
 
 from ringleader.limits import CELL_GROUP, USER_CHECK_S_MAX
@@ -23,6 +23,8 @@ from ringleader.sim.profiles import MS, SECOND
 from ringleader.sim.runner import Settings, run
 from ringleader.sim.scenarios.cluster.computer import Computer
 from ringleader.sim.scenarios.cluster.scenario import OperatedCluster
+
+pytestmark = pytest.mark.ci
 
 LOGIN, ROOT = "AUTH former secret", "AUTH root secret"
 CHANGES = ("ACL DELUSER former", "ACL SETUSER former -@all resetchannels resetlocks")
@@ -218,7 +220,7 @@ def test_each_rule_is_needed(mistake: str, monkeypatch: pytest.MonkeyPatch) -> N
         failure = run(settings(seed), scenario=MissedChange(fault)).failure
         return failure is not None and "the former user" in failure.text
 
-    assert with_recorded_seed("the mistake", lets_the_user_in, range(1, 40))
+    assert search("the mistake", lets_the_user_in, range(1, 40))
 
 
 class WaitingTransaction(WithUser):

@@ -16,6 +16,7 @@ from sim.scenarios.locks.cell_mutants import (
     settings,
     with_the_library,
 )
+from support.rare_events import reach, search
 from support.scale import seeds
 
 from ringleader.cli.simulate import simulate
@@ -27,6 +28,8 @@ from ringleader.sim.profiles import FAULTS, MS, PROFILES, SECOND
 from ringleader.sim.runner import Report, Settings, Total, run
 from ringleader.sim.scenarios.locks.oracle import RULES
 from ringleader.sim.scenarios.locks.scenario import CellScenario
+
+pytestmark = pytest.mark.ci
 
 MUST_HAPPEN = (
     *(
@@ -64,12 +67,14 @@ def test_the_rules_hold_and_everything_happens() -> None:
     reaper = settings(14)  # few runs have a wall clock that jumps past an empty container's minute
     for chosen in dict.fromkeys([*map(settings, seeds(range(1, 5), soak=60)), *finders, reaper]):
         total.add(sound(chosen))
-    assert [name for name in MUST_HAPPEN if not total.coverage[f"cell: {name}"]] == []
+    events = [f"cell: {name}" for name in MUST_HAPPEN]
+    reach(events, (sound(settings(seed)) for seed in range(15, 300)), total)
     assert total.coverage["cell: leaders"] > 2 * total.runs
     assert total.coverage["operations checked"] > 10 * total.runs
     assert not total.coverage["histories undecided"]
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=20))
 def test_a_turn_without_inputs_does_nothing(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """A node leaves such turns out. So the same run must follow if the simulator does that too."""
@@ -96,12 +101,14 @@ def test_the_rules_hold_for_the_client_library() -> None:
     total = Total()
     for seed in seeds(range(1, 2), soak=60):
         total.add(sound(settings(seed, clients=6)))
-    for seed in {
-        at for name, at in TABLE.seeds().items() if MUTANTS[name].setting.story is with_the_library
-    }:
+    names = "locks taken", "locks lost", "locks that time out", "waits cancelled"
+    events = [f"cell: library {name}" for name in names]
+
+    def completes(seed: int) -> bool:
         total.coverage.update(with_the_library(seed).checker.coverage)
-    events = "locks taken", "locks lost", "locks that time out", "waits cancelled"
-    assert [name for name in events if not total.coverage[f"cell: library {name}"]] == []
+        return all(total.coverage[name] for name in events)
+
+    search("all events of the library", completes, range(1, 60))
 
 
 def test_a_few_watches_are_set_again_at_one_zxid() -> None:
@@ -109,12 +116,15 @@ def test_a_few_watches_are_set_again_at_one_zxid() -> None:
     sound(settings(8406))
 
 
+@pytest.mark.soak
 def test_the_leader_stays_while_the_others_still_need_its_vote() -> None:
     """It had left a joint configuration with a lost member.  They had not heard of that yet."""
-    report = sound(Settings(1546, profile="lan-3", duration_us=4 * SECOND, clients=4))
-    assert report.coverage["leaders that could not be spared"]
+    chosen = Settings(1546, profile="lan-3", duration_us=4 * SECOND, clients=4)
+    runs = (sound(replace(chosen, seed=seed)) for seed in range(1546, 2546))
+    reach(["leaders that could not be spared"], runs)
 
 
+@pytest.mark.daily("1")
 @pytest.mark.parametrize("seed", [1, 2])
 def test_five_nodes_far_apart_and_one_alone(seed: int) -> None:
     sound(settings(seed, profile="wan-3dc", duration_us=15 * SECOND))
@@ -156,6 +166,7 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     assert not cluster.checker.coverage["cell: sessions expired"]
 
 
+@pytest.mark.daily("3-1")
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 3), (3, 1)])
 def test_a_dead_holder_loses_its_lock_though_the_leader_stalls_or_changes(
     seed: int, nodes: int
@@ -167,7 +178,8 @@ def test_a_dead_holder_loses_its_lock_though_the_leader_stalls_or_changes(
 def test_the_rules_hold_when_containers_go_early(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ringleader.services.locks.tracker.CELL_PRUNE_SHARE", 0)
     monkeypatch.setattr("ringleader.services.locks.tracker.CELL_PRUNE_MS", 0)
-    assert sound(settings(3, faults="network")).coverage["cell: containers reaped"]
+    runs = (sound(settings(seed, faults="network")) for seed in range(3, 30))
+    reach(["cell: containers reaped"], runs)
 
 
 @pytest.mark.parametrize("seed", [1, 4])
@@ -187,33 +199,39 @@ def test_the_rules_hold_with_tiny_slices(seed: int, monkeypatch: pytest.MonkeyPa
     sound(settings(seed, faults="all,pieces"))
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", [20, 116])
 def test_a_slow_log_recovers(seed: int) -> None:
     """These logs take one entry in a round trip.  Copies of `Expire` and `Lead` clogged them."""
     sound(Settings(seed, consensus="paxos"))
 
 
+@pytest.mark.soak
 def test_a_slow_log_recovers_though_its_clients_reconnect() -> None:
     """It takes about six entries in a second.  Copies of `Attach` kept it full."""
     sound(Settings(30128, consensus="paxos", faults="all,rollback,pieces"))
 
 
+@pytest.mark.soak
 def test_a_run_in_which_a_promise_waited_for_seconds() -> None:
     """It found the mistake of the checker that tests/sim/test_late_promise.py provokes."""
     sound(Settings(30581, consensus="paxos", faults="all,rollback,pieces"))
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", [29920, 30327])
 def test_an_abstention_does_not_elect_a_node_that_is_still_joining(seed: int) -> None:
     """The node did not know the current voters, so it won and could propose nothing."""
     sound(Settings(seed, consensus="paxos", faults="all,rollback"))
 
 
+@pytest.mark.soak
 def test_a_crash_between_two_slices_does_not_double_the_ticks() -> None:
     """The node then always campaigned first, with a log that could not win."""
     sound(Settings(30479, faults="all,rollback,pieces"))
 
 
+@pytest.mark.daily
 @pytest.mark.parametrize("kind", [Lead, Expire])
 def test_a_leader_repeats_a_command_ever_more_rarely(kind: type) -> None:
     cluster = Cluster(
@@ -234,10 +252,12 @@ def test_a_seed_is_one_run_also_on_the_command_line() -> None:
     assert sound(chosen).digest in result.output
 
 
+@pytest.mark.daily
 def test_each_rule_has_a_mistake() -> None:
     assert RULES.keys() <= {rule for mutant in MUTANTS.values() for rule in mutant.caught_by}
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from functools import partial
 
 import pytest
 from click.testing import CliRunner
 from sim.scenarios.members.member_mutants import MUTANTS, TABLE, settings, small_indexes
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.cli.app import app
@@ -37,23 +36,16 @@ def sound(chosen: Settings) -> Report:
     return report
 
 
-def run_with(event: str, seed: int) -> Report | None:
-    """Return the report of a sound run, if it has this event."""
-    report = sound(settings(seed))
-    return report if report.coverage.get(event) else None
-
-
+@pytest.mark.ci
 def test_the_promises_hold_and_everything_happens() -> None:
     total = Total()
     with small_indexes():
         for seed in seeds(range(1, 4), soak=120):
             total.add(sound(settings(seed)))
-        for name in MUST_HAPPEN:
-            if not total.coverage[name]:
-                total.add(with_recorded_seed(name, partial(run_with, name), range(4, 30)))
-    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+        reach(MUST_HAPPEN, (sound(settings(seed)) for seed in range(4, 30)), total)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds([1], soak=24))
 def test_the_promises_hold_across_datacenters(seed: int) -> None:
     chosen = settings(seed, "all,pieces,rollback")
@@ -68,6 +60,7 @@ def test_the_command_line_repeats_a_run() -> None:
     assert f"digest {sound(chosen).digest}" in result.output
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_mutant_is_caught(name: str) -> None:
     assert not TABLE.check(name)

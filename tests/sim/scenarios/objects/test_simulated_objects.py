@@ -5,18 +5,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
 from sim.scenarios.objects.object_mutants import MUTANTS, TABLE
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.cli.app import app
 from ringleader.services.objects import caller, entries
 from ringleader.sim.family import FAMILIES
-from ringleader.sim.runner import Settings, Total, run, run_many
+from ringleader.sim.runner import Report, Settings, Total, run
 from ringleader.sim.scenarios.objects.scenario import ObjectScenario
+
+pytestmark = pytest.mark.ci
 
 MUST_REACH = {
     "answers DeadlineExceeded",
@@ -45,16 +49,23 @@ MUST_REACH = {
 }
 
 
-def sound(settings: Settings, numbers: Sequence[int]) -> Total:
-    total = Total()
-    for report in run_many(settings, numbers, jobs=1, scenario=ObjectScenario()):
+def runs(settings: Settings, seeds: Iterable[int]) -> Iterator[Report]:
+    for seed in seeds:
+        report = run(replace(settings, seed=seed), scenario=ObjectScenario())
         assert report.failure is None, (
             f"{report.settings.command} --machine objects\n{report.failure.text}"
         )
+        yield report
+
+
+def sound(settings: Settings, seeds: Iterable[int]) -> Total:
+    total = Total()
+    for report in runs(settings, seeds):
         total.add(report)
     return total
 
 
+@pytest.mark.daily("raft")
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_a_few_seeds(consensus: str) -> None:
     total = sound(Settings(1, "lan-3", duration_us=2_000_000, consensus=consensus), [1, 2])
@@ -63,15 +74,17 @@ def test_a_few_seeds(consensus: str) -> None:
     assert total.coverage["commands repeated"]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_many_seeds_reach_every_state(consensus: str) -> None:
-    reached = set()
+    total = Total()
     for profile, faults, seconds in (("lan-3", "all,pieces", 3), ("wan-3dc", "all", 12)):
         settings = Settings(1, profile, faults, seconds * 1_000_000, consensus=consensus)
-        reached.update(+sound(settings, seeds(range(1, 7), soak=10)).coverage)
-    assert not MUST_REACH - reached
+        total.coverage.update(sound(settings, seeds(range(1, 7), soak=10)).coverage)
+    reach(MUST_REACH, runs(settings, range(7, 60)), total)
 
 
+@pytest.mark.soak
 def test_a_group_with_tiny_windows_works_off_its_backlog() -> None:
     """These runs have one block in flight at a time, between continents."""
     sound(Settings(5, "wan-3dc", duration_us=12_000_000, consensus="paxos"), [5, 6])
@@ -94,11 +107,13 @@ def test_the_command_line_repeats_a_run() -> None:
     assert "batches" in result.output
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_mutant_is_caught(name: str) -> None:
     assert not TABLE.check(name)
 
 
+@pytest.mark.daily
 def test_every_rule_has_a_mutant_and_every_mutant_a_seed() -> None:
     assert {name.partition(":")[0] for name in MUTANTS} >= {f"rule {n}" for n in range(1, 6)}
     assert TABLE.seeds().keys() == MUTANTS.keys()

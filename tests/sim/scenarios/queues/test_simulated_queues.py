@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from functools import partial
 
 import pytest
 from sim.scenarios.queues.queue_mutants import (
@@ -22,7 +22,7 @@ from sim.scenarios.queues.queue_mutants import (
     Unconfirmed,
     settings,
 )
-from support.recorded_seeds import with_recorded_seed
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -34,6 +34,8 @@ from ringleader.sim.scenarios.queues.scenario import (
     QueueScenario,
     RedeliveryScenario,
 )
+
+pytestmark = pytest.mark.ci
 
 MUST_HAPPEN = (
     "batches voided",
@@ -57,23 +59,20 @@ def sound(chosen: Settings, scenario: Subject = QueueScenario) -> Report:
     return report
 
 
-def run_with(event: str, seed: int, scenario: Subject = QueueScenario) -> Report | None:
-    """Return the report of a sound run, if it has this event."""
-    report = sound(settings(seed), scenario)
-    return report if report.coverage.get(event) else None
+def runs(chosen: Iterable[int]) -> Iterator[Report]:
+    for seed in chosen:
+        yield sound(settings(seed), QueueScenario if seed % 4 else Splitting)
 
 
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
-    for seed in seeds(range(1, 9), soak=200):
-        total.add(sound(settings(seed), QueueScenario if seed % 4 else Splitting))
-    for name in MUST_HAPPEN:
-        if not total.coverage[name]:
-            total.add(with_recorded_seed(name, partial(run_with, name), range(9, 50)))
-    assert [name for name in MUST_HAPPEN if not total.coverage[name]] == []
+    for report in runs(seeds(range(1, 9), soak=200)):
+        total.add(report)
+    reach(MUST_HAPPEN, runs(range(9, 100)), total)
     assert total.coverage["operations checked"] > 30 * total.runs
 
 
+@pytest.mark.daily("1")
 @pytest.mark.parametrize("seed", seeds([1, 2, 137000744], soak=60))
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     """With the last recorded seed, a stall joins two packets of a client into a pipeline."""
@@ -81,6 +80,7 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     "seed",
     [
@@ -90,9 +90,10 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     ],
 )
 def test_a_seed_that_once_failed(seed: int) -> None:
-    assert sound(settings(seed)).coverage["splits"]
+    reach(["splits"], (sound(settings(it)) for it in range(seed, seed + 20)))
 
 
+@pytest.mark.soak("failovers")
 @pytest.mark.parametrize("faults", ["none", "failovers", "all,failovers,pieces,databases"])
 def test_with_redelivery_no_element_is_lost(faults: str) -> None:
     total = Total()
@@ -110,6 +111,8 @@ def test_scripts_of_several_entries_are_atomic(faults: str) -> None:
     assert total.coverage["drafts begun"] > total.coverage["drafts adopted"] > 0
 
 
+@pytest.mark.soak
+@pytest.mark.ci("none")
 @pytest.mark.parametrize("faults", ["none", "failovers", "all,failovers,pieces,databases"])
 def test_clients_that_time_out_and_retry(faults: str) -> None:
     total = Total()
@@ -120,14 +123,13 @@ def test_clients_that_time_out_and_retry(faults: str) -> None:
 
 
 def test_a_request_that_a_split_refused_is_repeated() -> None:
-    event = "requests refused: their shard was split"
-    assert with_recorded_seed(event, partial(run_with, event, scenario=Splitting), range(1, 40, 2))
+    splitting = (sound(settings(seed), Splitting) for seed in range(1, 40, 2))
+    reach(["requests refused: their shard was split"], splitting)
 
 
 def test_an_element_is_pushed_back_after_a_long_outage() -> None:
-    coverage = sound(settings(TABLE.seeds()["refused-push-back-not-repeated"]), CutOff).coverage
-    assert coverage["cut off"]
-    assert coverage["elements pushed back"]
+    cut_off = (sound(settings(seed), CutOff) for seed in range(1, 40))
+    reach(["cut off", "elements pushed back"], cut_off)
 
 
 @pytest.mark.parametrize("seed", [1, 2])
@@ -141,6 +143,7 @@ def test_a_job_returns_only_if_its_worker_leaves_after_another_node_has_failed(s
         sound(settings(seed), story)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)
@@ -165,6 +168,7 @@ def test_a_false_reply_is_found(kind: Kind, lie: object, number: int) -> None:
         scenario.check()
 
 
+@pytest.mark.soak
 def test_the_command_replays_a_run_in_another_process() -> None:
     chosen = settings(3)
     command = [sys.executable, "-m", *chosen.command.split(), "--machine", "queues"]

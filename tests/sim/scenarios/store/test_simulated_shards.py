@@ -5,12 +5,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
 from click.testing import CliRunner
 from sim.scenarios.store.shard_mutants import MUTANTS, TABLE
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.cli.app import app
@@ -21,7 +23,7 @@ from ringleader.sim.family import FAMILIES
 from ringleader.sim.linearizability import Operation
 from ringleader.sim.linearizability import check as check_history
 from ringleader.sim.profiles import FAULTS, PROFILES, SECOND
-from ringleader.sim.runner import Settings, Total, run_many
+from ringleader.sim.runner import Report, Settings, Total
 from ringleader.sim.runner import run as run_once
 from ringleader.sim.scenarios.store.model import KeyModel, StoreModel
 from ringleader.sim.scenarios.store.scenario import StoreScenario
@@ -55,27 +57,34 @@ MUST_REACH = {
 SMALL = Settings(1, profile="lan-3", duration_us=3_000_000)
 
 
-def sound(settings: Settings, seeds: Sequence[int]) -> Total:
-    total = Total()
-    for report in run_many(settings, seeds, jobs=1, scenario=StoreScenario()):
+def runs(settings: Settings, seeds: Iterable[int]) -> Iterator[Report]:
+    for seed in seeds:
+        report = run_once(replace(settings, seed=seed), scenario=StoreScenario())
         assert report.failure is None, (
             f"{report.settings.command} --machine store\n{report.failure.text}\n"
             + "\n".join(report.failure.story)
         )
+        assert not report.coverage.get("histories undecided")
+        yield report
+
+
+def sound(settings: Settings, seeds: Iterable[int]) -> Total:
+    total = Total()
+    for report in runs(settings, seeds):
         total.add(report)
-    assert total.runs == len(seeds)
-    assert not total.coverage["histories undecided"]
     return total
 
 
+@pytest.mark.soak
+@pytest.mark.ci("paxos")
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_seeds(consensus: str) -> None:
-    reached = set()
+    total = Total()
     for profile, share in SHARES.items():
         settings = Settings(1, profile, duration_us=DURATION_US[profile], consensus=consensus)
         chosen = seeds(range(1, 1 + round(SEEDS[consensus] * share)), soak=round(20 * share))
-        reached.update(sound(settings, chosen).coverage)
-    assert not MUST_REACH - reached
+        total.coverage.update(sound(settings, chosen).coverage)
+    reach(MUST_REACH, runs(replace(SMALL, consensus=consensus), range(20, 100)), total)
 
 
 def test_many_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,6 +95,7 @@ def test_many_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     sound(SMALL, range(1, 4))
 
 
+@pytest.mark.ci
 def test_a_short_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     """Most commands of a burst find it full."""
     monkeypatch.setattr(replica, "SHARD_QUEUE_COMMANDS_MAX", 3)
@@ -93,6 +103,7 @@ def test_a_short_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     assert total.coverage["answers TRYAGAIN"]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("consensus", FAMILIES)
 def test_waits_end_while_the_majority_stays_lost(consensus: str) -> None:
     lan, faults = PROFILES["lan-3"], FAULTS["none"]
@@ -104,6 +115,7 @@ def test_waits_end_while_the_majority_stays_lost(consensus: str) -> None:
     assert {each.state for each in early} == {"done", "refused", "lost"}
 
 
+@pytest.mark.ci
 def test_the_same_seed_gives_the_same_run() -> None:
     assert (
         run_once(SMALL, scenario=StoreScenario()).digest
@@ -114,6 +126,7 @@ def test_the_same_seed_gives_the_same_run() -> None:
 # --- known bugs ---------------------------------------------------------------------------------
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", TABLE.mutants)
 def test_the_mutant_is_caught(name: str) -> None:
     assert not TABLE.check(name)
@@ -127,6 +140,7 @@ def test_the_table_is_as_it_should_be() -> None:
 # --- the command line ---------------------------------------------------------------------------
 
 
+@pytest.mark.ci
 def test_the_command_line() -> None:
     arguments = ["--machine", "store", "--seed", "3", "--profile", "lan-3", "--duration", "2s"]
     result = CliRunner().invoke(app, ["simulate", *arguments])
@@ -135,6 +149,7 @@ def test_the_command_line() -> None:
     assert "All invariants held" in result.output
 
 
+@pytest.mark.ci
 def test_the_command_line_says_how_to_see_it_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(replica.Replica, "poll", lambda self: None)
     arguments = ["--machine", "store", "--seed", "1", "--profile", "lan-3", "--duration", "2s"]

@@ -144,6 +144,7 @@ def random_history(random: Random) -> list[Transaction]:
     return history
 
 
+@pytest.mark.ci
 def test_the_checker_agrees_with_a_search_through_all_orders() -> None:
     found: Counter[str] = Counter()
     for seed in seeds(range(3000), soak=100_000):

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 import pytest
 from sim.scenarios.transactions.transaction_mutants import CALM, MUTANTS, TABLE, settings
+from support.rare_events import reach
 from support.scale import seeds
 
 from ringleader.errors import InvariantViolation
@@ -60,6 +61,8 @@ def sound(chosen: Settings) -> Report:
     return report
 
 
+@pytest.mark.soak
+@pytest.mark.ci("chosen0-events0")
 @pytest.mark.parametrize(
     ("chosen", "events"),
     [
@@ -71,10 +74,12 @@ def test_the_invariants_hold_and_everything_happens(chosen: range, events: tuple
     total = Total()
     for seed in chosen:
         total.add(sound(settings(seed)))
-    assert [name for name in events if not total.coverage[name]] == []
+    reach(events, (sound(settings(seed)) for seed in range(101, 200)), total)
     assert total.coverage["commits"] > 20 * total.runs
 
 
+@pytest.mark.ci
+@pytest.mark.daily("137000785")
 @pytest.mark.parametrize("seed", seeds([1, 137000764, 137000785], soak=60))
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     """With the two long seeds, clients reach a node that has lost its disk and met no peer."""
@@ -82,11 +87,13 @@ def test_the_invariants_hold_under_all_faults(seed: int) -> None:
     assert sound(replace(chosen, profile="wan-3dc")).coverage["operations checked"]
 
 
+@pytest.mark.soak
 def test_a_run_ends_although_each_repeat_of_a_script_breaks_its_connections() -> None:
     chosen = settings(193, "all,failovers,pieces")
     assert sound(replace(chosen, duration_us=2_000_000, consensus="raft")).coverage["commits"]
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)
@@ -141,6 +148,7 @@ def test_a_read_that_misses_all_writes_is_found(scenario: TransactionScenario, k
         scenario.check()
 
 
+@pytest.mark.soak
 def test_the_command_replays_a_run_in_another_process() -> None:
     chosen = settings(3)
     command = [sys.executable, "-m", *chosen.command.split(), "--machine", "transactions"]

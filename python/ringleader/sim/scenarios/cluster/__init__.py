@@ -13,8 +13,6 @@
     health: the check of the coordinator's status against the real state
     ending: what must hold at the end of a run
     scenario: one run
-    links: runs in which links break, and every node must go on serving
-    disasters: runs in which a majority has no data, or is lost for good
 
 TLS, host names and the threads that watch a real machine are not simulated.
 """
