@@ -64,7 +64,7 @@ typedef struct {
 extern rl_lua_api rl_lua;
 
 /* Fill `rl_lua` from the shared library at `path`. Return 0 if that exports no such API.
- * Each kernel has its own `rl_lua`, and every call in a process must name the same library. */
+ * Every call in a process must name the same library. */
 int rl_lua_bind(const char *path);
 
 /* Calls a function of the API on the variable `L`. */

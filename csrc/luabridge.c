@@ -8,6 +8,8 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "luacodecs.h"
+
 #if defined(__SANITIZE_ADDRESS__)
 #include <sanitizer/asan_interface.h>
 #endif
@@ -169,7 +171,7 @@ typedef struct {
 } source_text;
 
 static int load_source(lua_State *L) {
-    const lua_CFunction functions[] = {call, protected_call, serve, offer_pause};
+    const lua_CFunction functions[] = {call, protected_call, serve, offer_pause, rl_luacodecs_open};
     const int count = sizeof functions / sizeof *functions;
     const source_text *source = LUA(touserdata, 1);
     rl_lua.luaL_openlibs(L);

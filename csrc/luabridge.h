@@ -38,7 +38,7 @@ typedef struct {
 } rl_lua_bridge;
 
 /* Make the state, after `rl_lua_bind` has succeeded, and run `source` in it. That gets the functions
- * call, pcall, serve and offer_pause, and returns the function that each run calls.
+ * call, pcall, serve, offer_pause and `rl_luacodecs_open`, and returns the one that each run calls.
  * Return Lua's status. Unless `L` stays NULL, the owner closes it, and must not move the bridge. */
 int rl_lua_open(rl_lua_bridge *bridge, const char *source, size_t size);
 

@@ -5,8 +5,6 @@
 /* A step is usually quick, but Lua may compare a new string or key with thousands of others. */
 enum { STEPS_PER_OFFER = 64 };
 
-int rl_luacodecs_bind(const char *path) { return rl_lua_bind(path); }
-
 void rl_lua_offer_pause(lua_State *L, rl_lua_job *job) {
     job->credit = STEPS_PER_OFFER;
     LUA(pushvalue, RL_LUA_OFFER_PAUSE);

@@ -12,7 +12,7 @@ from cluster.processes import Cluster
 from ringleader import kernels
 
 UNNEEDED = (
-    *("numpy", "matplotlib", "pyarrow", "lupa", "pygments", "rich.text", "cryptography.x509"),
+    *("numpy", "matplotlib", "pyarrow", "pygments", "rich.text", "cryptography.x509"),
     *("ringleader.sim", "ringleader.replicated", "ringleader.services.objects"),
     *("ringleader.locks.client", "ringleader.cli.rings", "ringleader.placement.maglev"),
 )

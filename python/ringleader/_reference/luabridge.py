@@ -3,9 +3,10 @@
 Only strings, numbers and booleans leave Lua, so no metamethod runs outside the limits. Bytes,
 integers and lists enter it as they are, and None becomes false.
 
-Two things differ from the kernel. lupa has only a limit for all memory, so `step_bytes_max` bounds
-the growth between two runs of the hook, and not each allocation. And `call` is a function of Lua,
-so an error does not know the line of a tail call to it.
+Three things differ from the kernel. lupa has only a limit for all memory, so `step_bytes_max`
+bounds the growth between two runs of the hook, and not each allocation. `call` is a function of
+Lua, so an error does not know the line of a tail call to it. And the source gets no compiled
+codecs, so it uses their reference implementations in Lua.
 """
 
 from __future__ import annotations

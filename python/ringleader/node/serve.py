@@ -31,6 +31,7 @@ from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.monitor import health, logs
 from ringleader.runtime.monitor.verdict import Severity
 from ringleader.runtime.runtime import Runtime
+from ringleader.services.store.lua import sandbox
 
 #: The number of new objects after which Python collects the youngest generation. A node makes many
 #: objects but few cycles, so frequent collections would be wasted.
@@ -48,6 +49,8 @@ def run(spec: NodeSpec, fit: Callable[[ClusterConfig], ClusterConfig] = lambda i
         stop, reload = _signals()
         logger = logs.configure(spec.config.log_level, spec.config.log_format, node=spec.name)
         systemd.notify("STATUS=starting: the log says what the node does or waits for")
+        if problem := sandbox.load_problem():
+            logger.warning("scripts are not available", advice=problem)
 
         async def beside(node: Runtime) -> None:
             assert isinstance(node, Node)

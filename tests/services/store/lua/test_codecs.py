@@ -25,7 +25,7 @@ def sandbox(request: pytest.FixtureRequest) -> Sandbox:
     made = Sandbox()
     with pytest.MonkeyPatch.context() as patch:
         if request.param == "reference":
-            patch.setattr(kernels.luacodecs, "bind", lambda path: False)
+            patch.setattr(kernels.luabridge, "bind", lambda path: False)
         elif kernels.PURE:
             pytest.skip("nothing is compiled")
         made.check(b"")

@@ -20,7 +20,8 @@ from services.store.lua.running import (
 from support.store_parts import Redis, redis_server
 
 from ringleader import limits
-from ringleader.runtime.base.replies import ReplyError, encoded
+from ringleader.runtime.base.replies import CommandError, ReplyError, encoded
+from ringleader.services.store.lua import interpreter
 from ringleader.services.store.lua import sandbox as module
 from ringleader.services.store.lua.sandbox import (
     Sandbox,
@@ -459,3 +460,18 @@ def test_lupa_is_imported_by_the_first_script() -> None:
     code = f"import sys, {module.__name__} as m; m.Sandbox()"
     code += "; assert not {'lupa', 'greenlet'} & set(sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_scripts_need_no_loader_of_libraries() -> None:
+    """Only the wheels of lupa's makers have `package.loadlib`."""
+    sources = interpreter._sources().values()
+    assert not any(b"loadlib" in text or b"require(" in text for text in sources)
+
+
+def test_a_lupa_without_lua_51_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert module.load_problem() is None
+    monkeypatch.delattr("lupa.lua51")
+    monkeypatch.setitem(sys.modules, "lupa.lua51", None)
+    assert "Reinstall lupa" in str(module.load_problem())
+    with pytest.raises(CommandError, match="cannot run scripts"):
+        module.Sandbox().check(b"return 1")

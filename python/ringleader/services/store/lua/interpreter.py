@@ -91,7 +91,7 @@ class Interpreter:
 
 
 def _lua_path() -> bytes:
-    """Return the shared library that has Lua. A node imports it for its first script."""
+    """Return the shared library that has Lua."""
     from lupa import lua51
 
     return os.fsencode(lua51.__file__)
@@ -121,10 +121,8 @@ def _dumps() -> dict[bytes, bytes]:
     return {name: state.run([b"dump", text])[0] for name, text in sorted(_sources().items())}
 
 
-def _settings() -> dict[bytes, bytes | int | None]:
-    has_codecs = kernels.luacodecs.bind(_lua_path())
+def _settings() -> dict[bytes, int]:
     return {
-        b"CODECS_PATH": os.fsencode(kernels.luacodecs.__file__ or "") if has_codecs else None,
         b"CODEC_BYTES": limits.LUA_CODEC_BYTES_MAX,
         b"LINE_BYTES": limits.LUA_LINE_BYTES_MAX,
         b"MATCH_STEPS": limits.LUA_MATCH_STEPS_MAX,

@@ -1,6 +1,7 @@
 -- Loads the other files, and then passes each request of interpreter.py on to driver.lua.
 
-local call, protected_call, serve, offer_pause = ...
+-- Only the compiled bridge has `open_codecs`.
+local call, protected_call, serve, offer_pause, open_codecs = ...
 
 local function by_name(list)
   local found = {}
@@ -20,7 +21,7 @@ function requests.load(settings, dumps)
 
   local guard = load("guard.lua")
   local codec = load("codec.lua", guard)
-  local native = host.CODECS_PATH and load("native.lua", guard, codec)
+  local native = open_codecs and load("native.lua", guard, codec, open_codecs)
   local libraries = {
     bit = load("bit.lua", codec),
     cjson = load("cjson.lua", guard, codec, native or load("reference_json.lua", codec)),

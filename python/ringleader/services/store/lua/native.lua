@@ -1,8 +1,7 @@
 -- Gives the codecs of csrc/luacodecs.h the interface of their reference implementations.
 
-local host, guard, codec = ...
+local host, guard, codec, open = ...
 
-local open = assert(package.loadlib(host.CODECS_PATH, "rl_luacodecs_open"))
 local encode, decode, pack, unpack = open(codec.null, host.CODEC_BYTES, guard.stop, host.offer_pause)
 
 local native = { pack = pack, unpack = unpack }

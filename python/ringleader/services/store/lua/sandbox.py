@@ -60,9 +60,13 @@ class Sandbox:
         self._idle: list[Interpreter] = []
 
     def check(self, text: bytes) -> ReplyError | None:
-        """Compile a script, and return the error reply if it is not valid."""
+        """Compile a script, and return the error reply if it is not valid.
+
+        Raises:
+            CommandError: Lua cannot be loaded.
+        """
         if not self._idle:
-            self._idle.append(Interpreter())
+            self._idle.append(_new_interpreter())
         return self._idle[-1].prepare(script_sha(text), text)
 
     def run(
@@ -75,8 +79,9 @@ class Sandbox:
 
         Raises:
             ScriptLimitError: a limit has stopped the script.
+            CommandError: Lua cannot be loaded.
         """
-        lua = self._idle.pop() if self._idle else Interpreter()
+        lua = self._idle.pop() if self._idle else _new_interpreter()
         state = lua.state
         try:
             if state.used_bytes > lua.collect_above_bytes:  # its last script was abandoned
@@ -134,6 +139,25 @@ class Sandbox:
         self._log_second = second
         if self._log is not None and self._log_lines <= limits.LUA_LOG_LINES_MAX:
             self._log(line[: limits.LUA_LINE_BYTES_MAX].decode(errors="replace"))
+
+
+def load_problem() -> str | None:
+    """Load Lua, and return why no script can run, or None. Otherwise the first script loads it."""
+    try:
+        _new_interpreter()
+    except CommandError as error:
+        return str(error).removeprefix("ERR ")
+    return None
+
+
+def _new_interpreter() -> Interpreter:
+    try:
+        return Interpreter()
+    except (ImportError, RuntimeError) as error:
+        raise CommandError(
+            f"ERR This node cannot run scripts, because Lua 5.1 does not load ({error!r}). "
+            "Reinstall lupa and greenlet with pip, and restart the node."
+        ) from error
 
 
 def _stopped(why: str) -> ScriptLimitError:
