@@ -69,6 +69,13 @@ def try_lock(fd: int) -> None:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
+def unlock(fd: int) -> None:
+    """Unlock a file that is about to be closed, even if a forked child still shares `fd`."""
+    if sys.platform != "win32":
+        with contextlib.suppress(OSError):  # closing unlocks it too
+            fcntl.flock(fd, fcntl.LOCK_UN)
+
+
 def open_max() -> int:
     """Return how many files and sockets this process may have open."""
     if sys.platform == "win32":

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, TypeVar
 
 from ringleader._internal.cgroup import machine_memory_bytes, read_limits
+from ringleader._internal.inheritance import keep_from_children
 from ringleader.consensus.driver import Driver
 from ringleader.limits import (
     PAXOS_WINDOW,
@@ -139,7 +140,8 @@ class Host:
         """Accept connections on a port at all addresses of a host. Raise OSError if that fails."""
         addresses = await self.listen_addresses(host)
         loop = asyncio.get_running_loop()
-        return await loop.create_server(factory, addresses, port, backlog=backlog)
+        server = await loop.create_server(factory, addresses, port, backlog=backlog)
+        return keep_from_children(server, lambda it: it.sockets)
 
     async def connect(
         self,

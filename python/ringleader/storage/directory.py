@@ -18,7 +18,8 @@ So a segment ends with zeros, or with old records that are out of sequence. The 
 watermark right after a segment's sync, into the page cache.
 
 An open `Directory` locks the file `LOCK`, so only one process can use it. Other users of the
-machine can neither read nor lock its files.
+machine can neither read nor lock its files. A forked child does not inherit the lock, and cannot
+write through its parent's `Directory`.
 """
 
 from __future__ import annotations
@@ -32,6 +33,7 @@ from pathlib import Path
 from types import TracebackType
 
 from ringleader._internal import descriptors
+from ringleader._internal.inheritance import keep_from_children
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
 from ringleader.limits import WAL_FILE_BYTES
@@ -198,7 +200,7 @@ class Directory:
             durable.make_directory(self.path)
         except OSError as error:
             raise failure(self.path, "the directory cannot be created", error) from error
-        self._lock = _lock(self.path / LOCK_NAME)
+        self._lock = _Lock(self.path / LOCK_NAME)
         self._directory_fd = -1
         try:
             durable.tighten(self.path / name for name in os.listdir(self.path) if _is_ours(name))
@@ -525,9 +527,7 @@ class Directory:
         if self._directory_fd >= 0:
             os.close(self._directory_fd)
             self._directory_fd = -1
-        if self._lock >= 0:
-            os.close(self._lock)
-            self._lock = -1
+        self._lock.close()
 
     def _submit(
         self,
@@ -721,32 +721,42 @@ def locked(path: Path) -> Iterator[None]:
     Raises:
         StorageError: another process holds the lock.
     """
-    fd = _lock(path / LOCK_NAME)
-    try:
+    with contextlib.closing(_Lock(path / LOCK_NAME)):
         yield
-    finally:
-        os.close(fd)
 
 
-def _lock(path: Path) -> int:
-    """Lock the file. Returns a descriptor that holds the lock until it is closed."""
-    try:
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
-    except OSError as error:
-        raise failure(path, "it cannot be opened", error) from error
-    try:
-        descriptors.try_lock(fd)
-    except OSError as error:
-        owner = _read_at(fd, 20, 0).decode("ascii", "replace").strip()
-        os.close(fd)
-        if error.errno not in (errno.EACCES, errno.EAGAIN, errno.EDEADLK):
-            raise failure(path, "it cannot be locked", error) from error
-        by = f" (process {owner})" if owner else ""
-        raise _numbered(
-            f"{path}: another process{by} is using this directory: stop it first",
-            errno.EAGAIN,
-        ) from None
-    with contextlib.suppress(OSError):  # the disk may be full; the pid is only for messages
-        os.truncate(fd, 0)
-        _write_at(fd, b"%d\n" % os.getpid(), 0)
-    return fd
+class _Lock:
+    """Locks a file until `close`, or until this process ends, whatever its children do."""
+
+    def __init__(self, path: Path) -> None:
+        self._pid = os.getpid()
+        try:
+            self._fd = fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
+        except OSError as error:
+            raise failure(path, "it cannot be opened", error) from error
+        keep_from_children(self)
+        try:
+            descriptors.try_lock(fd)
+        except OSError as error:
+            owner = _read_at(fd, 20, 0).decode("ascii", "replace").strip()
+            self.close()
+            if error.errno not in (errno.EACCES, errno.EAGAIN, errno.EDEADLK):
+                raise failure(path, "it cannot be locked", error) from error
+            by = f" (process {owner})" if owner else ""
+            raise _numbered(
+                f"{path}: another process{by} is using this directory: stop it first",
+                errno.EAGAIN,
+            ) from None
+        with contextlib.suppress(OSError):  # the disk may be full; the pid is only for messages
+            os.truncate(fd, 0)
+            _write_at(fd, b"%d\n" % self._pid, 0)
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def close(self) -> None:
+        fd, self._fd = self._fd, -1
+        if fd >= 0:
+            if os.getpid() == self._pid:
+                descriptors.unlock(fd)
+            os.close(fd)

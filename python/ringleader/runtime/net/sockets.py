@@ -13,6 +13,7 @@ import socket
 from collections.abc import Sequence
 from typing import Final
 
+from ringleader._internal.inheritance import keep_from_children
 from ringleader.runtime.config.cluster import NodeConfig
 from ringleader.runtime.config.names import is_loopback, is_name
 from ringleader.runtime.net.resolver import Endpoint, look_up, resolve
@@ -108,7 +109,8 @@ def listening_sockets(addresses: Sequence[str], port: int, backlog: int) -> list
     try:
         for each in addresses:
             family, address = look_up(each, port)[0]
-            made.append(socket.create_server(address, family=family, backlog=backlog))
+            listener = socket.create_server(address, family=family, backlog=backlog)
+            made.append(keep_from_children(listener))
     except BaseException:
         for sock in made:
             sock.close()
