@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from ringleader import Node
+from ringleader import HashRing, Node
 from ringleader.cli.files import lines
 from ringleader.cli.rings.node_lists import parse_nodes, read_nodes
 from ringleader.errors import NodeError, RingleaderError, WeightError
@@ -173,3 +173,32 @@ def test_text_of_16_bytes_is_no_uuid(
     )
     assert run(*command, "-o", "-", input=head + good).exit_code == 0
     assert "'unknown-customer'" in refused(*command, input=head + good + b"unknown-customer\n")
+
+
+@pytest.mark.parametrize(
+    ("name", "cause"),
+    [
+        ("a;b;c", "U+003B (semicolon)"),
+        ("a\uff0cb", "U+FF0C (fullwidth comma)"),
+        ("a\u3001b", "U+3001 (ideographic comma)"),
+        ("rack\u00a01", "U+00A0 (no-break space)"),
+        ("a\u200eb", "U+200E (left-to-right mark)"),
+        ("cafe\u0301", "decomposed accents"),
+    ],
+)
+def test_a_doubtful_name_keeps_its_keys_and_gets_a_note(run: Run, name: str, cause: str) -> None:
+    Path("servers.txt").write_text(f"{name},z\n", encoding="utf-8")
+    Path("ring.toml").write_text(f'[[node]]\nname = "{name}"\n[[node]]\nname = "z"', "utf-8")
+    ring = HashRing([name, "z"])
+    wanted = [f"{key},{ring[key]}" for key in KEYS.decode().split()]
+    sources = [("--nodes", f"{name},z"), ("--ring", "ring.toml"), ("--nodes-file", "servers.txt")]
+    for source in sources[: 2 if ";" in name else 3]:  # a file with semicolons is refused
+        done = run("assign", "-", *source, "-o", "-", input=KEYS)
+        assert done.stdout.splitlines()[1:] == wanted
+        assert done.stderr.count(cause) == 1
+    assert cause in run("ring", "show", "ring.toml").stderr
+
+
+def test_ordinary_names_get_no_note(run: Run) -> None:
+    names = "caf\u00e9,rack 1,\u7f13\u5b58-1,[::1]:80,10.0.0.1:11211"
+    assert "Note" not in run("assign", "-", "--nodes", names, input=KEYS).stderr

@@ -25,6 +25,7 @@ from ringleader.cli.files.sinks import Sink, WriteOptions, check_output, open_si
 from ringleader.cli.files.source import Batch, read_batches
 from ringleader.cli.files.streams import FORMATS
 from ringleader.cli.progress import Bar, working
+from ringleader.cli.rings.names import noted
 from ringleader.cli.rings.node_lists import parse_nodes, read_nodes
 from ringleader.cli.words import PATH
 from ringleader.errors import SettingError
@@ -353,7 +354,7 @@ def assign(
         raise click.UsageError("--json and -o - both need standard output: give -o a file.")
     if options["uuids"] and options["key_type"]:
         raise click.UsageError("--uuids and --key-type both say how keys are hashed: give one.")
-    ring = ring_of(nodes, nodes_file, ring_file, vnodes, hash, seed)
+    ring = noted(ring_of(nodes, nodes_file, ring_file, vnodes, hash, seed))
     # Check that there are enough nodes before anything is read.
     ring.lookup([]) if replicas is None else ring.lookup_replicas([], replicas)
     node_columns = (

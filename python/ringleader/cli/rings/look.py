@@ -11,6 +11,7 @@ import numpy as np
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.progress import working
+from ringleader.cli.rings.names import noted
 from ringleader.cli.rings.shared import bins_of, load_statistics, parsed_policy, policy_options
 from ringleader.cli.tables import Load
 from ringleader.cli.words import PATH
@@ -99,7 +100,7 @@ def balance(
 
         check_output(plot_path, force)
     with working("computing the loads"):
-        loads = replica_loads(load_ring(file), replicas)
+        loads = replica_loads(noted(load_ring(file)), replicas)
     if as_json:
         print_json(_described(loads), indent=2)
     else:
@@ -236,12 +237,12 @@ def plot(
                 "--policy needs two rings; to draw the load of one ring, use `ringleader balance "
                 "--policy`"
             )
-        save_ring(load_ring(file), output, force=force)
+        save_ring(noted(load_ring(file)), output, force=force)
     else:
         from ringleader.cli.rings.movement_plots import save_movement
 
         check_output(output, force)
         with working("comparing the rings"):
-            movement = load_ring(file).diff(load_ring(new), replicas)
+            movement = noted(load_ring(file)).diff(noted(load_ring(new)), replicas)
         save_movement(movement, output)
     click.echo(output)

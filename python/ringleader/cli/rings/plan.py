@@ -12,6 +12,7 @@ import click
 from ringleader.cli.as_json import json_file_option
 from ringleader.cli.progress import working
 from ringleader.cli.rings.amounts import format_bytes, format_seconds, parse_bytes, parse_rate
+from ringleader.cli.rings.names import noted
 from ringleader.cli.rings.shared import parsed_policy, percent, policy_options
 from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists, SettingError
@@ -112,7 +113,9 @@ def plan(
     if json_path not in (None, "-") and not force and Path(str(json_path)).exists():
         raise OutputExists(f"{json_path} exists; use --force to replace it")
     with working("comparing the rings") as bar:
-        movement = load_locator(old).diff(load_locator(new), replicas, down=_names(down))
+        movement = noted(load_locator(old)).diff(
+            noted(load_locator(new)), replicas, down=_names(down)
+        )
         bar.words = "planning the steps"
         made = movement.plan(
             max_concurrent_per_node=concurrent, link_bytes_per_s=given_links or None, **amounts

@@ -10,6 +10,7 @@ import click
 
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.progress import working
+from ringleader.cli.rings.names import noted
 from ringleader.cli.words import PATH
 from ringleader.errors import OutputExists
 from ringleader.placement import HashRing, load_locator, load_ring, mapped
@@ -75,7 +76,7 @@ def show(file: str, as_json: bool) -> None:
     from ringleader.cli.tables import ascii_only, console, load_table, loads_of
 
     with working("building the ring"):
-        loaded = load_ring(file)
+        loaded = noted(load_ring(file))
     if as_json:
         print_json(describe(loaded), indent=2)
         return
@@ -110,7 +111,7 @@ def plot(file: str, output: str, force: bool) -> None:
     """Draw the ring in FILE: the owner of each arc, and each node's load relative to its weight."""
     from ringleader.cli.plots import save_ring
 
-    save_ring(load_ring(file), output, force=force)
+    save_ring(noted(load_ring(file)), output, force=force)
     click.echo(output)
 
 
@@ -128,7 +129,7 @@ def save_mapped(file: str, output: str, force: bool) -> None:
             if old.read(len(mapped.MAGIC)) != mapped.MAGIC:
                 raise OutputExists(f"{output} is not a mapped ring file; use --force to replace it")
     with working("building the ring"):
-        mapped.save_mapped(load_locator(file), output)
+        mapped.save_mapped(noted(load_locator(file)), output)
     click.echo(output)
 
 
