@@ -117,3 +117,33 @@ def test_partitions_stage_the_list_and_a_subset_refuses_it() -> None:
     assert list(table) == NAMES[1:4]
     with pytest.raises(errors.MisuseError):
         placement.ShuffleShards(NAMES, 2).subset("acme").set_nodes(NAMES)
+
+
+@pytest.mark.parametrize(
+    "wanted",
+    [
+        ["a", "b", "c", "d", "e", "f", "new"],
+        ["a", "b", "d", "e", "f"],
+        ["a", "b", "new", "d", "e", "f"],
+        ["a", "b", Node("c", 3), "d", "e", "f"],
+        ["a", "b", Node("c", zone="z"), "d", "e", "f"],
+        {"a": 1, "b": 1.0, "c": 0, "d": 1, "e": 1, "new": 2},
+        ["u", "v", "w", "x", "y", "\u00e9"],
+    ],
+)
+def test_a_changed_ring_equals_a_new_one(wanted: Any) -> None:
+    plain = list("abcdef")
+    ring = placement.HashRing(plain, vnodes=8)
+    for nodes in wanted, plain, wanted:
+        before, tokens = ring.copy(), ring.tokens.tolist()
+        ring.set_nodes(nodes)
+        built = placement.HashRing(nodes, vnodes=8)
+        assert ring == built
+        assert ring.tokens.tolist() == built.tokens.tolist()
+        assert ring.lookup(KEYS).tolist() == built.lookup(KEYS).tolist()
+        assert before.tokens.tolist() == tokens
+
+
+def test_a_weight_that_only_equals_the_present_one_is_checked() -> None:
+    with pytest.raises(errors.NodeTypeError):
+        placement.HashRing(["a"]).set_nodes({"a": True})

@@ -223,6 +223,9 @@ class BoundedKeys:
         with self._lock:
             return iter([held.key for held in self._held.values()])
 
+    def __reversed__(self) -> Iterator[Key]:
+        return reversed(list(self))
+
     def loads(self) -> dict[str, int]:
         """How many keys each node holds, by name."""
         with self._lock:

@@ -131,6 +131,9 @@ class Located(TableLocator):
     def __iter__(self) -> Iterator[str]:
         return iter(self.names)
 
+    def __reversed__(self) -> Iterator[str]:
+        return reversed(self.names)
+
     def __contains__(self, name: object) -> bool:
         if isinstance(name, Node):
             name = name.name
@@ -174,7 +177,7 @@ class Located(TableLocator):
 
     def _given_nodes(self, nodes: typing.Any) -> tuple[Node, ...]:
         """The argument of `set_nodes`, in the order that `_set_nodes` needs."""
-        return sorted_nodes(nodes)
+        return sorted_nodes(nodes, self.nodes)
 
     def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
         """Publish one table with these nodes, unless it would be the same. The lock is held."""
@@ -789,8 +792,13 @@ def differences(
 ) -> tuple[list[str], list[Node], list[Node]]:
     """The names that `new` lacks, its nodes with other properties, and its further nodes."""
     before = {node.name: node for node in old}
-    changed = [node for node in new if before.get(node.name, node) != node]
-    added = [node for node in new if before.pop(node.name, None) is None]
+    changed, added = [], []
+    for node in new:
+        former = before.pop(node.name, None)
+        if former is None:
+            added.append(node)
+        elif former is not node and former != node:
+            changed.append(node)
     return list(before), changed, added
 
 

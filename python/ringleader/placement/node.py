@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from itertools import pairwise
+from itertools import filterfalse, pairwise, repeat
 from operator import attrgetter
 
 from ringleader import limits
@@ -222,7 +222,15 @@ class Node:
 _set_name, _set_weight, _set_dc, _set_zone, _set_address, _set_tags = (
     vars(Node)[name].__set__ for name in Node.__match_args__
 )
+_DEFAULTS = (
+    (_set_weight, 1.0),
+    (_set_dc, ""),
+    (_set_zone, ""),
+    (_set_address, ""),
+    (_set_tags, _NO_TAGS),
+)
 _values = attrgetter(*Node.__match_args__)
+_name_of = attrgetter("name")
 
 
 def _refuse(message: str) -> typing.NoReturn:
@@ -240,18 +248,46 @@ def replaced(node: Node, /, **changes: typing.Any) -> Node:
     return replace(node, **changes)
 
 
-def _named(name: str) -> Node:
-    """`Node(name)`, but faster: the defaults need no checks."""
-    if not 0 < len(name) <= limits.NODE_NAME_BYTES_MAX or not name.isascii():
-        return Node(name)
-    node = object.__new__(Node)
-    _set_name(node, name)
-    _set_weight(node, 1.0)
-    _set_dc(node, "")
-    _set_zone(node, "")
-    _set_address(node, "")
-    _set_tags(node, _NO_TAGS)
-    return node
+def _plain_nodes(names: list[str]) -> list[Node]:
+    """`Node(name)` for each name, but faster: the defaults need no checks, and the loops are C."""
+    longest = max(map(len, names), default=0)
+    if not all(names) or longest > limits.NODE_NAME_BYTES_MAX or not "".join(names).isascii():
+        return [Node(name) for name in names]
+    nodes = list(map(object.__new__, repeat(Node, len(names))))
+    any(map(_set_name, nodes, names))  # each call returns None, so `any` makes them all
+    for set_field, default in _DEFAULTS:
+        any(map(set_field, nodes, repeat(default)))
+    return nodes
+
+
+def _bare(nodes: Iterable[Node]) -> list[Node]:
+    """Those of `nodes` that have only a name and a weight."""
+    return [
+        node
+        for node in nodes
+        if type(node) is Node and not (node.dc or node.zone or node.address or node.tags)
+    ]
+
+
+def _of_weights(weights: Mapping[str, float], known: Iterable[Node]) -> list[Node]:
+    bare = {node.name: node for node in _bare(known)}
+    return [
+        node
+        if (node := bare.get(name)) and type(weight) in (int, float) and node.weight == weight
+        else as_node(name, weight)
+        for name, weight in weights.items()
+    ]
+
+
+def _of_members(members: list[typing.Any], known: Iterable[Node]) -> list[Node]:
+    if set(map(type, members)) != {str}:
+        return [as_node(member) for member in members]
+    plain = {node.name: node for node in _bare(known) if node.weight == 1.0}
+    if not plain:
+        return _plain_nodes(members)
+    new = list(filterfalse(plain.__contains__, members))
+    plain.update(zip(new, _plain_nodes(new), strict=True))
+    return list(map(plain.__getitem__, members))
 
 
 def as_node(node: str | Node, weight: float = 1.0) -> Node:
@@ -268,8 +304,12 @@ def as_node(node: str | Node, weight: float = 1.0) -> Node:
     return Node(node, weight)
 
 
-def sorted_nodes(nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Node, ...]:
+def sorted_nodes(
+    nodes: Iterable[str | Node] | Mapping[str, float], known: Iterable[Node] = ()
+) -> tuple[Node, ...]:
     """Convert names, `Node`s, or a mapping of names to weights to nodes, sorted by name.
+
+    Where a name stands for a node that is `known`, that object is used again.
 
     Raises:
         NodeTypeError: `nodes` is a single name or node, or contains other objects.
@@ -282,7 +322,7 @@ def sorted_nodes(nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Nod
     if isinstance(nodes, Node):
         raise NodeTypeError("nodes is one Node; pass a list of nodes")
     if isinstance(nodes, Mapping):
-        made = [as_node(name, weight) for name, weight in nodes.items()]
+        made = _of_weights(nodes, known)
     else:
         try:
             members = iter(nodes)
@@ -291,11 +331,11 @@ def sorted_nodes(nodes: Iterable[str | Node] | Mapping[str, float]) -> tuple[Nod
                 "nodes must be an iterable of names and Nodes, or a mapping of names to "
                 f"weights, not {type(nodes).__name__}"
             ) from None
-        made = [_named(node) if type(node) is str else as_node(node) for node in members]
+        made = _of_members(list(members), known)
     if len(made) > limits.NODES_MAX:
         raise LimitError(f"{len(made)} nodes are too many; at most {limits.NODES_MAX} are allowed")
-    made.sort(key=lambda node: node.name)
-    for left, right in pairwise(made):
-        if left.name == right.name:
-            raise DuplicateNode(f"node {left.name!r} is given twice; names must be distinct")
+    made.sort(key=_name_of)
+    if len(set(map(_name_of, made))) < len(made):
+        twice = next(left for left, right in pairwise(map(_name_of, made)) if left == right)
+        raise DuplicateNode(f"node {twice!r} is given twice; names must be distinct")
     return tuple(made)

@@ -58,6 +58,8 @@ else:
 
 #: How a ring's points get their tokens.
 PLACEMENTS = ("hashed", "balanced")
+#: With more changed nodes than this, building a hashed ring is faster than changing each.
+_PATCHES_MAX = 4
 
 
 def points_of(node: Node, vnodes: int) -> int:
@@ -272,16 +274,8 @@ class HashRing(PointRing):
             NodeError, NodeTypeError, WeightError, LimitError: the node is invalid. See `Node`.
         """
         added = as_node(node, weight)
-        count = points_of(added, self.vnodes)
         with self._changing:
-            table = self.table
-            nodes = joined(table.nodes, [added])
-            position = position_of(table.nodes, added.name)[0]
-            _checked_points(table.point_count + count)
-            if self._placement == "hashed":
-                self._add(position, added, count)
-            else:
-                self._balance(nodes, position)
+            self._insert(added)
 
     def add_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
         """Add several nodes in one step. If an error is raised, none is added.
@@ -317,12 +311,7 @@ class HashRing(PointRing):
             NodeNotFound: the ring has no node of this name.
         """
         with self._changing:
-            table = self.table
-            position = found_position(table.nodes, name)
-            if self._placement == "hashed":
-                self._drop(position)
-            else:
-                self._balance(_without(self.nodes, position), position)
+            self._remove(found_position(self.table.nodes, name))
 
     def remove_nodes(self, names: Iterable[str]) -> None:
         """Remove several nodes in one step. If an error is raised, none is removed.
@@ -348,8 +337,7 @@ class HashRing(PointRing):
                 return
             draft = HashRing.copy(self)
             for name in going:
-                position = found_position(draft.nodes, name)
-                draft._balance(_without(draft.nodes, position), position)
+                draft._remove(found_position(draft.nodes, name))
             self._adopt(draft)
 
     def set_weight(self, name: str, weight: float) -> None:
@@ -366,23 +354,42 @@ class HashRing(PointRing):
 
     def _set_nodes(self, nodes: tuple[Node, ...]) -> None:
         gone, changed, added = differences(self.nodes, nodes)
-        if not (gone or changed or added):
+        change_count = len(gone) + len(changed) + len(added)
+        if change_count == 0:
             return
         counts = _counts_of(nodes, self.vnodes)
         _checked_points(sum(counts))
-        if self._placement == "hashed":
+        # Of two new weights, the first might exceed the limit of points until the second is set.
+        if self._placement == "hashed" and (change_count > _PATCHES_MAX or len(changed) > 1):
             self._build(*resolve_hash(self.hash, self.seed), nodes, counts)
             return
-        draft = HashRing.copy(self)
+        # One change is one step by itself, and can reuse the memory of this ring's previous table.
+        draft = self if change_count == 1 else HashRing.copy(self)
         for name in gone:
-            position = found_position(draft.nodes, name)
-            draft._balance(_without(draft.nodes, position), position)
+            draft._remove(found_position(draft.nodes, name))
         for node in changed:
             (draft._relabel if draft.node(node.name).weight == node.weight else draft._swap)(node)
         for node in added:
-            members = joined(draft.nodes, [node])
-            draft._balance(members, position_of(members, node.name)[0])
-        self._adopt(draft)
+            draft._insert(node)
+        if draft is not self:
+            self._adopt(draft)
+
+    def _insert(self, node: Node) -> None:
+        table = self.table
+        count = points_of(node, self.vnodes)
+        nodes = joined(table.nodes, [node])
+        position = position_of(table.nodes, node.name)[0]
+        _checked_points(table.point_count + count)
+        if self._placement == "hashed":
+            self._add(position, node, count)
+        else:
+            self._balance(nodes, position)
+
+    def _remove(self, position: int) -> None:
+        if self._placement == "hashed":
+            self._drop(position)
+        else:
+            self._balance(_without(self.nodes, position), position)
 
     def _swap(self, node: Node) -> None:
         table = self.table

@@ -75,6 +75,9 @@ class Snapshot(kernels.snapshot.SnapshotBase):
     def __iter__(self) -> Iterator[str]:
         return iter(self._names)
 
+    def __reversed__(self) -> Iterator[str]:
+        return reversed(self._names)
+
     def __contains__(self, name: object) -> bool:
         return getattr(name, "name", name) in self._all_names()
 
