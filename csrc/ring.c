@@ -70,17 +70,26 @@ size_t rl_ring_find(const rl_ring *ring, uint64_t hash) { return find(ring, hash
 
 void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t first, size_t count,
                          uint64_t *tokens) {
+    if (hasher->kind == RL_HASH_XXH3) {
+        const uint64_t seed = hasher->seed;
+        for (size_t i = 0; i < count; i++) {
+            uint8_t cell[16]; /* no call sees it, so it stays in registers */
+            rl_store64(cell, node_hash);
+            rl_store64(cell + 8, first + i);
+            tokens[i] = rl_xxh3_9to16(cell, sizeof cell, seed);
+        }
+        return;
+    }
     uint8_t cell[16];
     rl_store64(cell, node_hash);
     for (size_t i = 0; i < count; i++) {
         rl_store64(cell + 8, first + i);
-        tokens[i] = hasher->kind == RL_HASH_XXH3 ? rl_xxh3_9to16(cell, sizeof cell, hasher->seed)
-                                                 : rl_hash_bytes(hasher, cell, sizeof cell);
+        tokens[i] = rl_hash_bytes(hasher, cell, sizeof cell);
     }
 }
 
 /* slices[lo..hi), from points and starts.  Without a branch but for the crowded. */
-static void fill_slices(rl_ring *ring, size_t lo, size_t hi) {
+RL_INLINE void fill_slices(rl_ring *ring, size_t lo, size_t hi) {
     const uint32_t *starts = ring->starts;
     const uint32_t bits = ring->slice_bits, wider = ring->start_bits - bits;
     for (size_t slice = lo; slice < hi; slice++) {
@@ -114,12 +123,14 @@ static void pad_points(rl_ring *ring) {
  * the cache. A single counting sort into all buckets would miss it several times for each point. */
 enum {
     BUCKET_BITS = 12,        /* a partition has 2**12 buckets, */
-    PARTITION_BITS_MAX = 10, /* or more if there would be over 2**10 partitions */
-    INSERTION_POINTS_MAX = 64,
+    PARTITION_BITS_MAX = 10, /* or more if there would be over 2**10 partitions, */
+    PARTITION_BITS_MIN = 2,  /* or fewer, so that one fits the scratch with its owners */
+    NEIGHBOURS_MAX = 64,     /* a bucket with more points is crowded */
+    RANKED_POINTS = 64,      /* so many points are ranked together */
 };
 
 /* Set places[0..count) from the sizes in them to where each begins. Returns the largest size. */
-static uint32_t sizes_to_places(uint32_t *places, size_t count, uint32_t first) {
+RL_INLINE uint32_t sizes_to_places(uint32_t *places, size_t count, uint32_t first) {
     uint32_t largest = 0;
     for (size_t i = 0; i < count; i++) {
         uint32_t size = places[i];
@@ -185,7 +196,7 @@ static void sift_down(points heap, size_t parent) {
     }
 }
 
-/* For chosen tokens that crowd into one bucket, where an insertion sort takes quadratic time. */
+/* In place, and in O(n log n) even for chosen tokens that crowd into one bucket. */
 static void heap_sort(points heap) {
     for (size_t parent = heap.count / 2; parent-- > 0;) sift_down(heap, parent);
     while (heap.count > 1) {
@@ -195,26 +206,31 @@ static void heap_sort(points heap) {
     }
 }
 
-/* Equal tokens keep their order. */
-static void insertion_sort(points p) {
-    for (size_t i = 1; i < p.count; i++) {
-        const uint64_t token = p.tokens[i];
-        if (RL_LIKELY(p.tokens[i - 1] <= token)) continue;
-        const uint32_t owner = p.owners[i];
-        size_t j = i;
-        for (; j > 0 && p.tokens[j - 1] > token; j--) {
-            p.tokens[j] = p.tokens[j - 1];
-            p.owners[j] = p.owners[j - 1];
+/* Sort points of which none is more than `reach` places from its own. A point moves past the greater
+ * ones before it and the smaller ones after it, so equal tokens keep their order. Counting those
+ * needs no branch, and becomes vector code. `from.tokens` is padded on both sides. */
+RL_INLINE void sort_neighbours(points to, points from, size_t reach) {
+    for (size_t base = 0; base < from.count; base += RANKED_POINTS) {
+        const uint64_t *tokens = from.tokens + base;
+        int64_t moves[RANKED_POINTS] = {0};
+        for (size_t distance = 1; distance <= reach; distance++) {
+            const uint64_t *before = tokens - distance, *after = tokens + distance;
+            for (size_t i = 0; i < RANKED_POINTS; i++)
+                moves[i] += (int64_t)(after[i] < tokens[i]) - (int64_t)(before[i] > tokens[i]);
         }
-        p.tokens[j] = token;
-        p.owners[j] = owner;
+        const size_t size = from.count - base < RANKED_POINTS ? from.count - base : RANKED_POINTS;
+        for (size_t i = 0; i < size; i++) {
+            const size_t place = base + i + (size_t)moves[i];
+            to.tokens[place] = tokens[i];
+            to.owners[place] = from.owners[base + i];
+        }
     }
 }
 
 /* Sort the points [lo, hi), which are those of `buckets` buckets from `first` on, and set the
- * starts of these buckets and of the next one. `scratch` has room for their tokens. */
-static void sort_partition(rl_ring *ring, uint32_t lo, uint32_t hi, size_t first, size_t buckets,
-                           uint64_t *scratch) {
+ * starts of these buckets and of the next one. `scratch` has room for the tokens of the ring. */
+RL_INLINE void sort_partition(rl_ring *ring, uint32_t lo, uint32_t hi, size_t first, size_t buckets,
+                              uint64_t *scratch) {
     const points own = points_between(ring, lo, hi);
     const uint32_t shift = 64 - ring->start_bits;
     uint32_t *starts = ring->starts;
@@ -223,26 +239,30 @@ static void sort_partition(rl_ring *ring, uint32_t lo, uint32_t hi, size_t first
     const uint32_t largest = sizes_to_places(starts + first, buckets, lo);
     starts[first + buckets] = hi;
 
-    /* A stable counting sort, one column at a time. Placing the owners moves each start to the end
-     * of its bucket, and placing the tokens from the last one on moves it back. */
-    for (size_t i = 0; i < own.count; i++) scratch[i] = own.owners[i];
-    for (size_t i = 0; i < own.count; i++)
-        ring->owners[starts[own.tokens[i] >> shift]++] = (uint32_t)scratch[i];
-    memcpy(scratch, own.tokens, own.count * sizeof *scratch);
-    for (size_t i = own.count; i-- > 0;) ring->tokens[--starts[scratch[i] >> shift]] = scratch[i];
-
-    if (RL_UNLIKELY(largest > INSERTION_POINTS_MAX)) {
-        for (size_t b = first; b < first + buckets; b++)
-            heap_sort(points_between(ring, starts[b], starts[b + 1]));
-    } else {
-        insertion_sort(own);
+    const size_t padded = 2 * (size_t)largest + own.count + RANKED_POINTS;
+    if (RL_UNLIKELY(largest > NEIGHBOURS_MAX || padded + own.count / 2 >= ring->count)) {
+        heap_sort(own);
+        return;
     }
+    const points bucketed = {scratch + largest, (uint32_t *)(void *)(scratch + padded), own.count};
+    memset(scratch, 0, largest * sizeof *scratch);
+    memset(bucketed.tokens + own.count, 0xFF, (largest + RANKED_POINTS) * sizeof *scratch);
+    /* A stable counting sort. It moves each start to that of the next bucket. */
+    for (size_t i = 0; i < own.count; i++) {
+        const size_t place = starts[own.tokens[i] >> shift]++ - lo;
+        bucketed.tokens[place] = own.tokens[i];
+        bucketed.owners[place] = own.owners[i];
+    }
+    memmove(starts + first + 1, starts + first, (buckets - 1) * sizeof *starts);
+    starts[first] = lo;
+    if (largest != 0) sort_neighbours(own, bucketed, largest - 1);
 }
 
-void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
-    assert(ring->count >= 1 && ring->count < UINT32_MAX);
-    uint32_t bits = ring->start_bits > BUCKET_BITS ? ring->start_bits - BUCKET_BITS : 1;
+RL_INLINE void build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
+    uint32_t bits = ring->start_bits > BUCKET_BITS ? ring->start_bits - BUCKET_BITS : 0;
+    if (bits < PARTITION_BITS_MIN) bits = PARTITION_BITS_MIN;
     if (bits > PARTITION_BITS_MAX) bits = PARTITION_BITS_MAX;
+    if (bits > ring->start_bits) bits = ring->start_bits;
     const size_t buckets = (size_t)1 << (ring->start_bits - bits);
     uint32_t ends[1 << PARTITION_BITS_MAX];
     partition_points(ring, tokens, counts, bits, ends);
@@ -250,6 +270,26 @@ void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
         sort_partition(ring, p == 0 ? 0 : ends[p - 1], ends[p], p * buckets, buckets, tokens);
     pad_points(ring);
     if (ring->slice_bits != 0) fill_slices(ring, 0, (size_t)1 << ring->slice_bits);
+}
+
+#if RL_X86_64
+RL_TARGET_AVX2 static void build_avx2(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
+    build(ring, tokens, counts);
+}
+RL_TARGET_AVX512 static void build_avx512(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
+    build(ring, tokens, counts);
+}
+#endif
+
+void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
+    assert(ring->count >= 1 && ring->count < UINT32_MAX);
+#if RL_X86_64
+    if (rl_simd() >= RL_SIMD_AVX2) {
+        (rl_simd() == RL_SIMD_AVX512 ? build_avx512 : build_avx2)(ring, tokens, counts);
+        return;
+    }
+#endif
+    build(ring, tokens, counts);
 }
 
 static void copy_points(rl_ring *ring, size_t to, const rl_ring *old, size_t from, size_t count) {

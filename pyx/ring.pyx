@@ -99,15 +99,25 @@ cdef inline uint64_t _hash(const rl_hasher *hasher, object key) except? 0:
 
 
 @cython.final
+@cython.no_gc
 @cython.auto_pickle(False)
 cdef class _Buffer:
     """Memory for a typed view of unsigned integers of 4 or 8 bytes. It is not initialised."""
 
     cdef void *_memory
     cdef Py_ssize_t _count, _width
+    cdef _Buffer _whole  # of which this is a part, or None
 
     def __dealloc__(self):
-        PyMem_RawFree(self._memory)
+        if self._whole is None:
+            PyMem_RawFree(self._memory)
+
+    cdef _Buffer part(self, size_t offset, size_t count, size_t width):
+        """`count` integers of `width` bytes, from the byte `offset` on."""
+        cdef _Buffer part = _Buffer.__new__(_Buffer)
+        part._whole, part._memory = self, <char *>self._memory + offset
+        part._count, part._width = <Py_ssize_t>count, <Py_ssize_t>width
+        return part
 
     def __getbuffer__(self, Py_buffer *view, int flags):
         view.obj, view.buf, view.len = self, self._memory, self._count * self._width
@@ -282,14 +292,18 @@ cdef class Table:
     cdef int _take_room(self, size_t count, uint32_t start_bits, uint32_t slice_bits) except -1:
         # An eighth more than needed, so that the next tables can reuse the buffers.
         cdef size_t room = count + count // 8 + RL_OWNERS_PAD
-        self._tokens = _empty(room, 8)
-        self._owners = _empty(room, 4)
-        self._starts = _empty((<size_t>1 << start_bits) + 1, 4)
+        cdef size_t starts = (<size_t>1 << start_bits) + 1, words = 0
         if slice_bits:
             # One extra, to align them to their size.
-            self._slices = _empty(
-                ((<size_t>1 << slice_bits) + 1) * (sizeof(rl_slice) // sizeof(uint64_t)), 8
-            )
+            words = ((<size_t>1 << slice_bits) + 1) * (sizeof(rl_slice) // sizeof(uint64_t))
+        # New pages cost as much as the sort. One block is large enough for huge pages sooner than
+        # four, and the allocator keeps it for the next table.
+        cdef _Buffer whole = _empty(2 * (words + room) + room + starts, 4)
+        self._tokens = whole.part(8 * words, room, 8)
+        self._owners = whole.part(8 * (words + room), room, 4)
+        self._starts = whole.part(8 * (words + room) + 4 * room, starts, 4)
+        if slice_bits:
+            self._slices = whole.part(0, words, 8)
         self._point_ring(start_bits, slice_bits)
         return 0
 
