@@ -1,10 +1,11 @@
 """Try an installed ringleader as its user would.
 
-Usage: python installed.py library|commands|pure=1|pure=cores
+Usage: python installed.py library|guide|commands|pure=1|pure=cores
 """
 
 from __future__ import annotations
 
+import doctest
 import os
 import signal
 import socket
@@ -20,6 +21,7 @@ import numpy as np
 import ringleader
 
 COMMAND = Path(sys.executable).with_name("ringleader")
+GUIDE = Path(__file__).resolve().parent.parent / "docs" / "howto" / "log.md"
 
 
 def library() -> None:
@@ -39,9 +41,16 @@ def library() -> None:
         alone.advance(alone.ready())
     assert (alone.role, alone.last_applied) == ("leader", 2), alone
     assert run(Settings(1, "lan-3", "network")).failure is None
+    guide()
     done = subprocess.run([COMMAND, "demo"], capture_output=True, encoding="utf-8")
     assert done.returncode == 2, done
     assert 'pip install "ringleader[demo]"' in done.stderr, done
+
+
+def guide() -> None:
+    """Each example of the log's guide prints what the page shows."""
+    failed, tried = doctest.testfile(str(GUIDE), module_relative=False, encoding="utf-8")
+    assert (failed, tried > 0) == (0, True)
 
 
 def partly_compiled(has_kernels: bool) -> None:
@@ -100,6 +109,7 @@ if __name__ == "__main__":
     assert Path(ringleader.__file__).is_relative_to(sys.prefix), ringleader.__file__
     {
         "library": library,
+        "guide": guide,
         "commands": commands,
         "pure=1": partial(partly_compiled, has_kernels=False),
         "pure=cores": partial(partly_compiled, has_kernels=True),

@@ -16,6 +16,7 @@ enum {
     DOUBLING_BYTES = 4096,    /* below, regions double; above, they grow by half */
     PAGES_BYTES = 256 * 1024, /* from here on, a region is pages of its own */
     PAGES_ROUND = 64 * 1024,  /* a multiple of every page size */
+    HUGE_PAGE_BYTES = 2 << 20,
     STEP_BYTES_MAX = 512 * 1024,
     UNMAP_BYTES_MAX = 32 << 20, /* about 3 ms; more is left to a thread */
     UNMAP_STEP_BYTES = 2 << 20,
@@ -57,19 +58,26 @@ static void unmap(rl_region *region) {
     if (error) munmap(region->data, region->mapped);
 }
 
-/* Reserve `mapped` bytes of pages, the first `used` with the content. */
-static int remap(rl_region *region, size_t used, size_t mapped) {
+/* Reserve `mapped` bytes of pages, the first `used` with the content.  A region that becomes huge
+ * is copied, because the system makes no huge page where small ones are in use. */
+static int remap(rl_region *region, size_t used, size_t mapped, int huge) {
     void *moved;
-    if (region->mapped) {
+    /* Linux aligns a mapping to huge pages if its size is a multiple of theirs. */
+    if (huge) mapped = (mapped + HUGE_PAGE_BYTES - 1) / HUGE_PAGE_BYTES * HUGE_PAGE_BYTES;
+    if (region->mapped && (region->is_huge || !huge)) {
         moved = mremap(region->data, region->mapped, mapped, MREMAP_MAYMOVE);
         if (moved == MAP_FAILED) return -1;
         if (region->bytes > mapped) region->bytes = mapped;
     } else {
         moved = mmap(NULL, mapped, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
         if (moved == MAP_FAILED) return -1;
+#if defined(MADV_HUGEPAGE)
+        if (huge) (void)madvise(moved, mapped, MADV_HUGEPAGE);
+#endif
         if (used) memcpy(moved, region->data, used);
-        free(region->data);
+        rl_region_free(region);
         region->bytes = used / PAGES_ROUND * PAGES_ROUND; /* whose pages are there */
+        region->is_huge = huge;
     }
     region->data = (uint8_t *)moved;
     region->mapped = mapped;
@@ -80,7 +88,7 @@ static int remap(rl_region *region, size_t used, size_t mapped) {
  * together cost two thirds of what they cost one by one, when they are first written. */
 static void advance(rl_region *region, size_t needed) {
     size_t step = region->bytes / 128, bytes;
-    if (step > STEP_BYTES_MAX) step = STEP_BYTES_MAX;
+    if (step > STEP_BYTES_MAX || region->is_huge) step = STEP_BYTES_MAX;
     bytes = region->bytes + (step + PAGES_ROUND - 1) / PAGES_ROUND * PAGES_ROUND;
     if (bytes < needed) bytes = rounded(needed);
     if (bytes > region->mapped) bytes = region->mapped;
@@ -98,6 +106,7 @@ static int from_pages_to_heap(rl_region *region, size_t used, size_t bytes) {
     region->data = (uint8_t *)moved;
     region->bytes = bytes;
     region->mapped = 0;
+    region->is_huge = 0;
     return 0;
 }
 
@@ -111,7 +120,7 @@ static int resize_heap(rl_region *region, size_t bytes) {
     return 0;
 }
 
-int rl_region_grow(rl_region *region, size_t used, size_t needed) {
+int rl_region_grow(rl_region *region, size_t used, size_t needed, int huge) {
     size_t wanted, exact = rounded(needed);
     if (needed <= region->bytes) return 0;
     if (exact == 0) return -1;
@@ -130,8 +139,8 @@ int rl_region_grow(rl_region *region, size_t used, size_t needed) {
     wanted = rounded(wanted > needed ? wanted : needed);
 #if defined(__linux__)
     if (wanted >= PAGES_BYTES || region->mapped) {
-        if (needed > region->mapped && remap(region, used, wanted) != 0 &&
-            remap(region, used, exact < PAGES_BYTES ? PAGES_BYTES : exact) != 0)
+        if (needed > region->mapped && remap(region, used, wanted, huge) != 0 &&
+            remap(region, used, exact < PAGES_BYTES ? PAGES_BYTES : exact, 0) != 0)
             return -1;
         advance(region, needed);
         return 0;
@@ -151,7 +160,7 @@ void rl_region_shrink(rl_region *region, size_t used, size_t needed) {
 #if defined(__linux__)
     if (region->mapped) {
         (void)(wanted < PAGES_BYTES ? from_pages_to_heap(region, used, wanted)
-                                    : remap(region, used, wanted));
+                                    : remap(region, used, wanted, 0));
         return;
     }
 #endif
@@ -186,4 +195,5 @@ void rl_region_free(rl_region *region) {
 #endif
     region->data = NULL;
     region->bytes = region->mapped = 0;
+    region->is_huge = 0;
 }

@@ -269,6 +269,18 @@ static int sizes(size_t slots_used, uint64_t bytes_used, size_t slots, size_t by
     return 1;
 }
 
+/* A smaller arena never asks for huge pages, so that it takes only the memory that it needs. */
+enum { HUGE_ARENA_BYTES = 1 << 20 };
+
+/* Grow the regions of an arena that has so many slots and bytes of payload. Returns 0 or -1. */
+static int grow(const rl_log *log, rl_arena *a, size_t slots_used, size_t bytes_used,
+                size_t column_bytes, size_t payload_bytes) {
+    const int huge = log->huge_pages && 2 * column_bytes + payload_bytes >= HUGE_ARENA_BYTES;
+    if (rl_region_grow(&a->terms, WORD_BYTES * slots_used, column_bytes, huge) != 0) return -1;
+    if (rl_region_grow(&a->ends, WORD_BYTES * slots_used, column_bytes, huge) != 0) return -1;
+    return rl_region_grow(&a->payload, bytes_used, payload_bytes, huge);
+}
+
 int rl_log_reserve(rl_log *log, size_t slots, size_t bytes) {
     rl_arena *a = log->arena;
     size_t columns_needed, payload_needed, used;
@@ -284,9 +296,7 @@ int rl_log_reserve(rl_log *log, size_t slots, size_t bytes) {
     used = log->head + log->count;
     if (!sizes(used, log->end - a->origin, slots, bytes, &columns_needed, &payload_needed))
         return RL_RESERVE_NO_MEMORY;
-    int failed = rl_region_grow(&a->terms, WORD_BYTES * used, columns_needed) != 0 ||
-                 rl_region_grow(&a->ends, WORD_BYTES * used, columns_needed) != 0 ||
-                 rl_region_grow(&a->payload, (size_t)(log->end - a->origin), payload_needed) != 0;
+    int failed = grow(log, a, used, (size_t)(log->end - a->origin), columns_needed, payload_needed);
     point(log);
     return failed ? RL_RESERVE_NO_MEMORY : RL_RESERVE_OK;
 }
@@ -299,10 +309,7 @@ int rl_log_move(rl_log *log, rl_arena *fresh, size_t slots, size_t bytes) {
         bytes += ((size_t)live + bytes) / 2;
     }
     if (!sizes(log->count, live, slots, bytes, &columns_needed, &payload_needed)) return -1;
-    if (rl_region_grow(&fresh->terms, 0, columns_needed) != 0 ||
-        rl_region_grow(&fresh->ends, 0, columns_needed) != 0 ||
-        rl_region_grow(&fresh->payload, 0, payload_needed) != 0)
-        return -1;
+    if (grow(log, fresh, 0, 0, columns_needed, payload_needed) != 0) return -1;
     if (log->count) {
         memcpy(fresh->terms.data, log->terms, WORD_BYTES * log->count);
         memcpy(fresh->ends.data, log->ends, WORD_BYTES * log->count);
@@ -392,14 +399,38 @@ void rl_put_spans(uint8_t *out, size_t bytes, uint64_t position, const rl_span *
     put_scalar(out, position, spans, count, ends);
 }
 
-void rl_log_append(rl_log *log, uint64_t word, const rl_span *spans, size_t count, size_t bytes) {
-    uint64_t *terms = log->terms + log->count, *ends = log->ends + log->count;
-    if (count == 0) return;
+void rl_put_joined(uint8_t *out, uint64_t position, const rl_joined *joined, uint64_t *ends) {
+    const size_t count = joined->count, width = joined->width;
+    const int64_t *offsets = joined->offsets;
+    if (offsets != NULL) {
+        const uint64_t shift = position - (uint64_t)offsets[0];
+        for (size_t i = 0; i < count; i++) ends[i] = (uint64_t)offsets[i + 1] + shift;
+    } else {
+        for (size_t i = 0; i < count; i++) ends[i] = position += width;
+    }
+    if (joined->bytes) memcpy(out, joined->data, joined->bytes);
+}
+
+/* Complete an append whose ends and payloads are in place. */
+static void add_terms(rl_log *log, uint64_t word, size_t count, size_t bytes) {
+    uint64_t *terms = log->terms + log->count;
     for (size_t i = 0; i < count; i++) terms[i] = word;
-    rl_put_spans(rl_log_payload(log, log->end), bytes, log->end, spans, count, ends);
     log->end += bytes;
     log->count += count;
     log->last_term = word & TERM_BITS;
+}
+
+void rl_log_append(rl_log *log, uint64_t word, const rl_span *spans, size_t count, size_t bytes) {
+    if (count == 0) return;
+    uint64_t *ends = log->ends + log->count;
+    rl_put_spans(rl_log_payload(log, log->end), bytes, log->end, spans, count, ends);
+    add_terms(log, word, count, bytes);
+}
+
+void rl_log_append_joined(rl_log *log, uint64_t word, const rl_joined *joined) {
+    if (joined->count == 0) return;
+    rl_put_joined(rl_log_payload(log, log->end), log->end, joined, log->ends + log->count);
+    add_terms(log, word, joined->count, joined->bytes);
 }
 
 void rl_log_append_block(rl_log *log, const rl_block *block, uint64_t at) {

@@ -138,6 +138,7 @@ typedef struct rl_log {
     uint64_t base_term;
     uint64_t last_term;
     size_t peak;       /* recent peak size in bytes; decides how much memory to keep */
+    int huge_pages;    /* whether a large arena asks for huge pages */
 } rl_log;
 
 /* The payload offset of entry base + 1 + at. 0 <= at < count. */
@@ -173,6 +174,19 @@ int rl_log_move(rl_log *log, rl_arena *fresh, size_t slots, size_t bytes);
 /* Append entries with term word `word` and `bytes` of payload in total. Requires room. */
 void rl_log_append(rl_log *log, uint64_t word, const rl_span *spans, size_t count, size_t bytes);
 
+/* Payloads that follow each other in one buffer of `bytes` bytes. Payload i has `width` bytes, or
+ * offsets[i + 1] - offsets[i] if there are offsets. Those never decrease, and span `bytes`. */
+typedef struct rl_joined {
+    const uint8_t *data;
+    const int64_t *offsets; /* count + 1 of them, or NULL */
+    size_t width;
+    size_t count;
+    size_t bytes;
+} rl_joined;
+
+/* As rl_log_append(). */
+void rl_log_append_joined(rl_log *log, uint64_t word, const rl_joined *joined);
+
 /* Append the entries [at, count) of a block. Requires room. */
 void rl_log_append_block(rl_log *log, const rl_block *block, uint64_t at);
 
@@ -206,5 +220,8 @@ void rl_log_write_block(const rl_log *log, size_t at, size_t count, int bare, ui
  * plus the sizes of spans 0 ... i. */
 void rl_put_spans(uint8_t *out, size_t bytes, uint64_t position, const rl_span *spans,
                   size_t count, uint64_t *ends);
+
+/* The same for joined payloads. */
+void rl_put_joined(uint8_t *out, uint64_t position, const rl_joined *joined, uint64_t *ends);
 
 #endif

@@ -35,9 +35,10 @@ from csrc.log cimport (
     RL_LOG_PAYLOAD_BYTES_MAX, RL_LOG_TERM_MAX, RL_RESERVE_NO_MEMORY, RL_RESERVE_OK, rl_arena,
     rl_arena_free, rl_arena_hold, rl_arena_unhold, rl_block, rl_block_ends, rl_block_header,
     rl_block_payload, rl_block_read, rl_block_seal, rl_block_start, rl_block_terms, rl_block_word,
-    rl_log, rl_log_append, rl_log_append_block, rl_log_compact, rl_log_conflict,
-    rl_log_find_control, rl_log_fit, rl_log_has_room, rl_log_move, rl_log_not_after, rl_log_payload,
-    rl_log_reserve, rl_log_start, rl_log_truncate, rl_log_write_block, rl_put_spans,
+    rl_joined, rl_log, rl_log_append, rl_log_append_block, rl_log_append_joined, rl_log_compact,
+    rl_log_conflict, rl_log_find_control, rl_log_fit, rl_log_has_room, rl_log_move,
+    rl_log_not_after, rl_log_payload, rl_log_reserve, rl_log_start, rl_log_truncate,
+    rl_log_write_block, rl_put_joined, rl_put_spans,
 )
 from csrc.pyitems cimport (
     RL_FREE_THREADED, RL_LIST_ITEMS, RL_TUPLE_ITEMS, PyList_GET_SIZE, PyLong_AsUnsignedLongLong,
@@ -49,6 +50,7 @@ from ringleader._native.log cimport Block  # names its own .pxd, so that builds 
 
 from numbers import Integral
 
+from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long
 from ringleader.errors import (
     BlockError,
     FormatTypeError,
@@ -60,13 +62,19 @@ from ringleader.errors import (
     VersionError,
 )
 
-# Only the columns need NumPy, and a node reads none. `cimport numpy` would import it at once.
+# Only arrays need NumPy, and a node has none. `cimport numpy` would import it at once.
 cdef extern from "numpy/arrayobject.h":
     ctypedef Py_ssize_t npy_intp
     ctypedef struct PyArrayObject
     enum: NPY_ARRAY_WRITEABLE, NPY_UINT8, NPY_UINT64
     int PyArray_ImportNumPyAPI() except -1
     object PyArray_SimpleNewFromData(int dimensions, npy_intp *shape, int type_number, void *data)
+    bint PyArray_CheckExact(object value)
+    bint PyArray_IS_C_CONTIGUOUS(PyArrayObject *array)
+    int PyArray_NDIM(PyArrayObject *array)
+    int PyArray_TYPE(PyArrayObject *array)
+    npy_intp PyArray_DIM(PyArrayObject *array, int axis)
+    void *PyArray_DATA(PyArrayObject *array)
     void PyArray_CLEARFLAGS(PyArrayObject *array, int flags)
     int PyArray_SetBaseObject(PyArrayObject *array, object stolen) except -1
 
@@ -140,14 +148,31 @@ cdef inline int read_bytes_max(object number, uint64_t *value) except -1:
 
 # --- payloads -------------------------------------------------------------------------------
 
-cdef object payload_list(object payloads):
-    """Return a list or tuple as it is, and any other iterable as a tuple."""
+cdef inline bint is_listed(object payloads) noexcept:
+    return PyList_CheckExact(payloads) or PyTuple_CheckExact(payloads)
+
+
+cdef bint is_byte_rows(object payloads) except -1:
+    PyArray_ImportNumPyAPI()
+    cdef PyArrayObject *rows = <PyArrayObject *><PyObject *>payloads
+    return (
+        PyArray_CheckExact(payloads)
+        and PyArray_NDIM(rows) == 2
+        and PyArray_TYPE(rows) == NPY_UINT8
+        and PyArray_IS_C_CONTIGUOUS(rows)
+    )
+
+
+cpdef object batch_of(object payloads):
+    """Return payloads as a list, a tuple, a `Ragged`, or an array of contiguous rows of bytes."""
     if PyTuple_CheckExact(payloads) or (PyList_CheckExact(payloads) and not RL_FREE_THREADED):
         return payloads
-    if isinstance(payloads, str) or PyObject_CheckBuffer(payloads):
-        raise SettingTypeError(
-            f"payloads is {type(payloads).__name__}, but must be a list of payloads"
-        )
+    if type(payloads) is Ragged:
+        return payloads
+    if isinstance(payloads, str):
+        return from_buffer(payloads)
+    if PyObject_CheckBuffer(payloads):
+        return payloads if is_byte_rows(payloads) else from_buffer(payloads)
     try:
         return tuple(payloads)  # no other thread can change a tuple
     except TypeError:
@@ -158,21 +183,39 @@ cdef object payload_list(object payloads):
         ) from None
 
 
-cdef object exact_payloads(object payloads):
-    """Convert each payload to exact `bytes`. Other buffers are copied; non-buffers raise."""
+cpdef tuple exact_payloads(object payloads):
+    """Return payloads of any form as exact `bytes`, after the checks of `Log.append`."""
     cdef list exact = []
-    cdef Py_ssize_t position = 0
-    for payload in payloads:
+    for payload in batch_of(payloads):
         if not PyBytes_CheckExact(payload):
-            if not PyObject_CheckBuffer(payload):
-                raise SettingTypeError(
-                    f"payload at position {position} is {type(payload).__name__}, but a payload "
-                    "must be bytes or another buffer"
-                )
-            payload = bytes(memoryview(payload))
+            payload = bytes(buffer_of(payload, f"payload at position {len(exact)}"))
+        if <uint64_t>PyBytes_GET_SIZE(payload) > RL_LOG_PAYLOAD_BYTES_MAX:
+            raise too_long(len(exact))
         exact.append(payload)
-        position += 1
-    return exact
+    return tuple(exact)
+
+
+cdef object read_joined(object batch, rl_joined *joined):
+    """Describe a batch that is not listed. Return what keeps its memory alive."""
+    cdef PyArrayObject *rows = <PyArrayObject *><PyObject *>batch
+    cdef const uint8_t[::1] data
+    cdef const int64_t[::1] offsets
+    if type(batch) is not Ragged:
+        joined.data = <const uint8_t *>PyArray_DATA(rows)
+        joined.offsets = NULL
+        joined.count = <size_t>PyArray_DIM(rows, 0)
+        joined.width = <size_t>PyArray_DIM(rows, 1)
+        joined.bytes = joined.count * joined.width
+        if joined.count and joined.width > RL_LOG_PAYLOAD_BYTES_MAX:
+            raise too_long(0)
+        return batch
+    kept = batch._data, batch._offsets
+    data, offsets = kept
+    joined.offsets = &offsets[0]
+    joined.count = <size_t>offsets.shape[0] - 1
+    joined.bytes = <size_t>(offsets[joined.count] - offsets[0])
+    joined.data = &data[offsets[0]] if joined.bytes else NULL
+    return kept
 
 
 cdef inline PyObject **items_of(object payloads, Py_ssize_t *count) noexcept:
@@ -181,13 +224,6 @@ cdef inline PyObject **items_of(object payloads, Py_ssize_t *count) noexcept:
         return RL_LIST_ITEMS(payloads)
     count[0] = PyTuple_GET_SIZE(payloads)
     return RL_TUPLE_ITEMS(payloads)
-
-
-cdef int too_long(Py_ssize_t position) except -1:
-    raise LimitError(
-        f"payload at position {position} has more than {RL_LOG_PAYLOAD_BYTES_MAX} bytes "
-        "(limits.PAYLOAD_BYTES_MAX)"
-    )
 
 
 cdef inline Py_ssize_t gather(
@@ -201,7 +237,7 @@ cdef inline Py_ssize_t gather(
             return i
         size = rl_bytes_size(items[i])
         if <uint64_t>size > RL_LOG_PAYLOAD_BYTES_MAX:
-            too_long(i)
+            raise too_long(i)
         spans[i - at].data = rl_bytes_data(items[i])
         spans[i - at].size = <size_t>size
         total += <size_t>size
@@ -300,42 +336,79 @@ cdef inline void replace_item(tuple pair, Py_ssize_t at, object item):
 @cython.final
 @cython.no_gc
 cdef class _Commands:
-    """Iterates over (index, payload) of the non-control entries."""
-    cdef object owner
+    """Iterates over (index, payload) of the non-control entries, or gives them all at once."""
+    cdef object owner  # keeps the columns unchanged
     cdef const uint8_t *terms
     cdef const uint8_t *ends
     cdef const uint8_t *payload
-    cdef uint64_t position  # offset of the next payload
-    cdef uint64_t origin    # offset of payload[0]
-    cdef uint64_t index
-    cdef size_t at
+    cdef uint64_t origin  # offset of payload[0]
+    cdef uint64_t first   # index of the entry at position 0
     cdef size_t count
-    cdef bint is_block  # the columns are little-endian
-    cdef tuple pair     # the tuple returned last
+    cdef size_t visited
+    cdef bint is_block    # the columns are little-endian
+    cdef bint is_reversed
+    cdef tuple pair       # the tuple returned last
 
     def __init__(self):
         raise TypeError("made by iterating over entries")
+
+    cdef inline uint64_t load(self, const uint8_t *column, size_t at) noexcept:
+        return rl_load64(column + 8 * at) if self.is_block else (<const uint64_t *>column)[at]
+
+    cdef inline bint is_command(self, size_t at) noexcept:
+        return (self.load(self.terms, at) & RL_LOG_CONTROL_BIT) == 0
+
+    cdef inline size_t start(self, size_t at) noexcept:
+        """Where payload `at` begins in `payload`, or where the last one ends."""
+        return <size_t>(self.load(self.ends, at - 1) - self.origin) if at else 0
+
+    cdef _Commands backwards(self):
+        self.is_reversed = True
+        return self
+
+    cdef object ragged(self):
+        """All commands. They are copied only if the payload of a control entry lies among them."""
+        cdef size_t at, size, total = 0, found = 0, low = 0, high = self.count
+        cdef bytes offsets, joined
+        while low < high and not self.is_command(low):
+            low += 1
+        while low < high and not self.is_command(high - 1):
+            high -= 1
+        for at in range(low, high):
+            found += self.is_command(at)
+        offsets = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>(8 * (found + 1)))
+        cdef int64_t *offset = <int64_t *>PyBytes_AS_STRING(offsets)
+        offset[0] = 0
+        for at in range(low, high):
+            if self.is_command(at):
+                total += self.start(at + 1) - self.start(at)
+                offset += 1
+                offset[0] = <int64_t>total
+        if total == self.start(high) - self.start(low):
+            return Ragged._of(byte_array(self.owner, self.payload + self.start(low), total), offsets)
+        joined = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>total)
+        cdef char *out = PyBytes_AS_STRING(joined)
+        for at in range(low, high):
+            if self.is_command(at):
+                size = self.start(at + 1) - self.start(at)
+                memcpy(out, self.payload + self.start(at), size)
+                out += size
+        return Ragged._of(byte_array(joined, PyBytes_AS_STRING(joined), total), offsets)
 
     def __iter__(self):
         return self
 
     def __next__(self):
-        cdef uint64_t word, end, start, index
-        while self.at < self.count:
-            if self.is_block:
-                word = rl_load64(self.terms + 8 * self.at)
-                end = rl_load64(self.ends + 8 * self.at)
-            else:
-                word = (<const uint64_t *>self.terms)[self.at]
-                end = (<const uint64_t *>self.ends)[self.at]
-            start, index = self.position, self.index + self.at
-            self.at += 1
-            self.position = end
-            if word & RL_LOG_CONTROL_BIT:
+        cdef size_t at, start
+        while self.visited < self.count:
+            at = self.count - 1 - self.visited if self.is_reversed else self.visited
+            self.visited += 1
+            if not self.is_command(at):
                 continue
-            number = index
+            start = self.start(at)
+            number = self.first + at
             command = PyBytes_FromStringAndSize(
-                <const char *>self.payload + (start - self.origin), <Py_ssize_t>(end - start)
+                <const char *>self.payload + start, <Py_ssize_t>(self.start(at + 1) - start)
             )
             if RL_FREE_THREADED or self.pair is None or rl_references(<PyObject *>self.pair) != 1:
                 self.pair = (number, command)
@@ -450,7 +523,7 @@ cdef class Block:
         Args:
             first: the index of the first entry.
             terms: one term for all entries, or one word each as in `Block.terms`.
-            payloads: bytes, or other buffers; at least one.
+            payloads: at least one, in any form that `Log.append` takes.
             control: mark all as control entries.
 
         Raises:
@@ -465,23 +538,29 @@ cdef class Block:
         cdef Py_ssize_t count, i
         cdef size_t bytes_in = 0
         cdef uint64_t total = 0
-        cdef rl_span *spans
+        cdef rl_span *spans = NULL
+        cdef rl_joined joined
         cdef uint64_t *columns
-        cdef PyObject **items
+        cdef PyObject **items = NULL
         cdef Block made
         cdef bytes data
         read_index("first", first, &at)
         if at == 0:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
-        exact = exact_payloads(payload_list(payloads))
-        items = items_of(exact, &count)
         if isinstance(terms, (int, Integral)):
             listed = None
             read_word(terms, &word)
         else:
             listed = list(terms)
-            if len(listed) != count:
-                raise SettingError(f"there are {len(listed)} terms for {count} payloads")
+        batch = batch_of(payloads)
+        if is_listed(batch):
+            kept = exact_payloads(batch)
+            items = items_of(kept, &count)
+        else:
+            kept = read_joined(batch, &joined)
+            count, bytes_in = <Py_ssize_t>joined.count, joined.bytes
+        if listed is not None and len(listed) != count:
+            raise SettingError(f"there are {len(listed)} terms for {count} payloads")
         if count == 0:
             raise SettingError("a block needs at least one entry")
         if <uint64_t>count > RL_BLOCK_ENTRIES_MAX:
@@ -502,8 +581,9 @@ cdef class Block:
                 before = word & ~RL_LOG_CONTROL_BIT
                 words |= word | mark
                 rl_store64(&columns[i], word | mark)
-            spans = <rl_span *>(columns + 2 * count)
-            gather(items, 0, count, spans, &bytes_in)
+            if items != NULL:
+                spans = <rl_span *>(columns + 2 * count)
+                gather(items, 0, count, spans, &bytes_in)
             total = RL_BLOCK_HEADER_BYTES + RL_BLOCK_ENTRY_BYTES * <uint64_t>count + bytes_in
             if total > RL_BLOCK_BYTES_MAX:
                 raise LimitError(f"{total} bytes are too many for a block (limits.BLOCK_BYTES_MAX)")
@@ -511,7 +591,7 @@ cdef class Block:
             made = Block.__new__(Block)
             write_pack(
                 <uint8_t *>PyBytes_AS_STRING(data), &made.c, at, <size_t>count, columns, spans,
-                bytes_in, (words & RL_LOG_CONTROL_BIT) != 0
+                &joined, bytes_in, (words & RL_LOG_CONTROL_BIT) != 0
             )
             made.adopt(data)
         finally:
@@ -592,18 +672,35 @@ cdef class Block:
             <size_t>(rl_block_start(&self.c, at + 1) - start)
         ))
 
-    def __iter__(self):
-        """Yield (index, payload) of each non-control entry."""
+    cdef object walk(self):
         cdef _Commands made = _Commands.__new__(_Commands)
         made.owner = self
         made.count = <size_t>self.c.count
-        made.index = self.c.first
+        made.first = self.c.first
         made.is_block = True
         if made.count:
             made.terms = rl_block_terms(&self.c)
             made.ends = rl_block_ends(&self.c)
             made.payload = rl_block_payload(&self.c)
         return made
+
+    def __iter__(self):
+        """Yield (index, payload) of each non-control entry."""
+        return self.walk()
+
+    def __reversed__(self):
+        return (<_Commands>self.walk()).backwards()
+
+    def ragged(self):
+        """The payloads of all non-control entries, as one buffer with offsets.
+
+        The buffer is a view, unless the payload of a control entry lies between two commands.
+        """
+        return (<_Commands>self.walk()).ragged()
+
+    def rows(self, object dtype=None):
+        """The payloads of all non-control entries, as rows or records. See `Ragged.rows`."""
+        return self.ragged().rows(dtype)
 
     def __bytes__(self):
         return self.data
@@ -634,9 +731,10 @@ cdef int read_word(object number, uint64_t *word) except -1:
 
 cdef void write_pack(
     uint8_t *out, rl_block *block, uint64_t first, size_t count, uint64_t *columns,
-    const rl_span *spans, size_t payload_bytes, bint has_control
+    const rl_span *spans, const rl_joined *joined, size_t payload_bytes, bint has_control
 ) noexcept:
-    """`columns` holds the words, little-endian, and room for as many ends."""
+    """`columns` holds the words, little-endian, and room for as many ends. The payloads are
+    `spans`, or `joined` if that is NULL."""
     cdef size_t size = RL_BLOCK_HEADER_BYTES + RL_BLOCK_ENTRY_BYTES * count + payload_bytes
     cdef size_t i
     rl_block_header(out, has_control, first, count, payload_bytes)
@@ -645,9 +743,11 @@ cdef void write_pack(
     block.count = count
     block.payload_bytes = payload_bytes
     block.has_control = has_control
-    rl_put_spans(
-        <uint8_t *>rl_block_payload(block), payload_bytes, 0, spans, count, columns + count
-    )
+    cdef uint8_t *payload = <uint8_t *>rl_block_payload(block)
+    if spans != NULL:
+        rl_put_spans(payload, payload_bytes, 0, spans, count, columns + count)
+    else:
+        rl_put_joined(payload, 0, joined, columns + count)
     for i in range(count, 2 * count):
         rl_store64(&columns[i], columns[i])
     memcpy(<void *>rl_block_terms(block), columns, RL_BLOCK_ENTRY_BYTES * count)
@@ -731,17 +831,34 @@ cdef class Entries:
             self, NULL, self.payload_at + (start - self.start), <size_t>(self.ends_at[at] - start)
         ))
 
-    def __iter__(self):
-        """Yield (index, payload) of each non-control entry."""
+    cdef object walk(self):
         cdef _Commands made = _Commands.__new__(_Commands)
         made.owner = self
         made.count = self.count
-        made.index = <uint64_t>self.first
+        made.first = <uint64_t>self.first
         made.terms = <const uint8_t *>self.terms_at
         made.ends = <const uint8_t *>self.ends_at
         made.payload = self.payload_at
-        made.position = made.origin = self.start
+        made.origin = self.start
         return made
+
+    def __iter__(self):
+        """Yield (index, payload) of each non-control entry."""
+        return self.walk()
+
+    def __reversed__(self):
+        return (<_Commands>self.walk()).backwards()
+
+    def ragged(self):
+        """The payloads of all non-control entries, as one buffer with offsets.
+
+        The buffer is a view, unless the payload of a control entry lies between two commands.
+        """
+        return (<_Commands>self.walk()).ragged()
+
+    def rows(self, object dtype=None):
+        """The payloads of all non-control entries, as rows or records. See `Ragged.rows`."""
+        return self.ragged().rows(dtype)
 
     @property
     def data(self):
@@ -788,6 +905,9 @@ cdef class Log:
     Args:
         index: the last index of the snapshot that the log follows, or 0.
         term: the term of that entry, or 0.
+        huge_pages: ask Linux for huge pages once the entries take 1 MiB. The log then grows much
+            faster, but may take up to 6 MiB more than `nbytes`. The logs that a core or a storage
+            makes do without them, because a process may have many.
 
     Raises:
         LogError: only one of the two is 0.
@@ -796,7 +916,8 @@ cdef class Log:
     def __cinit__(self):
         self.written = 1
 
-    def __init__(self, object index=0, object term=0):
+    def __init__(self, object index=0, object term=0, *, bint huge_pages=True):
+        self.c.huge_pages = huge_pages
         self.restore(index, term)
 
     cdef uint64_t end_index(self) noexcept:
@@ -915,6 +1036,27 @@ cdef class Log:
             self.arena, &self.arena.c, rl_log_payload(&self.c, start), <size_t>(end - start)
         ))
 
+    cdef object walk(self):
+        return self.view(0, self.c.count).walk()
+
+    def __iter__(self):
+        """Yield (index, payload) of each non-control entry that the log holds now."""
+        return self.walk()
+
+    def __reversed__(self):
+        return (<_Commands>self.walk()).backwards()
+
+    def ragged(self):
+        """The payloads of all non-control entries, as one buffer with offsets.
+
+        The buffer is a view, unless the payload of a control entry lies between two commands.
+        """
+        return (<_Commands>self.walk()).ragged()
+
+    def rows(self, object dtype=None):
+        """The payloads of all non-control entries, as rows or records. See `Ragged.rows`."""
+        return self.ragged().rows(dtype)
+
     def __repr__(self):
         if self.c.count == 0:
             return f"<Log: no entries after {self.base}>"
@@ -974,12 +1116,16 @@ cdef class Log:
 
         Args:
             term: at least the last entry's term.
-            payloads: a list or another iterable of bytes (other buffers are copied twice).
+            payloads: a list or another iterable of bytes, in which other buffers are copied twice.
+                Or a NumPy array, where the bytes of each row, record or number are one payload.
+                A string of dtype "S" ends before its trailing zeros, as it does for NumPy.
+                Or a `Ragged`, which is one buffer with offsets.
             control: mark them as control entries.
 
         Raises:
             LogError: the term is 0, or below the last entry's.
-            SettingTypeError: an argument or a payload has the wrong type.
+            SettingTypeError: an argument or a payload has the wrong type. That includes arrays of
+                objects or of str, and a single row of bytes.
             LimitError: a payload is too long, or an index would exceed INDEX_MAX.
         """
         cdef uint64_t number
@@ -990,20 +1136,29 @@ cdef class Log:
         cdef uint64_t first, word = term | RL_LOG_CONTROL_BIT if control else term
         cdef Py_ssize_t count
         cdef PyObject **items
-        if not (PyList_CheckExact(payloads) and not RL_FREE_THREADED):
-            payloads = payload_list(payloads)
-        while True:
-            if term < self.c.last_term or not 0 < term <= RL_LOG_TERM_MAX:
-                self.refuse_term(term)
-            first = self.end_index() + 1
+        cdef rl_joined joined
+        payloads = batch_of(payloads)
+        if is_listed(payloads):
             items = items_of(payloads, &count)
-            if <uint64_t>count > RL_LOG_INDEX_MAX - self.end_index():
-                raise LimitError("the log's indices would exceed 2**62-1 (limits.INDEX_MAX)")
-            if self.append_items(items, count, word) < 0:
-                break
-            payloads = exact_payloads(payloads)
+            first = self.next_index(term, <size_t>count)
+            if self.append_items(items, count, word) >= 0:
+                return self._c_append(term, exact_payloads(payloads), control)
+        else:
+            kept = read_joined(payloads, &joined)
+            first = self.next_index(term, joined.count)
+            if joined.count:
+                self.make_room(joined.count, joined.bytes)
+                rl_log_append_joined(&self.c, word, &joined)
         self.written = first
         return <int64_t>first
+
+    cdef inline uint64_t next_index(self, uint64_t term, size_t count) except 0:
+        """Check that `count` entries of this term may follow, and return the index of the first."""
+        if term < self.c.last_term or not 0 < term <= RL_LOG_TERM_MAX:
+            self.refuse_term(term)
+        if count > RL_LOG_INDEX_MAX - self.end_index():
+            raise LimitError("the log's indices would exceed 2**62-1 (limits.INDEX_MAX)")
+        return self.end_index() + 1
 
     cdef int refuse_term(self, uint64_t term) except -1:
         if not 0 < term <= RL_LOG_TERM_MAX:
@@ -1164,7 +1319,9 @@ cdef class Log:
         read_term("term", term, &of_term)
         if (number == 0) != (of_term == 0):
             raise LogError(f"a snapshot at index {number} of term {of_term} is impossible")
+        cdef bint huge_pages = self.c.huge_pages
         memset(&self.c, 0, sizeof(rl_log))
+        self.c.huge_pages = huge_pages
         self.arena = None
         self.c.base = number
         self.c.base_term = self.c.last_term = of_term
@@ -1322,18 +1479,22 @@ cdef class Log:
 
     cpdef Entries _c_entries(self, int64_t lo, int64_t hi, uint64_t max_bytes):
         cdef uint64_t size
-        cdef size_t at, count
-        cdef Entries made
+        cdef size_t at, count = 0
         if not self._c_base() < lo <= hi <= self._c_last() + 1:
             self.refuse_range(lo, hi)
-        made = Entries.__new__(Entries)
-        made.first, made.last = lo, lo - 1
-        if lo == hi:
-            return made
         at = <size_t>(lo - self._c_base() - 1)
-        count = rl_log_fit(&self.c, at, <size_t>(hi - lo), max_bytes, False, &size)
+        if lo < hi:
+            count = rl_log_fit(&self.c, at, <size_t>(hi - lo), max_bytes, False, &size)
+        return self.view(at, count)
+
+    cdef Entries view(self, size_t at, size_t count):
+        """The entries at the positions [at, at + count)."""
+        cdef Entries made = Entries.__new__(Entries)
+        made.first = <int64_t>(self.c.base + 1 + at)
+        made.last = made.first + <int64_t>count - 1
+        if count == 0:
+            return made
         made.count = count
-        made.last += <int64_t>count
         made.terms_at = self.c.terms + at
         made.ends_at = self.c.ends + at
         made.start = rl_log_start(&self.c, at)

@@ -68,6 +68,7 @@ def test_the_python_of_a_page(page: str) -> None:
     [
         "concepts.md",
         "howto/keys.md",
+        "howto/log.md",
         "howto/move-data.md",
         "howto/router.md",
         "howto/switch.md",

@@ -64,6 +64,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "keys": {"kernels", "containers"},
     "hashing": {"kernels", "keys"},
     "placement": {"forks", "kernels", "containers", "keys", "hashing"},
+    "reference": {"_reference", "keys", "placement"},
     "consensus": {"kernels"},
     "storage": {"kernels", "hashing", "consensus"},
     "locks": set(),
@@ -138,6 +139,7 @@ OUTSIDE: dict[str, set[str]] = {
     "_native": {"numpy", "typing_extensions"},  # stubs: no run-time import
     # typing_extensions for type checkers only, msgspec for what only a node uses.
     "_reference": {"numpy", "pyarrow", "typing_extensions", "msgspec"},
+    "_internal.payloads": {"numpy", "typing_extensions"},  # the latter for type checkers only
     "_reference.luabridge": {"lupa"},
     "_pyinstaller": {"PyInstaller"},
     "polars": {"numpy", "polars"},
@@ -413,4 +415,5 @@ def test_the_border_names_no_sibling(path: Path) -> None:
             named = set(re.findall(r"[A-Za-z_]+", line))
             assert not named & siblings, line
         elif match := re.match(r"\s*(?:from|import)\s+ringleader\.(\w+)", line):
-            assert match[1] in {"errors", "limits"} or "._internal.lazy " in line, line
+            is_shared = re.search(r"\._internal\.(lazy|payloads) ", line)
+            assert match[1] in {"errors", "limits"} or is_shared, line

@@ -383,6 +383,7 @@ PAGES = (
                     Entry("ringleader.consensus.Log", ALL),
                     Entry("ringleader.consensus.Block", ALL),
                     Entry("ringleader.consensus.Entries", ALL),
+                    Entry("ringleader.consensus.Ragged", ALL),
                 ),
             ),
             Section(
@@ -579,6 +580,14 @@ PAGES = (
                 ),
             ),
         ),
+    ),
+    Page(
+        "reference",
+        "ringleader.reference",
+        summary="The log and the ring in plain Python cross-check the compiled ones.",
+        guides="See [the guide](../../howto/log.md#cross-check-against-the-reference).",
+        module="ringleader.reference",
+        sections=(Section("The ring", (Entry("ringleader.reference.Ring", ALL),)),),
     ),
     Page(
         "hashing",

@@ -1,4 +1,4 @@
-from libc.stdint cimport uint32_t, uint64_t, uint8_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t, uint8_t
 from csrc.hash cimport rl_span
 
 cdef extern from "log.h" nogil:
@@ -66,6 +66,7 @@ cdef extern from "log.h" nogil:
         uint64_t base
         uint64_t base_term
         uint64_t last_term
+        bint huge_pages
     enum:
         RL_RESERVE_OK
         RL_RESERVE_NO_MEMORY
@@ -78,6 +79,13 @@ cdef extern from "log.h" nogil:
     void rl_log_append(
         rl_log *log, uint64_t word, const rl_span *spans, size_t count, size_t bytes
     ) noexcept
+    ctypedef struct rl_joined:
+        const uint8_t *data
+        const int64_t *offsets
+        size_t width
+        size_t count
+        size_t bytes
+    void rl_log_append_joined(rl_log *log, uint64_t word, const rl_joined *joined) noexcept
     void rl_log_append_block(rl_log *log, const rl_block *block, uint64_t at) noexcept
     size_t rl_log_conflict(
         const rl_log *log, size_t at, const rl_block *block, uint64_t block_at, size_t count
@@ -96,4 +104,7 @@ cdef extern from "log.h" nogil:
     void rl_put_spans(
         uint8_t *out, size_t bytes, uint64_t position, const rl_span *spans, size_t count,
         uint64_t *ends
+    ) noexcept
+    void rl_put_joined(
+        uint8_t *out, uint64_t position, const rl_joined *joined, uint64_t *ends
     ) noexcept

@@ -7,11 +7,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+import numpy as np
 import pytest
 from support.raft_group import PLAIN
 
 from ringleader.consensus.driver import Driver, Outcome
-from ringleader.consensus.log import Block, Entries
+from ringleader.consensus.log import Block, Entries, Ragged
 from ringleader.consensus.membership import ConfChange, Membership
 from ringleader.consensus.raft import Config, Raft
 from ringleader.consensus.raft.messages import (
@@ -25,7 +26,7 @@ from ringleader.consensus.raft.messages import (
     VoteReply,
 )
 from ringleader.consensus.ready import Ready, SnapshotSource
-from ringleader.errors import MisuseError, StorageError
+from ringleader.errors import MisuseError, SettingTypeError, StorageError
 from ringleader.storage.memory import MemoryStorage
 
 
@@ -503,6 +504,39 @@ def test_forwarded() -> None:
     outcome = net.nodes[2].propose(b"a", b"b")
     net.settle()
     assert [(one.kind, one.results) for one in outcome] == [("applied", [0, 1])]
+
+
+@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+@pytest.mark.parametrize(
+    "form",
+    [
+        lambda data: [data[:2], memoryview(data)[2:]],
+        lambda data: np.frombuffer(data, np.uint8).reshape(2, 2),
+        lambda data: np.frombuffer(data, [("op", "u1"), ("key", "u1")]),
+        lambda data: Ragged(data, [0, 2, 4]),
+    ],
+    ids=["buffers", "rows", "records", "ragged"],
+)
+def test_every_node_takes_the_same_commands(at: int, form: Callable[[bytearray], Any]) -> None:
+    net, data = Net(3), bytearray(b"abcd")
+    outcomes: list[Outcome] = []
+    net.elect(1)
+    net.nodes[at].driver.propose(form(data), outcomes.append)
+    data[:] = b"used"
+    net.settle()
+    assert [(one.kind, one.results) for one in outcomes] == [("applied", [0, 1])]
+    assert net.nodes[1].machine.commands == [b"ab", b"cd"]
+
+
+@pytest.mark.parametrize("commands", [b"ab", ["a"], np.array([b"a"], object), np.zeros(2, "u1")])
+def test_every_node_refuses_the_same_commands(commands: Any) -> None:
+    messages = set()
+    for node in Node().lead(), Node().follow():
+        with pytest.raises(SettingTypeError) as caught:
+            node.driver.propose(commands, node.outcomes.append)
+        messages.add(str(caught.value))
+        assert (node.sent, node.outcomes, node.driver.is_idle) == ([], [], True)
+    assert len(messages) == 1
 
 
 def forwarded(node: Node, *commands: bytes) -> tuple[list[Outcome], Propose]:

@@ -33,6 +33,7 @@ from hypothesis.stateful import (
 from ringleader import hashing
 from ringleader._native import log as native
 from ringleader._reference import log as reference
+from ringleader.consensus.log import replica_log
 from ringleader.errors import (
     BlockError,
     FormatTypeError,
@@ -878,19 +879,27 @@ def test_memory_of_a_log() -> None:
 @pytest.mark.ci
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="/proc tells it on Linux only")
 @pytest.mark.skipif("RINGLEADER_SANITIZED" in os.environ, reason="sanitizers use memory too")
-def test_resident_memory_is_the_payload_and_17_bytes_an_entry() -> None:
+@pytest.mark.parametrize(
+    ("make", "batches", "slack_bytes"),
+    [(replica_log, 1000, 0), (native.Log, 1000, 6 << 20), (native.Log, 8, 1 << 19)],
+    ids=["of a replica", "with huge pages", "small"],
+)
+def test_resident_memory_is_the_payload_and_17_bytes_an_entry(
+    make: Callable[[], Any], batches: int, slack_bytes: int
+) -> None:
     def resident() -> int:
         return int(Path("/proc/self/statm").read_text("utf-8").split()[1]) * os.sysconf(
             "SC_PAGE_SIZE"
         )
 
     batch = [bytes(100)] * 1000
-    made = native.Log()
+    made = make()
+    made.restore(1, 1)  # this must keep the choice of pages
     gc.collect()
     before = resident()
-    for _ in range(1000):
+    for _ in range(batches):
         made.append(1, batch)
-    assert resident() - before <= (100 + 17) * len(made)
+    assert resident() - before <= (100 + 17) * len(made) + slack_bytes
 
 
 def test_recycled_memory_is_not_grown() -> None:

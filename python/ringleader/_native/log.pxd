@@ -31,6 +31,7 @@ cdef class Block:
 
     cdef void adopt(self, bytes data) noexcept
     cdef uint64_t at(self, object index) except? <uint64_t>-1
+    cdef object walk(self)
     cpdef int64_t _c_term(self, int64_t index) except -1
 
 
@@ -50,6 +51,7 @@ cdef class Entries:
     """The index of its last entry; first - 1 when there is none."""
 
     cdef size_t at(self, object index) except? <size_t>-1
+    cdef object walk(self)
     cpdef int64_t _c_term(self, int64_t index) except -1
     cpdef uint32_t _crc32c(self, uint32_t value) noexcept
 
@@ -64,6 +66,9 @@ cdef class Log:
     cdef uint64_t end_index(self) noexcept
     cdef see(self, const void *data, size_t size)
     cdef size_t at(self, object index) except? <size_t>-1
+    cdef object walk(self)
+    cdef Entries view(self, size_t at, size_t count)
+    cdef inline uint64_t next_index(self, uint64_t term, size_t count) except 0
     cdef int refuse_index(self, object index) except -1
     cdef int refuse_term(self, uint64_t term) except -1
     cdef int refuse_range(self, object lo, object hi) except -1

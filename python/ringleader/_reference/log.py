@@ -12,8 +12,9 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Any, NoReturn, final
 
 import numpy as np
-from numpy.typing import NDArray
+from numpy.typing import DTypeLike, NDArray
 
+from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long
 from ringleader._reference.hashing import crc32c
 from ringleader._reference.scalar import simd as simd
 from ringleader._reference.scalar import simd_force as simd_force
@@ -93,30 +94,24 @@ def is_buffer(value: Any) -> bool:
     return True
 
 
-def payload_list(payloads: Any) -> list[Any]:
-    if isinstance(payloads, str) or is_buffer(payloads) or not hasattr(payloads, "__iter__"):
+def batch_of(payloads: Any) -> Sequence[Any] | NDArray[np.uint8]:
+    if isinstance(payloads, str | np.ndarray) or is_buffer(payloads):
+        return from_buffer(payloads)
+    if not hasattr(payloads, "__iter__"):
         raise SettingTypeError(
             f"payloads is {type(payloads).__name__}, but must be a list of payloads"
         )
     return list(payloads)
 
 
-def exact_payloads(payloads: list[Any]) -> list[bytes]:
+def exact_payloads(payloads: Any) -> tuple[bytes, ...]:
     exact = []
-    for position, payload in enumerate(payloads):
-        if not is_buffer(payload):
-            raise SettingTypeError(
-                f"payload at position {position} is {type(payload).__name__}, but a payload "
-                "must be bytes or another buffer"
-            )
-        exact.append(bytes(memoryview(payload)))
-    for position, payload in enumerate(exact):
-        if len(payload) > PAYLOAD_BYTES_MAX:
-            raise LimitError(
-                f"payload at position {position} has more than {PAYLOAD_BYTES_MAX} bytes "
-                "(limits.PAYLOAD_BYTES_MAX)"
-            )
-    return exact
+    for position, payload in enumerate(batch_of(payloads)):
+        view = buffer_of(payload, f"payload at position {position}")
+        if view.nbytes > PAYLOAD_BYTES_MAX:
+            raise too_long(position)
+        exact.append(bytes(view))
+    return tuple(exact)
 
 
 # --- entries ----------------------------------------------------------------------------------
@@ -193,6 +188,16 @@ class Run:
         for index, (word, payload) in enumerate(self._entries, self._first):
             if not word & CONTROL_BIT:
                 yield index, payload
+
+    def __reversed__(self) -> Iterator[tuple[int, bytes]]:
+        return reversed(list(self))
+
+    def ragged(self) -> Ragged:
+        commands = [command for _, command in self]
+        return Ragged(b"".join(commands), [0, *accumulate(map(len, commands))])
+
+    def rows(self, dtype: DTypeLike | None = None) -> NDArray[Any]:
+        return self.ragged().rows(dtype)
 
 
 @final
@@ -298,13 +303,13 @@ class Block(Run):
     def pack(
         first: int,
         terms: int | Sequence[int],
-        payloads: Iterable[Buffer],
+        payloads: Iterable[Buffer] | NDArray[Any],
         control: bool = False,
     ) -> Block:
         at = index_of("first", first)
         if at == 0:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
-        exact = exact_payloads(payload_list(payloads))
+        exact = exact_payloads(payloads)
         words = [terms] * len(exact) if isinstance(terms, int | np.integer) else list(terms)
         if len(words) != len(exact):
             raise SettingError(f"there are {len(words)} terms for {len(exact)} payloads")
@@ -374,7 +379,7 @@ class Block(Run):
 class Log:
     """The entries base + 1 ... last of one replicated log."""
 
-    def __init__(self, index: int = 0, term: int = 0) -> None:
+    def __init__(self, index: int = 0, term: int = 0, *, huge_pages: bool = True) -> None:
         self.restore(index, term)
 
     def restore(self, index: int, term: int) -> None:
@@ -459,6 +464,18 @@ class Log:
     def __getitem__(self, index: int) -> memoryview:
         return memoryview(self._entry(index)[1])
 
+    def __iter__(self) -> Iterator[tuple[int, bytes]]:
+        return iter(self._run())
+
+    def __reversed__(self) -> Iterator[tuple[int, bytes]]:
+        return reversed(self._run())
+
+    def ragged(self) -> Ragged:
+        return self._run().ragged()
+
+    def rows(self, dtype: DTypeLike | None = None) -> NDArray[Any]:
+        return self._run().rows(dtype)
+
     def __repr__(self) -> str:
         if not self._entries:
             return f"<Log: no entries after {self._base}>"
@@ -466,9 +483,11 @@ class Log:
 
     # --- writing --------------------------------------------------------------------------------
 
-    def append(self, term: int, payloads: Iterable[Buffer], control: bool = False) -> int:
+    def append(
+        self, term: int, payloads: Iterable[Buffer] | NDArray[Any], control: bool = False
+    ) -> int:
         number = term_of("term", term)
-        listed = payload_list(payloads)
+        listed = batch_of(payloads)
         self._refuse_term(number)
         first = self.last + 1
         if first + len(listed) - 1 > INDEX_MAX:

@@ -14,7 +14,7 @@ from ringleader._internal.lazy import lazy_exports
 
 if TYPE_CHECKING:
     from ringleader.consensus.driver import Driver, Outcome, Recovered
-    from ringleader.consensus.log import Block, Entries, Log
+    from ringleader.consensus.log import Block, Entries, Log, Ragged
     from ringleader.consensus.membership import ConfChange, Membership
     from ringleader.consensus.paxos import MultiPaxos
     from ringleader.consensus.quorum import Flexible, Joint, Majority
@@ -36,6 +36,7 @@ _HOMES = {
     "MultiPaxos": "paxos",
     "Outcome": "driver",
     "Raft": "raft",
+    "Ragged": "log",
     "ReadState": "ready",
     "Ready": "ready",
     "Recovered": "driver",
@@ -57,6 +58,7 @@ __all__ = [
     "MultiPaxos",
     "Outcome",
     "Raft",
+    "Ragged",
     "ReadState",
     "Ready",
     "Recovered",

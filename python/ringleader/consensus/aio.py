@@ -12,10 +12,11 @@ commands or the change may still take effect, so treat a cancelled call like the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
 from ringleader.consensus.driver import Driver, Outcome
+from ringleader.consensus.log import Commands
 from ringleader.consensus.membership import ConfChange
 from ringleader.errors import NotLeader, ProposalRefused
 
@@ -27,7 +28,7 @@ def _resolve(future: asyncio.Future[Outcome], outcome: Outcome) -> None:
         future.set_result(outcome)
 
 
-async def propose(driver: Driver, commands: Sequence[bytes]) -> Outcome:
+async def propose(driver: Driver, commands: Commands) -> Outcome:
     """Replicate commands, and return their outcome; see `Driver.propose`."""
     future: asyncio.Future[Outcome] = asyncio.get_running_loop().create_future()
     driver.propose(commands, partial(_resolve, future))

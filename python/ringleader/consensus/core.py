@@ -37,7 +37,7 @@ from ringleader.consensus.constants import (
     RANDOM_MODULUS,
 )
 from ringleader.consensus.founding import Founding, digest_of, name_of
-from ringleader.consensus.log import ENTRY_BYTES, Block, Log
+from ringleader.consensus.log import ENTRY_BYTES, Block, Commands, Log, replica_log
 from ringleader.consensus.membership import Membership, NodeId, check_id
 from ringleader.consensus.message import (
     Message,
@@ -79,11 +79,11 @@ from ringleader.errors import (
     SettingTypeError,
 )
 from ringleader.kernels import hashing
+from ringleader.kernels import log as log_kernel
 from ringleader.limits import (
     BLOCK_BYTES_MAX,
     BLOCK_ENTRIES_MAX,
     INDEX_MAX,
-    PAYLOAD_BYTES_MAX,
     TERM_MAX,
 )
 
@@ -158,7 +158,7 @@ class CoreBase:
         self._max_uncommitted_bytes = config.max_uncommitted_bytes
         self._max_apply_bytes = config.max_apply_bytes
         self._max_proposal_entries = BLOCK_ENTRIES_MAX
-        self.log = log if log is not None else Log()
+        self.log = log if log is not None else replica_log()
         self._last = self.log.last
         self._base = base = self.log.base
         hard_state = hard_state if hard_state is not None else HardState()
@@ -1001,18 +1001,19 @@ class CoreBase:
             known = f"; {self.leader!r} is" if self.leader is not None else ""
             raise NotLeader(f"{self.id!r} cannot {what}: it is not the leader{known}", self.leader)
 
-    def propose(self, payloads: Sequence[bytes]) -> int:
+    def propose(self, payloads: Commands) -> int:
         """Append commands to the log at consecutive indices, and return the first index.
 
         They are committed when they appear in `Ready.committed` with the current term. An entry
         with another term is another command, or, if `terms_stay` is False, possibly the same one. A
-        leader change may keep only a prefix of the commands.
+        leader change may keep only a prefix of the commands. They may have any form that
+        `Log.append` takes.
 
         Raises:
             NotLeader: this node is not the leader. The error's `leader` names it.
             ProposalRefused: too much is uncommitted, or a leadership transfer is in progress.
             LimitError: the payloads exceed one block, or the window.
-            SettingTypeError: a payload is not bytes.
+            SettingTypeError: as `Log.append`.
         """
         if self.role_number != LEADER:
             self._require_leader("take proposals")
@@ -1021,7 +1022,7 @@ class CoreBase:
                 f"leadership is being handed to {self.transferee!r}; try again there"
             )
         if not isinstance(payloads, (list, tuple)):
-            payloads = list(payloads)
+            payloads = log_kernel.batch_of(payloads)
         count = len(payloads)
         if count > self._max_proposal_entries:
             raise LimitError(f"{count} payloads at once: at most {self._max_proposal_entries}")
@@ -1045,7 +1046,7 @@ class CoreBase:
         self._send_wanted = True
         return first
 
-    def forward(self, payloads: Sequence[bytes]) -> int:
+    def forward(self, payloads: Commands) -> int:
         """Forward commands to the leader, and return a ticket. The answer appears in `Ready.placed`
         with that ticket. If none arrives, the outcome is unknown.
 
@@ -1057,21 +1058,14 @@ class CoreBase:
             raise NotLeader("this is the leader: propose() here", self.id)
         if self.leader is None:
             raise NotLeader("no leader is known; try again later", None)
-        payloads = tuple(payloads)
-        if len(payloads) > self._max_proposal_entries:
-            raise LimitError(
-                f"{len(payloads)} payloads at once: at most {self._max_proposal_entries}"
-            )
-        for position, payload in enumerate(payloads):
-            if not isinstance(payload, bytes):
-                raise SettingTypeError(f"payload {position} is {payload!r}, not bytes")
-            if len(payload) > PAYLOAD_BYTES_MAX:
-                raise LimitError(f"payload {position} has over {PAYLOAD_BYTES_MAX} bytes")
+        exact = log_kernel.exact_payloads(payloads)
+        if len(exact) > self._max_proposal_entries:
+            raise LimitError(f"{len(exact)} payloads at once: at most {self._max_proposal_entries}")
         if not self._ticket:
             self._ticket = self._draw() << 31  # the high bits identify this incarnation
         self._ticket += 1
         ticket = self._ticket
-        self._early.append(Propose(self.id, self.leader, self.term, ticket, payloads))
+        self._early.append(Propose(self.id, self.leader, self.term, ticket, exact))
         return ticket
 
     def _on_propose(self, message: Propose) -> None:

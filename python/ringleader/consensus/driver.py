@@ -27,7 +27,7 @@ from ringleader.consensus.interface import Core as Core
 from ringleader.consensus.interface import StateMachine as StateMachine
 from ringleader.consensus.interface import Transport as Transport
 from ringleader.consensus.interface import check_recovered
-from ringleader.consensus.log import ENTRY_BYTES, Block, Entries, Log
+from ringleader.consensus.log import ENTRY_BYTES, Block, Commands, Entries, Log, replica_log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.notices import Notices, check_callback
 from ringleader.consensus.pacing import CutFeed, PacedMachine, PacedStorage, Pacer, paced
@@ -72,7 +72,7 @@ class Recovered:
         aside: Sequence[Block] = (),
     ) -> None:
         self.hard_state = hard_state if hard_state is not None else HardState()
-        self.log = log if log is not None else Log()
+        self.log = log if log is not None else replica_log()
         self.snapshot = snapshot
         self.partial = partial
         self.aside = list(aside)
@@ -405,9 +405,13 @@ class Driver:
         else:
             self.core.step(message)
 
-    def propose(self, commands: Sequence[bytes], done: Done) -> None:
+    def propose(self, commands: Commands, done: Done) -> None:
         """Replicate commands and apply them consecutively. `done(outcome)` is called once, possibly
-        before this method returns."""
+        before this method returns.
+
+        `commands` is a list of bytes or of other buffers, a NumPy array, or a `Ragged`, as for
+        `Log.append`. They are copied, so the caller may reuse their memory at once.
+        """
         self.wake()
         if self.failed is not None:
             self._tell(done, Outcome("refused"))

@@ -14,6 +14,10 @@ payload of row i is
 
     payload[ends[i - 1] - ends_origin : ends[i] - ends_origin]      (from 0 for row 0)
 
+Payloads come as a list of bytes, as the rows or records of a NumPy array, or as a `Ragged`. A loop
+over a log, over `Entries` or over a `Block` gives (index, payload) of each command, and `rows()`
+and `ragged()` give all commands at once. These three skip control entries, which `len` counts.
+
 Entries travel as a `Block`: header, terms, ends and payload in one buffer. A block is encoded once,
 and the same bytes go to the wire, the write-ahead log and the follower's `try_append`.
 `Block(data)` and `try_append(..., data)` check the rules below. An existing `Block` is never
@@ -37,8 +41,9 @@ A log guarantees, for any input:
  3. Nothing up to `base` is ever changed.
  4. `try_append` truncates only at a conflict: the same index with another term or kind. A delayed
     or duplicate message never shortens the log.
- 5. A view (a column, `log[index]`, `Entries`) never changes. If the log must move or overwrite
-    memory that a view holds, it switches to a new arena.
+ 5. A view (a column, `log[index]`, `Entries`, `rows()`, `ragged()`, a loop) never changes. If the
+    log must move or overwrite memory that a view holds, it switches to a new arena. The view then
+    keeps all of the old one in memory.
 
 Use a log from one thread at a time. Views and blocks may be shared between threads.
 
@@ -50,6 +55,7 @@ Algorithm, USENIX ATC 2014, figure 2 and section 5.3.
 
 from __future__ import annotations
 
+from ringleader._internal.payloads import Commands, Ragged
 from ringleader.kernels import log as _log
 
 __all__ = [
@@ -58,8 +64,10 @@ __all__ = [
     "CONTROL_BIT",
     "ENTRY_BYTES",
     "Block",
+    "Commands",
     "Entries",
     "Log",
+    "Ragged",
 ]
 
 #: Overhead of an entry in a log or a block: its term and its end offset.
@@ -70,3 +78,8 @@ CONTROL_BIT = _log.CONTROL_BIT
 Block = _log.Block
 Entries = _log.Entries
 Log = _log.Log
+
+
+def replica_log(index: int = 0, term: int = 0) -> Log:
+    """Make the log of a replica. A process may have many, so none of them asks for huge pages."""
+    return Log(index, term, huge_pages=False)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ringleader.consensus.driver import Recovered
-from ringleader.consensus.log import Block, Log
+from ringleader.consensus.log import Block, replica_log
 from ringleader.consensus.ready import (
     BytesSource,
     HardState,
@@ -29,7 +29,7 @@ class MemoryStorage:
 
     def __init__(self) -> None:
         self._hard_state = HardState()
-        self._log = Log()
+        self._log = replica_log()
         self.failed: BaseException | None = None
         self._snapshot: Snapshot | None = None
         self._partial: SnapshotChunk | None = None
@@ -43,7 +43,7 @@ class MemoryStorage:
 
     def load(self) -> Recovered:
         """Return what has been written so far, with a copy of the log."""
-        log = Log(self._log.base, self._log.base_term)
+        log = replica_log(self._log.base, self._log.base_term)
         while log.last < self._log.last:
             log.append_block(self._log.block(log.last + 1, self._log.last + 1))
         partial = None

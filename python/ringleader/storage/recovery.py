@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from ringleader.consensus.driver import Recovered
 from ringleader.consensus.founding import Founding
-from ringleader.consensus.log import Block, Log
+from ringleader.consensus.log import Block, Log, replica_log
 from ringleader.consensus.ready import FoundedState, HardState, Snapshot
 from ringleader.errors import FormatError, LogDamagedError, LogError, LogIndexError, StorageError
 from ringleader.limits import SNAPSHOT_PIECE_BYTES
@@ -53,7 +53,7 @@ class GroupState:
         self.version = version
         self.hard_state = HardState()
         self.founding: Founding | None = None
-        self.log = Log()
+        self.log = replica_log()
         self.snapshot: SnapshotRecord | None = None
         self.snapshot_file: SnapshotFile | None = None
         self.chunk: ChunkRecord | None = None
@@ -155,10 +155,10 @@ class GroupState:
         """
         first = block.first
         if first == 1:
-            return Log()
+            return replica_log()
         if self.snapshot is not None and self.snapshot.of_index == first - 1:
-            return Log(first - 1, self.snapshot.of_term)
-        log = Log(first - 1, block.term(first))
+            return replica_log(first - 1, self.snapshot.of_term)
+        log = replica_log(first - 1, block.term(first))
         log.append_block(block)
         log.compact(first)
         return log
@@ -168,7 +168,7 @@ class GroupState:
         if self.snapshot is not None and index < self.snapshot.of_index:
             raise FormatError(f"snapshot {index} is older than snapshot {self.snapshot.of_index}")
         if snapshot.installed:
-            self.log = Log(index, snapshot.of_term)
+            self.log = replica_log(index, snapshot.of_term)
             self.live.clear()
             self.chunk = None
         else:
@@ -495,7 +495,7 @@ class Recovery:
         remaining segment, the next segment repeats it.
         """
         if of not in self.groups:
-            self.group(of).log = Log(index, term)
+            self.group(of).log = replica_log(index, term)
             return
         log = self.groups[of].log
         if (index, term) != (log.last, log.last_term):

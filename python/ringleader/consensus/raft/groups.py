@@ -62,7 +62,7 @@ validates its own messages as usual.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -72,6 +72,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from ringleader.consensus.constants import LEADER, RANDOM_MODULUS
+from ringleader.consensus.log import Commands
 from ringleader.consensus.membership import Membership, NodeId, check_id
 from ringleader.consensus.message import Message
 from ringleader.consensus.quorum import Timers
@@ -507,6 +508,9 @@ class RaftGroups:
     def __iter__(self) -> Iterator[int]:
         return iter(self._by_group)
 
+    def __reversed__(self) -> Iterator[int]:
+        return reversed(self._by_group)
+
     def __len__(self) -> int:
         return len(self._by_group)
 
@@ -712,7 +716,7 @@ class RaftGroups:
 
     # --- input -------------------------------------------------------------------------------
 
-    def propose(self, group: int, payloads: Sequence[bytes]) -> int:
+    def propose(self, group: int, payloads: Commands) -> int:
         """Propose commands to one group; see `Raft.propose`.
 
         Raises:

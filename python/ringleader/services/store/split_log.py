@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final
 
 from ringleader.consensus.driver import Recovered
-from ringleader.consensus.log import Log
+from ringleader.consensus.log import replica_log
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.pacing import Pacer, Take
 from ringleader.consensus.paxos.ballot import next_ballot
@@ -44,7 +44,7 @@ class SplitLog:
         term = 1 if consensus == "raft" else next_ballot(0, 0)
         self.store = store
         self._snapshot = Snapshot(1, term, Membership(), BytesSource(b""), 0)
-        self.recovered = Recovered(HardState(term, None, 1), Log(1, term), self._snapshot)
+        self.recovered = Recovered(HardState(term, None, 1), replica_log(1, term), self._snapshot)
         self._storage = storage
         self._pacer = pacer
         self._layers = LayeredSnapshot(store.level())
@@ -95,7 +95,7 @@ class SplitLog:
         self.store.adopt(child_state)
         self._snapshot.membership, self._done = Membership(members), done
         # A local snapshot needs an entry to replace. A received one would need its checksum first.
-        log, ready = Log(), Ready(1)
+        log, ready = replica_log(), Ready(1)
         log.append(self._snapshot.term, [self.store.encode(0, [])])
         ready.hard_state, ready.block = self.recovered.hard_state, log.block(1, 2)
         self._storage.write(ready, lambda ready: None)

@@ -1,0 +1,231 @@
+"""The forms in which a log takes payloads from NumPy, and gives them back.
+
+Both implementations of the log share this module, so that one `Ragged` serves either. It imports
+NumPy only when it gets an array, because a node has none.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+import sys
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import TYPE_CHECKING, Any, TypeAlias, final, overload
+
+from ringleader._internal.lazy import LazyModule
+from ringleader.errors import LimitError, SettingError, SettingTypeError
+from ringleader.limits import PAYLOAD_BYTES_MAX
+
+if TYPE_CHECKING:
+    import numpy as np
+    from numpy.typing import ArrayLike, DTypeLike, NDArray
+    from typing_extensions import Buffer
+else:
+    np = LazyModule("numpy")
+
+#: What a core or a driver takes as the commands of one proposal.
+Commands: TypeAlias = "Sequence[Buffer] | NDArray[Any]"
+
+#: The name of a field in the format of a buffer.
+_FIELD_NAME = re.compile(":[^:]*:")
+
+
+@final
+class Ragged(Sequence[bytes]):
+    """Commands of different sizes in one buffer: command i is `data[offsets[i] : offsets[i + 1]]`.
+
+        >>> from ringleader.consensus import Ragged
+        >>> list(Ragged(b"incrdel", [0, 4, 7]))
+        [b'incr', b'del']
+
+    This is the layout of a binary column of Arrow. A log appends it with one copy, and makes no
+    Python object for a command.
+
+    Args:
+        data: bytes, or another contiguous buffer or array. It is not copied.
+        offsets: one more integer than there are commands. They count bytes and never decrease.
+            They need not begin at 0 or end with `data`. They are copied.
+
+    Raises:
+        SettingTypeError: `data` is no contiguous buffer or has objects, or `offsets` are not a
+            row of integers.
+        SettingError: `offsets` are empty, decrease, or lie outside `data`.
+        LimitError: a command has more than `limits.PAYLOAD_BYTES_MAX` bytes.
+    """
+
+    __slots__ = ("_data", "_offsets")
+
+    def __init__(self, data: Buffer | NDArray[Any], offsets: ArrayLike) -> None:
+        view = buffer_of(data, "data")
+        if not view.c_contiguous:
+            raise SettingTypeError("data is not contiguous; pass numpy.ascontiguousarray(data)")
+        given = np.asarray(offsets)
+        if given.size == 0:
+            raise SettingError("offsets is empty, but needs one more item than there are commands")
+        if given.ndim != 1 or given.dtype.kind not in "iu":
+            raise SettingTypeError(
+                f"offsets is an array of {given.dtype} with the shape {given.shape}, but must be "
+                "one row of integers"
+            )
+        # The kernel trusts the offsets. An array over `bytes` cannot be made writable again.
+        own = np.frombuffer(given.astype(np.int64, copy=False).tobytes(), np.int64)
+        _check_offsets(own, view.nbytes)
+        self._data, self._offsets = np.frombuffer(view.toreadonly(), np.uint8), own
+
+    @classmethod
+    def _of(cls, data: NDArray[np.uint8], offsets: bytes) -> Ragged:
+        """Make one without checks, from a log's own bytes and their offsets as int64."""
+        made = object.__new__(cls)
+        made._data, made._offsets = data, np.frombuffer(offsets, np.int64)
+        return made
+
+    @property
+    def data(self) -> NDArray[np.uint8]:
+        """The buffer, as a read-only array of bytes."""
+        return self._data[:]
+
+    @property
+    def offsets(self) -> NDArray[np.int64]:
+        """Where each command begins in `data`, and where the last one ends. It is read-only."""
+        return self._offsets[:]
+
+    def rows(self, dtype: DTypeLike | None = None) -> NDArray[Any]:
+        """Return commands of one size as a read-only array with a row for each, without a copy.
+
+        Args:
+            dtype: the type of a row's items, by default uint8. If it is given and a command is
+                exactly one item, as with records, the array has one dimension less.
+
+        Raises:
+            SettingError: the commands differ in size, or `dtype` does not divide that size.
+            SettingTypeError: `dtype` has objects.
+        """
+        item = np.dtype(np.uint8 if dtype is None else dtype)
+        if item.hasobject:
+            raise SettingTypeError(f"dtype {item} has Python objects, which bytes cannot hold")
+        offsets, count = self._offsets, len(self)
+        sizes = offsets[1:] - offsets[:-1]
+        width = int(sizes[0]) if count else 0 if dtype is None else item.itemsize
+        if (differs := sizes != width).any():
+            raise SettingError(
+                f"the commands are no rows, because they have {width} and {sizes[differs][0]} "
+                "bytes; read them with their offsets"
+            )
+        if item.itemsize == 0 or width % item.itemsize:
+            raise SettingError(
+                f"a command has {width} bytes, which is no multiple of the {item.itemsize} bytes "
+                f"of dtype {item}"
+            )
+        is_one_item = dtype is not None and width == item.itemsize
+        shape = (count,) if is_one_item else (count, width // item.itemsize)
+        return np.ndarray(shape, item, self._data[offsets[0] : offsets[-1]])
+
+    def __len__(self) -> int:
+        return len(self._offsets) - 1
+
+    @overload
+    def __getitem__(self, at: int) -> bytes: ...
+    @overload
+    def __getitem__(self, at: slice) -> list[bytes]: ...
+    def __getitem__(self, at: int | slice) -> bytes | list[bytes]:
+        positions = range(len(self))
+        if isinstance(at, slice):
+            return [self[each] for each in positions[at]]
+        start = positions[operator.index(at)]
+        return self._data[self._offsets[start] : self._offsets[start + 1]].tobytes()
+
+    def __iter__(self) -> Iterator[bytes]:
+        data = self._data.data
+        return (data[start:end].tobytes() for start, end in pairwise(self._offsets.tolist()))
+
+    def __repr__(self) -> str:
+        return f"<Ragged of {len(self)} commands, {self._offsets[-1] - self._offsets[0]} bytes>"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Ragged, (self._data, self._offsets)
+
+
+def _check_offsets(offsets: NDArray[np.int64], data_bytes: int) -> None:
+    if offsets.min() < 0 or offsets.max() > data_bytes:
+        raise SettingError(f"offsets must be in 0 ... {data_bytes}, which is the size of data")
+    sizes = offsets[1:] - offsets[:-1]
+    if sizes.min(initial=0) < 0:
+        raise SettingError(f"offsets decrease at position {(sizes < 0).argmax() + 1}")
+    if sizes.max(initial=0) > PAYLOAD_BYTES_MAX:
+        raise too_long(int((sizes > PAYLOAD_BYTES_MAX).argmax()))
+
+
+def too_long(position: int) -> LimitError:
+    """Return the error for a payload that exceeds the limit."""
+    return LimitError(
+        f"payload at position {position} has more than {PAYLOAD_BYTES_MAX} bytes "
+        "(limits.PAYLOAD_BYTES_MAX)"
+    )
+
+
+def _has_objects(name: str) -> SettingTypeError:
+    return SettingTypeError(
+        f"{name} is an array of Python objects, which holds only their addresses; "
+        "encode the objects, and pass a list of bytes"
+    )
+
+
+def buffer_of(value: Any, name: str) -> memoryview:
+    """Return the memory of one payload, or of several that are joined.
+
+    Raises:
+        SettingTypeError: `value` is text, is no buffer, or has Python objects.
+    """
+    try:
+        view = None if isinstance(value, str) else memoryview(value)  # NumPy's str is a buffer
+    except (TypeError, ValueError):  # NumPy raises the latter for the dtypes that it cannot export
+        view = None
+    if view is None:
+        raise SettingTypeError(
+            f"{name} is {type(value).__name__}, but must be bytes or another buffer"
+        )
+    if "O" in view.format and "O" in _FIELD_NAME.sub("", view.format):
+        raise _has_objects(name)
+    return view
+
+
+def from_buffer(payloads: Any) -> NDArray[np.uint8] | list[bytes]:
+    """Convert an array of payloads to contiguous rows of bytes, or byte strings to a list.
+
+    Raises:
+        SettingTypeError: `payloads` is another buffer, or its items are not clearly payloads.
+    """
+    numpy = sys.modules.get("numpy")
+    if numpy is None or not isinstance(payloads, numpy.ndarray) or payloads.ndim == 0:
+        raise SettingTypeError(
+            f"payloads is one {type(payloads).__name__}, but must be a list of payloads, an array "
+            "of them, or a Ragged"
+        )
+    _check_items(payloads)
+    if payloads.dtype.kind == "S" and payloads.ndim == 1:
+        strings: list[bytes] = payloads.tolist()
+        return strings
+    count = len(payloads)
+    if payloads.nbytes == 0:
+        return np.empty((count, 0), np.uint8)
+    array = np.asarray(payloads)
+    if not array.flags.c_contiguous:
+        # A copy of records would leave the bytes between their fields undefined.
+        array = np.ascontiguousarray(array.view(f"V{array.itemsize}"))
+    return np.ndarray((count, array.nbytes // count), np.uint8, array)
+
+
+def _check_items(array: NDArray[Any]) -> None:
+    dtype = array.dtype
+    if dtype.kind in "UT":
+        raise SettingTypeError("payloads is an array of str; encode it, and pass a list of bytes")
+    if dtype.hasobject:
+        raise _has_objects("payloads")
+    if type(array) is not np.ndarray and isinstance(array, np.ma.MaskedArray):
+        raise SettingTypeError("payloads is a masked array, and a log keeps no mask; fill it first")
+    if array.ndim == 1 and dtype == np.uint8:
+        raise SettingTypeError(
+            "payloads is one row of bytes, which does not say where a payload ends; pass [row] for "
+            "one payload, row.reshape(-1, size) for several of one size, or Ragged(row, offsets)"
+        )
