@@ -9,12 +9,13 @@ import subprocess
 import sys
 import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
 
 from ringleader.errors import StorageError
+from ringleader.replicated import new_secret
 from ringleader.runtime.base.loop import new_loop
 from ringleader.runtime.host import Host
 from ringleader.runtime.net.sockets import listening_sockets
@@ -32,6 +33,28 @@ if os.fork():
 print("the worker runs", flush=True)
 sys.stdin.read()
 os._exit(0)
+"""
+MEMBER = """
+import dataclasses, os, signal, sys
+from ringleader.replicated import command, replicate
+
+@dataclasses.dataclass
+class Counter:
+    total: int = 0
+
+    @command
+    def add(self) -> int:
+        self.total += 1
+        return self.total
+
+members = {"a": f"127.0.0.1:{sys.argv[1]}"}
+with replicate(Counter, me="a", members=members, directory="data", secret=sys.argv[2]) as member:
+    total = member.get().add()
+    if os.fork():
+        os.kill(os.getpid(), signal.SIGKILL)
+    print(total, flush=True)
+    sys.stdin.read()
+    os._exit(0)
 """
 
 
@@ -97,3 +120,21 @@ def test_the_ports_are_free_once_the_parent_has_closed_them(make_loop: type) -> 
 
     with asyncio.Runner(loop_factory=make_loop) as runner:
         runner.run(listen())
+
+
+@pytest.mark.ci
+def test_a_killed_member_starts_again_beside_its_worker(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as probe:
+        port = probe.getsockname()[1]
+    (tmp_path / "member.py").write_text(MEMBER, encoding="utf-8")
+    command = [sys.executable, "-W", "ignore", "member.py", str(port), new_secret()]
+    with ExitStack() as programs:
+        for total in b"1\n", b"2\n":
+            program = programs.enter_context(
+                subprocess.Popen(
+                    command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+                )
+            )
+            assert program.stdout is not None
+            assert program.stdout.readline() == total
+            assert program.wait() < 0

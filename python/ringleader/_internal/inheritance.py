@@ -2,6 +2,7 @@
 
 A child shares all descriptors with its parent. So a worker that outlives a killed program would
 keep its directory locked and its ports bound, and the program could not start again.
+Connections are left alone, because they keep no port from being bound.
 """
 
 from __future__ import annotations

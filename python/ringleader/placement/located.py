@@ -160,7 +160,8 @@ class Located(TableLocator):
         The result is the same as if you removed the nodes that are not listed, gave the others
         their listed properties, and added the new ones. A plain name stands for `Node(name)`, with
         the weight 1 and no zone. If the list is the present one, the locator keeps its tables, so
-        you can call this after every poll of your service discovery.
+        you can call this after every poll of your service discovery. A `HashRing` with a few
+        changed nodes places only their points.
 
         - `KetamaRing`, `NginxRing` and `EnvoyRing` take the order of the list too.
         - `JumpHash` takes the list as its buckets, and refuses to give a node another bucket.
