@@ -74,6 +74,7 @@ def test_bulk_u64(compare: Compare, size: str) -> None:
                 yardstick.ring_sized(keys, on.point_count),
                 columns.NUMPY.enter(tokens, owners, keys[: PEER_KEYS // 4]),
                 columns.NUMBA.enter(tokens, owners, keys[:PEER_KEYS]),
+                *(it.enter(tokens, owners, keys[:PEER_KEYS]) for it in columns.NUMBA_BUCKETS),
                 *(peer.enter(tokens, owners, keys) for peer in threaded),
             ],
             goals,

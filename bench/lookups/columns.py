@@ -101,6 +101,27 @@ def _numba_words(tokens: Tokens, owners: Owners, keys: NDArray[np.uint64]) -> Wo
     return Work(run, lambda: splitmix_column(keys))
 
 
+def _numba_buckets(more_bits: int) -> Callable[[Tokens, Owners, Any], Work]:
+    """Return the peer whose table has at least 2**more_bits buckets for each point."""
+
+    def prepare(tokens: Tokens, owners: Owners, keys: NDArray[np.uint64]) -> Work:
+        from bench.lookups.jitted import lookup_in_buckets
+
+        bits = len(tokens).bit_length() + more_bits
+        shift = np.uint64(64 - bits)
+        starts = tokens.searchsorted(np.arange(1 << bits, dtype=np.uint64) << shift)
+        tables = np.append(tokens, np.uint64(2**64 - 1)), wrapped(owners), starts.astype(np.uint32)
+        out = np.empty(len(keys), np.uint32)
+
+        def run() -> NDArray[np.uint32]:
+            lookup_in_buckets(keys, *tables, shift, out)
+            return out
+
+        return Work(run, lambda: splitmix_column(keys))
+
+    return prepare
+
+
 def _searched_by_numba(hasher: Hasher) -> Callable[[Tokens, Owners, Any], Work]:
     """Return the peer that hashes with `hasher`, and has the fastest search of all peers."""
 
@@ -237,6 +258,11 @@ def _bisect_words(tokens: Tokens, owners: Owners, keys: NDArray[np.uint64]) -> W
 
 NUMPY = ColumnPeer("NumPy", (), _numpy_words)
 NUMBA = ColumnPeer("numba", ("numba",), _numba_words)
+#: Which size of the table is faster depends on the ring and on the caches.
+NUMBA_BUCKETS = (
+    ColumnPeer("numba with buckets, 1 to 2 for each point", ("numba",), _numba_buckets(0)),
+    ColumnPeer("numba with buckets, 4 to 8 for each point", ("numba",), _numba_buckets(2)),
+)
 NUMBA_S16 = ColumnPeer("numba", ("numba",), _searched_by_numba(_fixed_width_hashes))
 POLARS = ColumnPeer("Polars", ("polars",), _polars)
 POLARS_NUMBA = ColumnPeer("Polars + numba", ("polars", "numba"), _searched_by_numba(_polars_hashes))

@@ -16,6 +16,7 @@ from bench.lookups.splitmix import GAMMA, MULTIPLIER_1, MULTIPLIER_2
 TOGETHER = 16
 #: So many keys are hashed before they are searched.
 PIECE = 1024
+BUCKET_PIECE = 256
 
 jit = numba.njit(nogil=True, error_model="numpy")
 
@@ -62,6 +63,30 @@ def lookup(keys: Any, tokens: Any, table: Any, out: Any) -> None:
         for at in range(count):
             hashes[at] = splitmix(keys[base + at])
         search(hashes[:count], tokens, table, out[base : base + count])
+
+
+@jit
+def lookup_in_buckets(
+    keys: Any, tokens: Any, table: Any, starts: Any, shift: Any, out: Any
+) -> None:
+    """Hash the keys, and find their owners from the first point of each hash's bucket.
+
+    `tokens` ends with the largest integer. Each step has its own loop, so that its loads overlap.
+    """
+    hashes, points = np.empty(BUCKET_PIECE, np.uint64), np.empty(BUCKET_PIECE, np.uint64)
+    for base in range(0, len(keys), BUCKET_PIECE):
+        some, found = keys[base : base + BUCKET_PIECE], out[base : base + BUCKET_PIECE]
+        for at in range(len(some)):
+            hashes[at] = splitmix(some[at])
+        for at in range(len(some)):
+            points[at] = starts[hashes[at] >> shift]
+        for at in range(len(some)):
+            points[at] += np.uint64(tokens[points[at]] < hashes[at])
+        for at in range(len(some)):
+            point = points[at]
+            while tokens[point] < hashes[at]:
+                point += np.uint64(1)
+            found[at] = table[point]
 
 
 @jit

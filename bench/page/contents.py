@@ -47,7 +47,10 @@ HOT_PATHS = Section(
         "lookup/array",
         "vnodes/build",
         "vnodes/load[10000]",
+        "vnodes/set_nodes",
         "log/append",
+        "log/append_array",
+        "log/append_to_new",
         "log/try_append[block-1024]",
         "log/try_append[bytes-1024]",
         "log/match",
@@ -58,10 +61,10 @@ HOT_PATHS = Section(
 )
 #: The README's words for some of them.
 PATHS_IN_README = {
-    "lookup/array": "Look up an array, 1,000 nodes",
+    "lookup/array[1000]": "Look up an array, 1,000 nodes",
     "vnodes/build[1000]": "Place their virtual nodes",
-    "log/append[1024]": "Raft log: append a batch",
-    "log/try_append[bytes-1024]": "Check, match and append a received one",
+    "log/append_array[rows]": "Raft log: append an array",
+    "log/try_append[bytes-1024]": "Check, match and append a received block",
 }
 
 SECTIONS = (
@@ -211,7 +214,6 @@ class Headline:
 
 HEADLINE_ROWS = (
     Headline("scalar/subscript[arriving]", "paired"),
-    Headline("bulk_u64/bulk_u64[medium]", "paired"),
     Headline("strings/arrow_strings", "paired"),
     Headline("raft/propose_to_applied[3-1024]", WITH_DRIVER),
     Headline("cluster/load[set-1]", "load"),

@@ -15,9 +15,10 @@ QUIET_SHARE_MAX = 0.1
 def of_files(run: Run) -> dict[str, dict[str, str]]:
     """Return the block of each file, by the name in its markers."""
     rows, versions = blocks.rows_of(run, HOT_PATHS), run.machine["peers"]
-    head = *blocks.PEER_HEAD, "Our reference", "Beside the limit"
+    head = *blocks.PEER_HEAD, "Our reference", "Beside the baseline"
     lines = (
-        [*blocks.beside(row, row.best_peer, versions), _reference(row), _limit(row)] for row in rows
+        [*blocks.beside(row, row.best_peer, versions), _reference(row), _baseline(row)]
+        for row in rows
     )
     texts = {
         README: _of_readme(run, rows),
@@ -48,7 +49,7 @@ def _reference(row: Comparison) -> str:
     return next((cells.amount(row, it) for it in row.others if it.name == REFERENCE), "")
 
 
-def _limit(row: Comparison) -> str:
+def _baseline(row: Comparison) -> str:
     return f"{row.baseline.name}: {cells.verdict(row, row.baseline)}" if row.baseline else ""
 
 

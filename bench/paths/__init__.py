@@ -1,1 +1,1 @@
-"""The three hot paths in CPU time, each beside its peers, our reference and a physical limit."""
+"""The three hot paths in CPU time, each beside its peers, our reference and a baseline."""

@@ -1,7 +1,8 @@
 """The Raft log: a leader appends, a follower matches and appends, and a node recovers it.
 
-Each lap appends to a log and then empties it. The lists of plain Python only refer
-to the commands, whereas `Log` copies them into the form in which they are sent and stored.
+Each lap appends to a log and then empties it, unless the log is new. The lists of plain Python only
+refer to the commands, whereas `Log` copies them into the form in which they are sent and stored.
+NumPy's columns have their room in advance, and cannot be compacted or protect a view.
 """
 
 from __future__ import annotations
@@ -9,19 +10,22 @@ from __future__ import annotations
 import mmap
 import operator
 import pickle
+import struct
 import zlib
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any
 
+import numpy as np
 import pytest
 
 from bench.page.contents import REFERENCE
 from bench.support.cases import SEED, scaled
-from bench.support.harness import Case, Compare, Contestant, Within
+from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Within
+from bench.support.peers import missing
 from ringleader._reference import log as reference
-from ringleader.consensus.log import Block, Log
+from ringleader.consensus.log import BLOCK_HEADER_BYTES, ENTRY_BYTES, Block, Log, Ragged
 from ringleader.consensus.ready import Ready
 from ringleader.limits import WAL_FILE_BYTES
 from ringleader.storage.directory import Directory
@@ -32,6 +36,7 @@ COMMAND_BYTES = 64
 #: The entries of a lap.
 ENTRIES = scaled(8192, 1024)
 LISTS = "Python lists of terms and commands"
+COLUMNS = "NumPy columns"
 IDENTITY = LogIdentity("bench", "n1", layout="raft, 1 shard")
 READING = "reading the files into new memory"
 
@@ -54,29 +59,58 @@ def copying(sources: Sequence[bytes]) -> Contestant:
     return Contestant("a bare copy", lap, ENTRIES, "floor")
 
 
-def appending(title: str, size: int, contestants: list[Contestant]) -> Case:
+class Columns:
+    """A log as a user of NumPy writes it, with room for `count` entries."""
+
+    def __init__(self, count: int) -> None:
+        self.terms, self.ends = np.empty(count, np.uint64), np.empty(count, np.uint64)
+        self.payload = np.empty(count * COMMAND_BYTES, np.uint8)
+        self.count = self.end = 0
+
+    def append(self, terms: int | np.ndarray, ends: np.ndarray, payload: np.ndarray) -> None:
+        stop, end = self.count + len(ends), self.end + len(payload)
+        self.terms[self.count : stop] = terms
+        np.add(ends, self.end, out=self.ends[self.count : stop])
+        self.payload[self.end : end] = payload
+        self.count, self.end = stop, end
+
+    def clear(self) -> int:
+        """Drop all entries, and return their number."""
+        count, self.count, self.end = self.count, 0, 0
+        return count
+
+
+def leading(name: str, log: Any, batches: Sequence[Any]) -> Contestant:
+    def lap() -> int:
+        for batch in batches:
+            log.append(1, batch)
+        count = len(log)
+        log.compact(log.last)
+        return count
+
+    return Contestant(name, lap, sum(map(len, batches)), "ours")
+
+
+def rows_of(batch: list[bytes]) -> np.ndarray:
+    return np.frombuffer(b"".join(batch), np.uint8).reshape(len(batch), COMMAND_BYTES)
+
+
+def offsets_of(size: int) -> np.ndarray:
+    return np.arange(size + 1, dtype=np.uint64) * np.uint64(COMMAND_BYTES)
+
+
+def appending(
+    title: str, size: int, contestants: Sequence[Contestant | Absent], goals: Sequence[Faster] = ()
+) -> Case:
     """Each lap returns the number of entries that it has appended."""
     for each in contestants:
-        if each.prepare:
-            each.prepare()
-        assert each.run() == each.ops, each.name
-    return Case(f"{title}, {size:,} at a time", "entry", contestants, in_cpu_time=True)
+        assert isinstance(each, Absent) or each.run() == each.ops, each.name
+    return Case(f"{title}, {size:,} at a time", "entry", contestants, goals, in_cpu_time=True)
 
 
 @pytest.mark.parametrize("size", [1, 1024])
-@pytest.mark.headline("1024")
 def test_append(compare: Compare, size: int) -> None:
     batches = batches_of(size)
-
-    def leading(name: str, log: Any) -> Contestant:
-        def lap() -> int:
-            for batch in batches:
-                log.append(1, batch)
-            count = len(log)
-            log.compact(log.last)
-            return count
-
-        return Contestant(name, lap, ENTRIES, "ours")
 
     def with_tuples() -> int:
         entries: list[tuple[int, bytes]] = []
@@ -93,13 +127,62 @@ def test_append(compare: Compare, size: int) -> None:
         return len(commands)
 
     contestants = [
-        leading("ringleader", Log()),
+        leading("ringleader", Log(), batches),
         Contestant(LISTS, with_lists, ENTRIES),
         Contestant("Python list of tuples", with_tuples, ENTRIES),
-        leading(REFERENCE, reference.Log()),
+        leading(REFERENCE, reference.Log(), batches),
         copying([b"".join(batch) for batch in batches]),
     ]
-    compare(appending("`Log.append`", size, contestants))
+    compare(appending("`Log.append` of a list", size, contestants))
+
+
+@pytest.mark.parametrize("form", ["rows", "ragged"])
+@pytest.mark.headline("rows")
+def test_append_array(compare: Compare, form: str) -> None:
+    """A `Ragged` was checked when it was made, which is not measured."""
+    size = 1024
+    arrays, offsets = [rows_of(batch) for batch in batches_of(size)], offsets_of(size)
+    batches = arrays if form == "rows" else [Ragged(array, offsets) for array in arrays]
+    columns, ends = Columns(ENTRIES), offsets[1:]
+
+    def with_columns() -> int:
+        for array in arrays:
+            columns.append(1, ends, array.ravel())
+        return columns.clear()
+
+    contestants = [
+        leading("ringleader", Log(), batches),
+        Contestant(COLUMNS, with_columns, ENTRIES),
+        leading(REFERENCE, reference.Log(), batches[:1]),
+        copying([array.tobytes() for array in arrays]),
+    ]
+    given = "rows" if form == "rows" else "a `Ragged`"
+    compare(appending(f"`Log.append` of {given}", size, contestants, [Faster(1, COLUMNS)]))
+
+
+def test_append_to_new(compare: Compare) -> None:
+    """Most of the time goes to new pages, and to giving them back. NumPy asks for huge ones too."""
+    size, count = 1024, scaled(2**17, 2048)
+    rows, ends = rows_of(batches_of(size)[0]), offsets_of(size)[1:]
+
+    def with_log(huge_pages: bool) -> int:
+        log = Log(huge_pages=huge_pages)
+        for _ in range(count // size):
+            log.append(1, rows)
+        return len(log)
+
+    def with_columns() -> int:
+        columns = Columns(count)
+        for _ in range(count // size):
+            columns.append(1, ends, rows.ravel())
+        return columns.clear()
+
+    contestants = [
+        Contestant("ringleader", lambda: with_log(True), count, "ours"),
+        Contestant(f"{COLUMNS}, of the final size", with_columns, count),
+        Contestant("ringleader without huge pages", lambda: with_log(False), count, "floor"),
+    ]
+    compare(appending(f"`Log.append` of {count:,} rows to a new log", size, contestants))
 
 
 def following(name: str, log: Any, blocks: Sequence[Any], size: int) -> Contestant:
@@ -134,6 +217,29 @@ def following_with_lists(batches: list[list[bytes]], is_encoded: bool) -> Contes
     return Contestant(LISTS + ", with pickle and CRC-32" * is_encoded, lap, ENTRIES)
 
 
+def following_with_columns(encoded: list[bytes]) -> Contestant | Absent:
+    """It reads our blocks, and checks their CRC32C and order. It resolves no conflict."""
+    name = f"{COLUMNS} with google-crc32c"
+    if reason := missing("google-crc32c"):
+        return Absent(name, reason)
+    from google_crc32c import value as crc32c
+
+    columns, messages = Columns(ENTRIES), [(block, crc32c(block)) for block in encoded]
+
+    def lap() -> int:
+        for block, checksum in messages:
+            first, count, _, size = struct.unpack_from("<QIIQ", block, 8)
+            terms, ends = np.frombuffer(block, "<u8", 2 * count, BLOCK_HEADER_BYTES).reshape(2, -1)
+            is_ordered = (terms[1:] >= terms[:-1]).all() and (ends[1:] >= ends[:-1]).all()
+            is_whole = crc32c(block) == checksum and ends[-1] == size
+            if is_whole and is_ordered and first == columns.count + 2:
+                start = BLOCK_HEADER_BYTES + ENTRY_BYTES * count
+                columns.append(terms, ends, np.frombuffer(block, np.uint8, size, start))
+        return columns.clear()
+
+    return Contestant(name, lap, ENTRIES)
+
+
 @pytest.mark.parametrize("size", [1, 1024])
 @pytest.mark.parametrize("is_encoded", [False, True], ids=["block", "bytes"])
 @pytest.mark.headline("bytes-1024")
@@ -147,6 +253,7 @@ def test_try_append(compare: Compare, is_encoded: bool, size: int) -> None:
     contestants = [
         following("ringleader", Log(), encoded if is_encoded else blocks, size),
         following_with_lists(batches, is_encoded),
+        *([following_with_columns(encoded)] if is_encoded else []),
         following(REFERENCE, reference.Log(), for_reference, size),
         copying(encoded),
     ]

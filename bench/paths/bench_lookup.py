@@ -13,13 +13,14 @@ from bench.support.harness import Case, Compare, Contestant
 from ringleader._reference.keys import Column
 from ringleader._reference.ring import Table
 
-NODES, KEYS = scaled((1_000, 1_000_000), (20, 2_000))
+KEYS = scaled(1_000_000, 2_000)
 REFERENCE_KEYS = 2_000
 
 
-@pytest.mark.headline
-def test_array(compare: Compare) -> None:
-    on, keys = ring(NODES), words(KEYS)
+@pytest.mark.parametrize("size", [100, 1_000, 10_000])
+@pytest.mark.headline("1000")
+def test_array(compare: Compare, size: int) -> None:
+    on, keys = ring(scaled(size, size // 50)), words(KEYS)
     tokens, owners = on.tokens, on.token_owners
     out, few = np.empty(KEYS, np.uint32), np.empty(REFERENCE_KEYS, np.uint32)
     table = Table(0, 0, 0, on.nodes, np.bincount(owners), tokens[np.argsort(owners)])
@@ -32,10 +33,11 @@ def test_array(compare: Compare) -> None:
     assert np.array_equal(by_reference(), out[: len(few)])
     contestants = [
         Contestant("ringleader", lambda: on.lookup(keys, out), KEYS, "ours"),
+        *(peer.enter(tokens, owners, keys) for peer in columns.NUMBA_BUCKETS),
         columns.NUMBA.enter(tokens, owners, keys),
         columns.NUMPY.enter(tokens, owners, keys[: KEYS // 4]),
         Contestant(REFERENCE, by_reference, len(few), "ours"),
         yardstick.ring_sized(keys, on.point_count),
     ]
-    title = f"Look up an array of {KEYS:,} integers, {NODES:,} nodes"
+    title = f"Look up an array of {KEYS:,} integers, {len(on):,} nodes"
     compare(Case(title, "key", contestants, in_cpu_time=True))

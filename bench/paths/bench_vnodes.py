@@ -1,7 +1,8 @@
 """The placement of virtual nodes: a ring is built from names, or loaded from its saved form.
 
-The NumPy peer hashes and sorts the points, but builds no index for lookups. The limit only sorts as
-many hashes. The slow contestants take part only in the smallest ring.
+The NumPy peers hash and sort the points, but build no index for lookups, and check no name. The
+faster one also gives up 16 bits of each token. The baseline only sorts as many hashes. The slow
+contestants take part only in the smallest ring.
 """
 
 from __future__ import annotations
@@ -15,22 +16,39 @@ import pytest
 from bench.lookups import rings
 from bench.page.contents import REFERENCE
 from bench.support.cases import SEED, VNODES, names, scaled
-from bench.support.harness import Absent, Case, Compare, Contestant
+from bench.support.harness import Absent, Case, Compare, Contestant, Kind, Within
 from ringleader import HashRing
 from ringleader._reference.ring import Table
 
 SIZES = 1_000, 10_000, 50_000
+PACKED = "NumPy sort without an index"
 
 
-def with_numpy(nodes: list[str]) -> tuple[np.ndarray, np.ndarray]:
-    """Return the sorted tokens, which are from SplitMix64's finalizer, and their owners."""
+def tokens_of(nodes: list[str]) -> np.ndarray:
+    """Return a row of tokens for each node. They are from SplitMix64's finalizer."""
     seeds = np.array([zlib.crc32(name.encode()) << 32 for name in nodes], np.uint64)
-    tokens = (seeds[:, None] + np.arange(VNODES, dtype=np.uint64)).ravel()
+    tokens = seeds[:, None] + np.arange(VNODES, dtype=np.uint64)
     for shift, factor in ((30, 0xBF58476D1CE4E5B9), (27, 0x94D049BB133111EB)):
         tokens ^= tokens >> np.uint64(shift)
         tokens *= np.uint64(factor)
+    return tokens
+
+
+def with_argsort(nodes: list[str]) -> tuple[np.ndarray, np.ndarray]:
+    """Return the sorted tokens and their owners."""
+    tokens = tokens_of(nodes).ravel()
     order = np.argsort(tokens)
     return tokens[order], order // VNODES
+
+
+def with_packed_owners(nodes: list[str]) -> tuple[np.ndarray, np.ndarray]:
+    """The same with a plain sort, because the low 16 bits of each token hold its owner."""
+    tokens = tokens_of(nodes)
+    tokens &= ~np.uint64(0xFFFF)
+    tokens |= np.arange(len(nodes), dtype=np.uint64)[:, None]
+    tokens = tokens.ravel()
+    tokens.sort()
+    return tokens, tokens.astype(np.uint16)
 
 
 def ours(make: Callable[[], HashRing], points: int) -> Contestant:
@@ -65,7 +83,8 @@ def test_build(compare: Compare, size: int) -> None:
     points = len(nodes) * VNODES
     contestants = [
         ours(lambda: HashRing(nodes), points),
-        Contestant("NumPy", lambda: with_numpy(nodes), points),
+        Contestant(PACKED, lambda: with_packed_owners(nodes), points),
+        Contestant("NumPy with argsort", lambda: with_argsort(nodes), points),
         *(slow_ones(nodes) if size == SIZES[0] else ()),
         only_sorting(points),
     ]
@@ -81,3 +100,38 @@ def test_load(compare: Compare, size: int) -> None:
     contestants = [ours(lambda: HashRing.from_bytes(saved), points), only_sorting(points)]
     title = f"Load a saved ring of {len(built):,} nodes"
     compare(Case(title, "point", contestants, in_cpu_time=True))
+
+
+def test_set_nodes(compare: Compare) -> None:
+    """A lap adds one server and removes it again. Service discovery gives a whole list for each."""
+    nodes = names(scaled(1_000, 20))
+    lists = [*nodes, "extra"], nodes
+
+    def by_set_nodes(ring: HashRing) -> None:
+        for wanted in lists:
+            ring.set_nodes(wanted)
+
+    def by_hand(ring: HashRing) -> None:
+        for wanted in lists:
+            old, new = set(ring.names), set(wanted)
+            for name in old - new:
+                ring.remove_node(name)
+            for name in new - old:
+                ring.add_node(name)
+
+    def by_changes(ring: HashRing) -> None:
+        ring.add_node("extra")
+        ring.remove_node("extra")
+
+    def entered(name: str, lap: Callable[[HashRing], None], kind: Kind) -> Contestant:
+        ring = HashRing(nodes)
+        return Contestant(name, lambda: lap(ring), 2, kind, answers=lambda: ring.token_owners)
+
+    changes = "`add_node` and `remove_node` alone"
+    contestants = [
+        entered("ringleader", by_set_nodes, "ours"),
+        entered("comparing only the names by hand", by_hand, "peer"),
+        entered(changes, by_changes, "floor"),
+    ]
+    title = f"`set_nodes` with one changed server of {len(nodes):,}"
+    compare(Case(title, "change", contestants, [Within(4, changes)], in_cpu_time=True))

@@ -60,6 +60,7 @@ LIBRARIES = {
         "fastring",
         python_min=(3, 13),
     ),
+    "google-crc32c": Library("It checks the blocks that NumPy's columns receive.", "google_crc32c"),
     "hashring": Library("It has 120 points for each node.", "hashring"),
     "jump-consistent-hash": Library("It uses its C extension, which takes one value.", "jump"),
     "kafka-python": Library(
@@ -73,7 +74,8 @@ LIBRARIES = {
     "mmh3": Library("It replaces a hash function that a peer has written in Python.", "mmh3"),
     "numba": Library(
         "It compiles loops that were written for these benchmarks, before the time is taken. "
-        "They hash integers with SplitMix64, and run 16 binary searches together on one core.",
+        "They hash integers with SplitMix64, and run 16 binary searches together on one core. "
+        "With buckets, they search from a table of each bucket's first point instead.",
         "numba",
     ),
     "NumPy": Library(
