@@ -66,6 +66,12 @@ assert 22 in watch
 assert not others.dead
 others.kill()
 assert asyncio.run(counters[1].add.aio()) == 23
+assert 23 in watch
+if not (child := os.fork()):
+    gevent.sleep(0.3)
+    os._exit(counters[0].add() != 24)
+assert next(watch) == 24  # no greenlet but this one waits for anything
+assert os.waitpid(child, 0)[1] == 0
 clients[0].close()
 use_database()
 """

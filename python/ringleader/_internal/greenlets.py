@@ -1,61 +1,86 @@
-"""Lets an event loop run in a thread that gevent has turned into a greenlet.
+"""Gives an event loop a thread of the system, also where gevent turns threads into greenlets.
 
-asyncio keeps one running loop for each thread of the system, and all greenlets share that thread.
-They would all seem to be inside the loop. Django then refuses their database queries, and no second
-loop can start. So each switch to or from the loop's greenlet also swaps the running loop.
+asyncio keeps its running loop and its current task for each thread of the system, and all greenlets
+share that thread. With a loop in one of them, all would seem to be inside that loop. Django then
+refuses their database queries, and no second loop can run.
+
+gevent's locks work across threads, as long as each thread waits in a hub of its own. Its selectors
+belong to the hub of the thread that makes them, so the new thread makes the loop.
 """
 
 from __future__ import annotations
 
 import asyncio
+import socket
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeAlias
+
+from ringleader._internal.threads import start_thread
+
+_Target: TypeAlias = Callable[[asyncio.AbstractEventLoop], None]
 
 
-def is_greenlet() -> bool:
-    """Return whether the caller shares its thread with other greenlets."""
-    greenlet = sys.modules.get("greenlet")
-    return greenlet is not None and greenlet.getcurrent().parent is not None
+class _PatchedLoop(asyncio.SelectorEventLoop):
+    """An event loop without an executor, whose greenlets the program's exit would have to wake."""
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """Resolve a name in a greenlet for which nobody waits."""
+        resolve = partial(socket.getaddrinfo, host, port, **options)
+        return await asyncio.wrap_future(start_thread(resolve, "ringleader resolver"))
 
 
-class _Tracer:
-    """Is called at each switch between the greenlets of one thread.
+class _UnpatchedThread:
+    """A running daemon thread with an event loop. Any greenlet may wait for its end."""
 
-    Attributes:
-        set_aside: for each greenlet with a loop of its own, that loop. While the greenlet runs, it
-            is the loop of the other greenlets instead.
+    loop: asyncio.AbstractEventLoop
+
+    def __init__(self, monkey: Any, target: _Target) -> None:
+        start, new_lock = monkey.get_original("_thread", ["start_new_thread", "allocate_lock"])
+        self._ended = threading.Event()
+        self._error: Exception | None = None
+        self._has_begun = new_lock()
+        self._has_begun.acquire()
+        start(self._run, (target,))
+        self._has_begun.acquire()  # no other greenlet runs meanwhile, so none starts a second one
+        if self._error is not None:
+            raise self._error
+
+    def _run(self, target: _Target) -> None:
+        try:
+            self.loop = _PatchedLoop()
+        except Exception as error:
+            self._error = error
+            return
+        finally:
+            self._has_begun.release()
+        try:
+            target(self.loop)
+        finally:
+            sys.modules["gevent"].get_hub().destroy()  # it has descriptors and threads
+            self._ended.set()
+
+    def join(self, timeout: float) -> None:
+        """Wait until the loop has ended, or for some seconds."""
+        self._ended.wait(timeout)
+
+
+LoopThread: TypeAlias = threading.Thread | _UnpatchedThread
+
+
+def start_loop(target: _Target, name: str) -> tuple[asyncio.AbstractEventLoop, LoopThread]:
+    """Call a function with a new event loop on a daemon thread, and return both.
+
+    Raises:
+        OSError, RuntimeError: the system has no descriptor or no thread left.
     """
-
-    def __init__(self, previous: Any) -> None:
-        self.set_aside: dict[Any, asyncio.AbstractEventLoop | None] = {}
-        self._previous = previous
-
-    def __call__(self, event: str, origin_and_target: tuple[Any, Any]) -> None:
-        for each in origin_and_target:
-            if each in self.set_aside:
-                self.swap(each)
-        if self._previous is not None:
-            self._previous(event, origin_and_target)
-
-    def swap(self, greenlet: Any) -> None:
-        """Exchange the running loop with the one that is set aside for a greenlet."""
-        loop, self.set_aside[greenlet] = self.set_aside[greenlet], asyncio._get_running_loop()
-        asyncio._set_running_loop(loop)
-
-
-@contextmanager
-def own_running_loop() -> Iterator[None]:
-    """Give the calling greenlet a running loop of its own, as a thread has."""
-    greenlet = sys.modules["greenlet"]
-    tracer, own = greenlet.gettrace(), greenlet.getcurrent()
-    if not isinstance(tracer, _Tracer):
-        tracer = _Tracer(tracer)
-        greenlet.settrace(tracer)
-    tracer.set_aside[own] = None
-    tracer.swap(own)
-    try:
-        yield
-    finally:
-        asyncio._set_running_loop(tracer.set_aside.pop(own))
+    monkey = sys.modules.get("gevent.monkey")
+    if monkey is not None and monkey.is_module_patched("threading"):
+        unpatched = _UnpatchedThread(monkey, target)
+        return unpatched.loop, unpatched
+    loop = asyncio.SelectorEventLoop()
+    thread = threading.Thread(target=target, args=[loop], name=name, daemon=True)
+    thread.start()
+    return loop, thread

@@ -16,6 +16,7 @@ from time import monotonic
 from typing import Any, Self
 
 from ringleader.errors import Unavailable
+from ringleader.limits import OBJECT_TIMEOUT_S_MAX
 from ringleader.replicated.calls import BoundMethod, checked_timeout
 from ringleader.services.objects.context import current
 
@@ -98,7 +99,8 @@ class QueryWatch:
                 raise TimeoutError(f"{query.method.name}() had no new result in {timeout:g} s")
             try:
                 if not self._may_have_changed():
-                    self._signal.flag.wait(left_s)
+                    # gevent takes a wait without a timeout for a deadlock, if nothing else waits.
+                    self._signal.flag.wait(left_s or OBJECT_TIMEOUT_S_MAX)
                     continue
                 asked = query if left_s is None else query.within(left_s)
                 if self._is_news(reply := asked.reply(self._arguments)):

@@ -20,7 +20,7 @@ from itertools import count
 from typing import Any, cast
 
 from ringleader import limits
-from ringleader._internal.greenlets import is_greenlet, own_running_loop
+from ringleader._internal.greenlets import LoopThread, start_loop
 from ringleader._internal.threads import block_sigpipe
 from ringleader.errors import FormatError, Unavailable
 from ringleader.kernels import hashing
@@ -185,7 +185,7 @@ class RemoteDispatcher(Dispatcher):
         self._polled: set[str] = set()
         self._ids = count()
         self._posted: deque[Callable[[], None]] = deque()
-        self._thread: threading.Thread | None = None
+        self._thread: LoopThread | None = None
         self._starting = threading.RLock()
         self._closing = asyncio.Event()
         self._is_closing = self._is_flush_due = self._has_flush_timer = False
@@ -196,14 +196,7 @@ class RemoteDispatcher(Dispatcher):
         """Start to connect, and return the future that is done once a leader can be reached."""
         with self._starting:
             if self._thread is None and not self._is_closing:
-                self.loop = asyncio.SelectorEventLoop()
-                thread = threading.Thread(target=self._main, name="ringleader client", daemon=True)
-                self._thread = thread  # `start` lets other greenlets run, which may share the lock
-                try:
-                    thread.start()
-                except RuntimeError:
-                    self._thread = None
-                    raise
+                self.loop, self._thread = start_loop(self._main, "ringleader client")
                 super()._post(self._run_posted)
         return super().opening()
 
@@ -216,16 +209,12 @@ class RemoteDispatcher(Dispatcher):
             self.close(Unavailable("the client is closed"))
         else:
             self._post(self._closing.set)
-            if timeout_s and thread.is_alive() and thread is not threading.current_thread():
+            if timeout_s and asyncio._get_running_loop() is not self.loop:
                 thread.join(timeout_s)
 
     def after_fork(self) -> None:
         """Begin again in a forked child, without the parent's thread, connections and sessions."""
         _INHERITED.append(dict(vars(self)))
-        if self._thread is not None:
-            # Unlike a thread, a greenlet survives a fork. This stops it before it uses a socket.
-            with contextlib.suppress(RuntimeError):  # the loop has ended
-                self.loop.call_soon(threading.Event().wait)
         for connection in self.connections:
             # The member must see a connection end with the parent. The descriptor stays taken,
             # because the inherited socket object still owns its number.
@@ -267,15 +256,9 @@ class RemoteDispatcher(Dispatcher):
 
     # --- the thread -----------------------------------------------------------------------------
 
-    def _main(self) -> None:
-        if is_greenlet():
-            with own_running_loop():
-                self._run_loop()
-        else:
-            block_sigpipe()
-            self._run_loop()
-
-    def _run_loop(self) -> None:
+    def _main(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop  # `opening` may not have got it yet
+        block_sigpipe()
         try:
             with asyncio.Runner(loop_factory=lambda: self.loop) as runner:
                 runner.run(self._run())
