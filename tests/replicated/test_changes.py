@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime
 from pathlib import Path
@@ -19,7 +20,7 @@ from replicated.members import Counter, Counter2Alone, adding, running
 from runtime.counter import TIMEOUT_S, wait_for
 from support.ports import free_ports
 
-from ringleader.errors import LimitError, MisuseError
+from ringleader.errors import LimitError, MisuseError, SchemaError
 from ringleader.replicated import (
     ArgumentError,
     DeadlineExceeded,
@@ -595,7 +596,8 @@ def test_objects_that_are_reset_do_not_pile_up(
         for name in "abcdefgh":
             account = member.get(name)
             assert (account.add(5), account.add(-5), account.show.local()[0]) == (5, 0, 0)
-        assert len(member.names()) <= count <= len(member.names()) + 1
+        with pytest.warns(RuntimeWarning, match="incomplete") if count < 8 else nullcontext():
+            assert count - 1 <= len(member.names()) <= count
         assert member.get("h").add(1) == 1
     with replicate(Account2, directory=tmp_path) as member:
         if cls is Account:  # the dropped accounts would get 100 credits
@@ -604,3 +606,27 @@ def test_objects_that_are_reset_do_not_pile_up(
         else:
             member.upgrade()
         assert member.get("g").show()[0] == 0
+
+
+def test_a_class_can_keep_its_objects(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(jobs, "OBJECT_DEFAULTS_KEPT", 3)
+
+    def account(credits: int) -> Any:
+        namespace = {"__keep_objects__": True}
+        fields = [("credits", int, credits)]
+        return make_dataclass("Account", fields, bases=(Account,), namespace=namespace)
+
+    with replicate(account(0), directory=tmp_path) as member:
+        for name in "abcdefgh":
+            member.get(name).add(0)
+        assert member.names() == [*"abcdefgh"]
+    with replicate(account(3), directory=tmp_path) as member:
+        assert [member.get(name).show()[0] for name in "hi"] == [0, 3]
+
+
+@pytest.mark.parametrize(
+    "namespace", [{"__keep_objects__": 1}, {"__keep_objects__": True, "__replay__": True}]
+)
+def test_a_wish_to_keep_objects_is_never_ignored(namespace: dict[str, Any]) -> None:
+    with pytest.raises(SchemaError, match="__keep_objects__"):
+        replicate(make_dataclass("Account", [], bases=(Account,), namespace=namespace))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from itertools import count
 from typing import Any
 
@@ -47,11 +48,25 @@ def names(channel: Channel, cls: Declaration, prefix: str, timeout: float | None
                 return found
 
     found = in_shard_of("")  # a client knows the shards only after its first call
-    asked = {channel.shard_of("")}
+    #: The name of an object in each shard.
+    asked = {channel.shard_of(""): ""}
     for name in map(str, count()):
         if len(asked) == channel.shard_count:
             break
-        if (shard := channel.shard_of(name)) not in asked:
-            asked.add(shard)
+        if asked.setdefault(channel.shard_of(name), name) == name:
             found += in_shard_of(name)
+    if any(_has_dropped(channel, cls, name, timeout) for name in asked.values()):
+        warnings.warn(
+            f"names() may be incomplete, because objects of {cls.name} were dropped when they "
+            "equalled their defaults. With `__keep_objects__ = True`, a class loses no more of them",
+            RuntimeWarning,
+            stacklevel=4,
+        )
     return sorted(found)
+
+
+def _has_dropped(channel: Channel, cls: Declaration, name: str, timeout: float | None) -> bool:
+    try:
+        return bool(_call(channel, cls, "has_dropped", name, timeout))
+    except VersionError:  # a leader of release 0.7.0 or earlier cannot tell
+        return False

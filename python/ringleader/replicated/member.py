@@ -403,6 +403,9 @@ class Member(Generic[T]):
 
         An object exists from its first command until it is deleted. One that is created or deleted
         during this call may be in the list or not. `cls` and `timeout` are those of `get`.
+
+        Unless a class has `__keep_objects__ = True`, a shard with 10,000 objects may drop those
+        that equal their defaults. Once that has happened, this method gives a `RuntimeWarning`.
         """
         self._check_may_block("names")
         return listing.names(self._calls, self._service.catalog.find(cls), prefix, timeout)

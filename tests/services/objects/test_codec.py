@@ -34,14 +34,16 @@ from services.objects.test_live_copies import Stored
 
 from ringleader import HashRing, Node
 from ringleader.errors import ArgumentError, SchemaError, StateError, VersionError
-from ringleader.services.objects import results
+from ringleader.services.objects import entries, results
 from ringleader.services.objects.codec import Misfit, codec_of
 from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.decorators import command, query
 from ringleader.services.objects.hashes import stable_hash
+from ringleader.services.objects.machine import ObjectMachine
 from ringleader.services.objects.models import Catalog, Model
 from ringleader.services.objects.records import StoredAs
-from ringleader.services.objects.rows import RowView
+from ringleader.services.objects.rows import DROPPED, RowView
+from ringleader.services.objects.values import encode
 
 T = TypeVar("T")
 UserId = NewType("UserId", int)
@@ -455,6 +457,31 @@ def test_a_new_default_is_for_new_objects_only() -> None:
     assert not stored.model.may_drop
     with pytest.raises(VersionError, match="objects would get that were dropped"):
         restart(stored, newest, outline, dropped=[""])
+
+
+def test_a_new_default_within_a_record_is_refused_for_dropped_objects() -> None:
+    def limited(*fields: Any) -> type:
+        return holding(limits := make_dataclass("Limits", fields), limits)
+
+    stored = Stored(Model(limited(SIZE), ""))
+    outline = restart(stored, limited(SIZE, ("rank", int, 1)), stored.model.stored, dropped=[""])
+    with pytest.raises(VersionError, match=r"Thing\.part has another default"):
+        restart(stored, limited(("size", int, 3), ("rank", int, 1)), outline, dropped=[""])
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_a_replica_refuses_a_new_default_once_its_log_drops_an_object(is_running: bool) -> None:
+    machine = ObjectMachine(Catalog(thing(("size", int, 3))), level=lambda: 7)
+
+    def apply(header: Any, *commands: Any) -> None:
+        entry: Any = [(machine.index + 1, entries.encode_entry(0, header, [*commands]))]
+        machine.apply(entry)
+
+    apply(entries.Switch({"": Model(thing(SIZE), "").stored}, False))
+    assert not (machine.admit() if is_running else machine.binding).problem
+    batch = entries.Batch((0, 0), (1, 1), 0, changes=[(DROPPED, "", True, {})])
+    apply(None, [entries.BATCH.name, encode(batch)])
+    assert "Thing.size has another default" in machine.admit().problem
 
 
 def test_a_factory_is_called_when_the_object_begins() -> None:

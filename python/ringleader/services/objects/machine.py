@@ -425,6 +425,7 @@ class ObjectMachine(ReplicaMachine):
         if batch.stage <= 1 and STAGED in rows.tables:
             rows.drop(STAGED)
         rows.expire_keys(self._now_ms, len(batch.changes) + OBJECT_RUN_CALLS_MAX)
+        dropped_kinds = len(rows.tables.get(DROPPED, ()))
         rows.apply(batch.changes)
         cache = self.catalog.cache
         for kind, name, is_new, edits in batch.changes:
@@ -440,7 +441,8 @@ class ObjectMachine(ReplicaMachine):
             rows.promote(batch.promoted)
             cache.clear()
             self.upgraded_index = index
-        if batch.outlines:
+        # Whether the classes fit depends on the outlines, and on the kinds with dropped objects.
+        if batch.outlines or len(rows.tables.get(DROPPED, ())) != dropped_kinds:
             rows.outlines, self._readers = rows.outlines | batch.outlines, None
             self.touches_all = True
         return index

@@ -241,6 +241,11 @@ class Objects:
         """Return the first names in the shard that have this prefix, and come after a name."""
         raise NotImplementedError
 
+    @query
+    def has_dropped(self) -> bool:
+        """Return whether the shard has ever dropped an object that equalled its defaults."""
+        raise NotImplementedError
+
 
 def built_in(name: str, kind: str) -> CodedMethod:
     """Return a method of `Objects` for the class that is stored as `kind`."""

@@ -81,13 +81,14 @@ class Model(Declaration):
     Attributes:
         forms: all forms of all methods, by fingerprint.
         bounded, readers: the fingerprints of the methods that pass the tests of `bounded.py`.
-        delete, names: the built-in methods.
+        delete, names, has_dropped: the built-in methods.
         coded: the coded form of each method.
         constants: the class attributes that no command may change, if there are any.
         stored: the encoded `outline`.
         removed: the stored names of the former fields.
         default_rows: the rows of an object that was new when this model was made.
         has_constant_defaults: whether every new object has those rows.
+        new_defaults: the fields that have another default than the shard has stored.
         may_drop: whether an object with those rows is the same as one that does not exist.
         live_class, cache: what the calls of this model share (`copies.py`).
 
@@ -110,7 +111,9 @@ class Model(Declaration):
         self.coded = coded
         self.methods = {method.name: method.preferred for method in coded}
         self.delete, self.names = built_in("delete", kind), built_in("names", kind)
-        forms = [*coded, *(it.fallback for it in coded if it.fallback), self.delete, self.names]
+        self.has_dropped = built_in("has_dropped", kind)
+        forms = [*coded, *(it.fallback for it in coded if it.fallback)]
+        forms += self.delete, self.names, self.has_dropped
         self.forms: dict[int, Signature] = {form.fingerprint: form for form in forms}
         self.bounded, self.readers = set[int](), set[int]()
         for method in [] if self.is_custom or shared else coded:
@@ -129,6 +132,7 @@ class Model(Declaration):
         records.check_keys((slot.key for slot in self.slots), self.name)
         self.removed = records.removed_fields(cls, [slot.key for slot in self.slots])
         self.has_constant_defaults = self.is_custom or _has_constant_defaults(cls)
+        self.new_defaults: list[str] = []
         self.may_drop = True
         self.live_class: type | None = None
         self.cache, self._readings = cache or Cache(), dict[bytes, Model]()
@@ -197,18 +201,14 @@ class Model(Declaration):
             model.slots.append(slot)
         keys = {slot.key for slot in self.slots}
         model.removed = tuple(it for it in stored.keys() - keys if stored[it] == shapes.REMOVED)
-        model.may_drop = stored.keys() <= keys.union(model.removed) and not self.new_defaults(shape)
-        return self._readings.setdefault(key, model)
-
-    def new_defaults(self, shape: list[Any]) -> list[Slot]:
-        """Return the fields that have another default than a stored shape says."""
-        stored = shapes.fields_of(shape)
-        return [
-            slot
+        model.new_defaults = [
+            slot.name
             for slot in self.slots
-            if len(entry := stored.get(slot.key, ())) > 1
+            if len(entry := stored[slot.key]) > 1
             and not shapes.is_same_default(entry[1], slot.default)
         ]
+        model.may_drop = stored.keys() <= keys.union(model.removed) and not model.new_defaults
+        return self._readings.setdefault(key, model)
 
     @cached_property
     def heads(self) -> list[tuple[str, tuple[str, int], type | None, Slot]]:
@@ -321,14 +321,24 @@ class Model(Declaration):
 
 def _has_constant_defaults(cls: type) -> bool:
     """Return whether making an instance of a dataclass runs none of the user's code."""
-    return (
-        records.is_generated(cls.__init__)  # type: ignore[misc]
-        and not hasattr(cls, "__post_init__")
-        and all(
-            it.default_factory is dataclasses.MISSING or it.default_factory in EMPTY_FACTORIES
-            for it in dataclasses.fields(cls)
-        )
+    return _is_plain(cls) and all(
+        it.default_factory is dataclasses.MISSING or it.default_factory in EMPTY_FACTORIES
+        for it in dataclasses.fields(cls)
     )
+
+
+def _is_plain(cls: Any) -> bool:
+    """Return whether a new instance of a dataclass only gets the defaults of its fields."""
+    return records.is_generated(cls.__init__) and not hasattr(cls, "__post_init__")
+
+
+def _is_constant(field: dataclasses.Field[Any]) -> bool:
+    """Return whether only a change of the classes can give a field another default."""
+    factory: Any = field.default_factory
+    if factory is dataclasses.MISSING or factory in EMPTY_FACTORIES:
+        return True
+    is_record = isinstance(factory, type) and dataclasses.is_dataclass(factory)
+    return is_record and _is_plain(factory) and all(map(_is_constant, dataclasses.fields(factory)))
 
 
 class Binding(NamedTuple):
@@ -379,6 +389,9 @@ class Catalog:
         self.choice: bool | None = getattr(cls, "__replay__", None)
         if self.choice not in (None, True, False):
             raise SchemaError(f"__replay__ must be True or False, not {self.choice!r}")
+        keeps_objects = getattr(cls, "__keep_objects__", False)
+        if type(keeps_objects) is not bool:
+            raise SchemaError(f"__keep_objects__ must be True or False, not {keeps_objects!r}")
         if not isinstance(others, Sequence) or not all(isinstance(it, type) for it in others):
             raise SchemaError(f"others must be a list of classes, not {others!r}")
         self.cache = Cache()
@@ -401,7 +414,12 @@ class Catalog:
         may_be_released = self._schema is not None and self.choice is None and not others
         is_custom = may_be_released and any(it.is_custom for it in self.schema.versions)
         self.wants_replay = bool(self.choice or self.why_replayed or is_custom)
-        self.drops_defaults = may_be_released
+        if keeps_objects and self.wants_replay:
+            raise SchemaError(
+                f"{cls.__name__} has `__keep_objects__ = True`, but is replayed, which drops the "
+                "objects that equal their defaults: give it `__replay__ = False`"
+            )
+        self.drops_defaults = may_be_released and not keeps_objects
         self.newest: Declaration = (
             self.schema.newest if self.wants_replay else self.versions[""][-1]
         )
@@ -503,8 +521,9 @@ class Catalog:
             for kind, models in self.versions.items():
                 model, outline = models[-1], models[-1].stored
                 if kind in outlines:
-                    has_dropped = kind in dropped and self.choice is not False
-                    model, outline = _fitting(models, outlines[kind], may_lag, level, has_dropped)
+                    model, outline = _fitting(models, outlines[kind], may_lag, level)
+                if kind in dropped and self.choice is not False and not model.is_custom:
+                    _check_defaults(model)
                 if outline != outlines.get(kind):
                     binding.news[kind] = outline
                 binding.models[kind] = model
@@ -546,7 +565,7 @@ def _models_of(cls: type, kind: str, cache: Cache) -> tuple[Model, ...]:
 
 
 def _fitting(
-    models: Sequence[Model], outline: bytes, may_lag: bool, level: int, has_dropped: bool
+    models: Sequence[Model], outline: bytes, may_lag: bool, level: int
 ) -> tuple[Model, bytes]:
     """Return the version that the stored outline stands for, and the outline to store for it.
 
@@ -572,12 +591,17 @@ def _fitting(
     if level < features.REMOVED_FIELDS and shapes.removes_or_widens(stored.shape, shape):
         needs = advice(features.REMOVED_FIELDS)
         raise VersionError(f"{misfit} yet: a removed field or a wider type {needs}")
-    for slot in model.new_defaults(shape) if has_dropped and not model.is_custom else ():
-        # The result of a factory, such as `date.today`, may change without a change of the class.
-        if model.cls.__dataclass_fields__[slot.name].default is not dataclasses.MISSING:
-            raise VersionError(
-                f"{misfit}: {model.name}.{slot.name} has another default, which the objects would "
-                "get that were dropped because they equalled the former one. If that is right, "
-                "give the class the attribute `__replay__ = False`"
-            )
     return model.reading(shape), encode(msgspec.structs.replace(own, shape=shape))
+
+
+def _check_defaults(model: Model) -> None:
+    """Raise `VersionError` if a class would change the objects that a shard has dropped."""
+    for name in model.new_defaults:
+        # The result of a factory, such as `date.today`, may change without a change of the class.
+        if _is_constant(model.cls.__dataclass_fields__[name]):
+            raise VersionError(
+                f"the stored data does not fit the class {model.name}: {model.name}.{name} has "
+                "another default, which the objects would get that were dropped because they "
+                "equalled the former one. If that is right, give the class the attribute "
+                "`__replay__ = False`"
+            )

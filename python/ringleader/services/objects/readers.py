@@ -17,7 +17,7 @@ from ringleader.services.objects.copies import LiveCopy
 from ringleader.services.objects.entries import AGAIN
 from ringleader.services.objects.guard import Guard, MethodCounters
 from ringleader.services.objects.models import Binding, Model
-from ringleader.services.objects.rows import ALARMS, Rows, owner_of
+from ringleader.services.objects.rows import ALARMS, DROPPED, Rows, owner_of
 from ringleader.services.objects.signatures import Signature
 
 
@@ -49,6 +49,9 @@ class Readers:
             return AGAIN if self.binding.problem else results.NO_METHOD
         if method is model.names:
             return self._names(model, arguments)
+        if method is model.has_dropped:
+            with self._lock:
+                return method.encode_result(self._rows.get(DROPPED, model.kind) is not None)
         with self._lock:
             if self._rows.outlines is not self._outlines:
                 return AGAIN
