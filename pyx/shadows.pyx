@@ -369,6 +369,20 @@ def changed(list shadows not None, Py_ssize_t owners, /):
     return found
 
 
+def nodes(Shadow shadow not None, /):
+    """Return each value of a shadow with its former class, and its former parts if they differ."""
+    cdef list found = []
+    cdef Node *node = <Node *>shadow.data
+    cdef Py_ssize_t at
+    while <char *>node < shadow.data + shadow.size:
+        parts = None
+        if _type(node.value) != node.type or not _is_readable_and_unchanged(node):
+            parts = [<object>_parts(node)[at] for at in range(node.count)]
+        found.append((<object>node.value, <object>node.type, parts))
+        node = _next(node)
+    return found
+
+
 def list_changes(list now not None, list old not None, Py_ssize_t shift, /):
     """Return each position in `now` whose item is not the one at `position + shift` in `old`."""
     cdef list found = []

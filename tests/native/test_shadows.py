@@ -232,6 +232,21 @@ def test_a_shadow_holds_only_the_pointers_of_a_border(shadows: ModuleType) -> No
     assert shadows.changed(found, 1) == [0]
 
 
+def test_a_shadow_tells_the_former_parts_of_what_has_changed(shadows: ModuleType) -> None:
+    value: list[Any] = [first := [1], second := {"key": 2}]
+    [shadow] = shadows.take([value], LAYOUTS)
+    second["key"] = value.pop(0)
+    found = shadows.nodes(shadow)
+    assert [id(node[0]) for node in found] == [id(value), id(first), id(second)]
+    assert [node[1:] for node in found] == [
+        (list, [first, second]),
+        (list, None),
+        (dict, ["key", 2]),
+    ]
+    with pytest.raises(TypeError):
+        shadows.nodes(None)
+
+
 def test_a_flat_shadow_accepts_a_cycle_and_hides_nothing(shadows: ModuleType) -> None:
     value: list[Any] = ["text", job := Job()]
     value.append(value)

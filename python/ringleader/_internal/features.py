@@ -72,6 +72,8 @@ OBJECT_INDEXES: Final = 7
 NESTED_TABLES: Final = 7
 #: An item at the front of a table may have a negative position.
 NEGATIVE_POSITIONS: Final = 7
+#: A table that is replaced may give the numbers of its former items to others.
+REUSED_NUMBERS: Final = 7
 #: An object may have alarms.
 ALARMS: Final = 7
 #: An object may store integers of more than 64 bits.

@@ -167,6 +167,20 @@ def changed(shadows: list[Any], owners: int, /) -> list[int]:
     ]
 
 
+def nodes(shadow: Shadow, /) -> list[tuple[Any, type, list[Any] | None]]:
+    """Return each value of a shadow with its former class, and its former parts if they differ.
+
+    The value of which the shadow was taken comes first. An unchanged one has None as its parts.
+    """
+    if type(shadow) is not Shadow:
+        raise TypeError(f"expected a shadow, not {type(shadow).__name__}")
+    found: list[tuple[Any, type, list[Any] | None]] = []
+    for holder, at, cls, layout, held in shadow._nodes:
+        is_unchanged = type(holder[at]) is cls and _has_parts(holder[at], layout, held)
+        found.append((holder[at], cls, None if is_unchanged else held.copy()))
+    return found
+
+
 def list_changes(now: list[Any], old: list[Any], shift: int, /) -> list[int]:
     """Return each position in `now` whose item is not the one at `position + shift` in `old`."""
     return [

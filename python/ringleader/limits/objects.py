@@ -67,8 +67,14 @@ OBJECT_INDEX_BATCH_BYTES: Final = 2**18
 OBJECT_DEADLINE_S: Final = 5.0
 #: A longer deadline is cut to this, which is a day.
 OBJECT_DEADLINE_S_MAX: Final = 86_400.0
-#: The deadline for the conversion of one object in an upgrade, and for loading or saving a field.
+#: The deadline for the conversion of one object in an upgrade, for loading or saving a field, and
+#: for all savepoints of a run.
 OBJECT_CONVERSION_S: Final = 600.0
+#: A run without savepoints is abandoned once this many inner calls have raised. It may be in a loop
+#: that only the changes of those calls keep from ending.
+OBJECT_INNER_FAILURES_MAX: Final = 10_000
+#: Savepoints stop comparing the unused items of tables whenever this many values have been added.
+OBJECT_TRACKED_VALUES: Final = 256
 #: The event loop waits this long for a thread's methods, before it turns to other work.
 OBJECT_INLINE_S: Final = 0.002
 #: A method that can neither wait nor loop runs on the event loop, if its object and its arguments

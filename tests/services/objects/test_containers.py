@@ -406,6 +406,104 @@ def test_a_scan_goes_on_whatever_is_removed_meanwhile(count: int, is_stored: boo
         plain.jobs.scan(count=0)
 
 
+@dataclass
+class Part:
+    keys: TableSet[int] = field(default_factory=TableSet)
+    cursor: int | None = None
+
+
+@dataclass
+class Sweeps:
+    """Each set has its cursor beside it, and moves with it."""
+
+    keys: TableSet[int] = field(default_factory=TableSet)
+    cursor: int | None = None
+    spare: TableSet[int] = field(default_factory=TableSet)
+    spare_cursor: int | None = None
+    part: Part = field(default_factory=Part)
+    parts: Table[int, Part] = field(default_factory=Table)
+    jobs: Table[int, Job] = field(default_factory=Table)
+    done: Table[int, Job] = field(default_factory=Table)
+    cursors: list[int | None] = field(default_factory=lambda: [None, None])
+    run, attempt = State.run, State.attempt
+
+    def place(self, n: int) -> Any:
+        return (self, self.part)[n % 4] if n % 4 < 2 else self.parts.setdefault(n % 4, Part())
+
+    def scan(self, n: int) -> list[int]:
+        own = self.place(n)
+        own.cursor, keys = own.keys.scan(own.cursor, 1 + n % 5)
+        own.keys.difference_update(keys[::2] if n % 3 else ())
+        return keys  # type: ignore[no-any-return]
+
+    def assign(self, n: int) -> list[int]:
+        own = self.place(n)
+        kept = [key for key in own.keys if key % 5 != n % 5] if n % 3 else []
+        own.keys, own.cursor = TableSet([*kept, *range(n, n + n % 11)]), None
+        return self.scan(n) if n % 7 < 4 else []
+
+    def swap(self, n: int) -> None:
+        one, other = self.place(n), self.place(n // 4)
+        one.keys, other.keys = other.keys, one.keys
+        one.cursor, other.cursor = other.cursor, one.cursor
+
+    def swap_fields(self, n: int) -> None:
+        self.keys, self.spare = self.spare, self.keys
+        self.cursor, self.spare_cursor = self.spare_cursor, self.cursor
+        self.jobs, self.done = self.done, self.jobs if n % 3 else Table()
+        self.cursors = [self.cursors[1], self.cursors[0] if n % 3 else None]
+
+    def scan_jobs(self, n: int) -> list[Any]:
+        if n % 4 == 0:
+            self.jobs = Table({key: Job(n) for key in range(n // 4, n // 2)})
+            self.cursors[0] = None
+        self.cursors[0], items = self.jobs.scan(self.cursors[0], 3)
+        return items
+
+
+SWEEPS: list[Any] = [
+    *[Sweeps.scan] * 3,
+    *(Sweeps.assign, Sweeps.swap, Sweeps.swap_fields, Sweeps.scan_jobs),
+    lambda s, n: s.place(n).keys.update(range(n, n + 6)),
+    lambda s, n: n < 12 and s.place(n).keys.clear(),
+]
+
+
+@pytest.mark.usefixtures("tiny")
+@pytest.mark.parametrize("seed", seeds(range(2), soak=60))
+def test_cursors_survive_assignments_and_swaps_as_in_an_ordinary_instance(seed: int) -> None:
+    random, plain, stored = Random(seed), Sweeps(), Stored(Model(Sweeps, ""))
+    for _ in range(150):
+        steps = [(random.choice(SWEEPS), random.randrange(48)) for _ in range(random.randrange(5))]
+        outcomes: list[str] = []
+
+        def change(sweeps: Sweeps, steps: Any = steps, outcomes: Any = outcomes) -> None:
+            outcomes.append(repr([step(sweeps, n) for step, n in steps]))
+
+        change(plain)
+        stored.do(change)
+        assert outcomes[0] == outcomes[1]
+    loaded = stored.loaded()
+    assert [[*loaded.place(n).keys] for n in range(4)] == [[*plain.place(n).keys] for n in range(4)]
+
+
+def test_an_assignment_without_a_scan_logs_only_the_difference() -> None:
+    (stored := Stored(MODEL)).do(lambda it: it.seen.update(range(5000)))
+    stored.do(lambda it: setattr(it, "seen", TableSet(range(1, 5000))))
+    assert stored.written_bytes() < 2500
+
+
+@pytest.mark.parametrize("place", [0, 1])
+def test_a_cursor_that_level_6_would_lose_is_refused(place: int) -> None:
+    def step(sweeps: Sweeps) -> None:
+        (own := sweeps.place(place)).keys = TableSet(range(9))
+        own.keys.remove(0)
+        own.cursor, _ = own.keys.scan(None, 3)
+
+    with pytest.raises(StateError, match=r"keys was .*scanned.* upgrade"):
+        Stored(Model(Sweeps, ""), level=6).do(step)
+
+
 def test_a_set_may_stand_to_the_right_of_each_operator() -> None:
     table, other = TableSet([1, 2]), {2, 3}
     results = [table | other, table & other, table - other, table ^ other]

@@ -1,28 +1,34 @@
-"""An atomic command that another method calls never leaves a part of its changes behind."""
+"""An atomic command that another method calls is undone like a savepoint of a database."""
 
 from __future__ import annotations
 
 import contextlib
 import copy
+from collections import OrderedDict, deque
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
 from random import Random
 from typing import Any
 
+import attrs
+import msgspec
+import numpy as np
+import pydantic
 import pytest
 from services.objects import test_containers as lazy
 from services.objects import test_live_copies as plain
-from services.objects.test_live_copies import STEPS, State, Stored, Words, tiny  # noqa: F401
+from services.objects.test_live_copies import STEPS, Job, State, Stored, Words, tiny  # noqa: F401
 from support.scale import seeds
 
+from ringleader import HashRing
 from ringleader.errors import StateError
-from ringleader.replicated import set_alarm
-from ringleader.services.objects import context
-from ringleader.services.objects.atomic import Monitor
+from ringleader.limits import OBJECT_CONVERSION_S
+from ringleader.replicated import Table, cancel_alarm, list_alarms, set_alarm
+from ringleader.services.objects import context, savepoints, tracker
 from ringleader.services.objects.copies import Abandoned
 from ringleader.services.objects.guard import Guard
 from ringleader.services.objects.models import Model
-
-REFUSAL = r"changed nothing: it called the atomic command attempt, which raised ZeroDivisionError"
+from ringleader.services.objects.tracker import Tracker
 
 
 def attempt(state: Any, step: Any) -> None:
@@ -53,78 +59,311 @@ def on_a_thread(state: State) -> None:
         pool.submit(skip, state, rename).result()
 
 
+def catch_all(state: State) -> None:
+    with contextlib.suppress(BaseException):
+        fail(state, rename)
+
+
 @pytest.mark.parametrize("name", ["run", "attempt", "look"])
 @pytest.mark.parametrize(
     "step",
     [
-        lambda s: skip(s, rename),
         lambda s: skip(s, lambda it: setattr(it, "numbers", [])),
-        lambda s: skip(s, lambda it: it.jobs[5].notes.append("x")),
+        lambda s: skip(s, lambda it: delattr(it, "name")),
+        lambda s: skip(s, lambda it: (it.numbers.append(5), it.total)),
         lambda s: skip(s, lambda it: it.used[5].notes.append("x")),
-        lambda s: skip(s, lambda it: skip(it, rename)),
-        lambda s: (s.numbers.append(s.numbers), skip(s, lambda it: it.numbers.pop())),
+        lambda s: skip(s, lambda it: (attempt(it, rename), skip(it, rename))),
+        lambda s: (s.heap.append(s.heap), skip(s, lambda it: it.heap.pop()), s.heap.pop()),
         on_a_thread,
+        catch_all,
     ],
 )
-def test_a_failure_after_a_change_undoes_the_whole_call(step: Any, name: str) -> None:
+def test_a_failure_undoes_only_the_inner_call(step: Any, name: str) -> None:
     (stored := Stored()).do(lambda it: plain.fill(it, 70))
-    with pytest.raises(StateError, match=REFUSAL):
-        stored.do(lambda it: (it.seen.add(-1), step(it), plain.text(it)), name)
-    assert stored.edits is None
+    (expected := stored.loaded()).seen.add(-1)
+    seen = []
+    stored.do(lambda it: (it.seen.add(-1), step(it), seen.append(plain.text(it))), name)
+    assert seen[-1] == plain.text(expected)
+    assert name == "look" or stored.loaded() == expected
 
 
-def test_only_an_atomic_outer_command_passes_such_an_exception_on() -> None:
+@pytest.mark.parametrize(("name", "expected"), [("run", "x"), ("attempt", "")])
+def test_an_exception_that_is_not_caught_reaches_the_caller(name: str, expected: str) -> None:
     with pytest.raises(ZeroDivisionError):
-        Stored().do(lambda it: fail(it, rename), "attempt")
-    with pytest.raises(StateError, match=REFUSAL):
-        Stored().do(lambda it: fail(it, rename))
+        (stored := Stored()).do(lambda it: (rename(it), fail(it, rename)), name)
+    assert stored.loaded().name == expected
 
 
 @pytest.mark.parametrize("has_failures", [False, True])
-def test_a_batch_needs_no_comparison(has_failures: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delattr(Monitor, "look")
+def test_only_a_failure_causes_a_second_run(
+    has_failures: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(context.current, "context", context.CommandContext(0, 0, b""))
+    drawn = []
+
+    def batch(state: State) -> None:
+        drawn.append(context.random().getrandbits(60))
+        for _ in range(5):
+            attempt(state, rename)
+            if has_failures:
+                skip(state, rename)
+
+    (stored := Stored()).do(batch)
+    assert stored.loaded().name == "xxxxx"
+    assert drawn == drawn[:1] * (2 if has_failures else 1)
+
+
+def test_other_calls_may_fail_in_the_second_run() -> None:
     runs = []
 
     def batch(state: State) -> None:
         runs.append(None)
-        state.numbers.append(context.random().getrandbits(60))
-        for _ in range(5):
-            attempt(state, rename)
-            if has_failures:
-                skip(state, lambda it: attempt(it, repr))
+        for number in range(4):
+            call = skip if number == len(runs) else attempt
+            call(state, lambda it, number=number: it.numbers.append(number))
 
     (stored := Stored()).do(batch)
-    assert (stored.loaded().name, len(runs)) == ("xxxxx", 2 if has_failures else 1)
+    assert stored.loaded().numbers == [1, 2, 0, 1, 2]
 
 
-@pytest.mark.parametrize("failing", [[0, 0, 0], [0, 1, 2, 3]])
-def test_a_method_that_differs_in_each_run_is_judged_by_its_last(failing: list[int]) -> None:
-    def run(last: Any) -> Stored:
-        left = failing.copy()
-
-        def batch(state: State) -> None:
-            for _ in range(left.pop(0)):
-                attempt(state, repr)
-            state.name += str(len(left))
-            skip(state, repr if left else last)
-
-        (stored := Stored()).do(batch)
-        return stored
-
-    assert run(repr).loaded().name == "0"
-    with pytest.raises(StateError, match=REFUSAL):
-        run(rename)
-
-
-def test_a_change_is_noticed_although_a_later_call_reverses_it() -> None:
+def test_a_call_that_raises_only_because_of_an_earlier_one_succeeds() -> None:
     def batch(state: State) -> None:
-        skip(state, lambda it: it.counts.update({0: it.counts[0] - 1}))
-        attempt(state, lambda it: it.counts.update({0: it.counts[0] + 1}))
+        skip(state, lambda it: it.counts.update({0: 0}))
+        with contextlib.suppress(ZeroDivisionError):
+            attempt(state, lambda it: it.numbers.append(7 // it.counts[0]))
 
-    (stored := Stored()).do(lambda it: it.counts.update({0: 5}))
-    with pytest.raises(StateError, match=REFUSAL):
-        stored.do(batch)
+    (stored := Stored()).do(batch)
+    assert stored.loaded().numbers == [1, 2, 7]
+
+
+def test_a_loop_ends_that_only_the_changes_of_failed_calls_keep_going() -> None:
+    def batch(state: State) -> None:
+        while state.counts[0] < 3:
+            skip(state, lambda it: it.counts.update({0: 0}))
+            state.counts[0] += 1
+
+    (stored := Stored()).do(batch)
+    assert stored.loaded().counts == {0: 3}
+
+
+def test_only_the_calls_that_raise_cost_comparisons(monkeypatch: pytest.MonkeyPatch) -> None:
+    looks, changes = [], Tracker.changes
+    monkeypatch.setattr(Tracker, "changes", lambda it: looks.append(None) or changes(it))
+    Stored().do(lambda it: [(attempt if n % 10 else skip)(it, rename) for n in range(30)])
+    assert len(looks) == 2 * 3
+
+
+@pytest.mark.parametrize("module", [plain, lazy], ids=["plain", "lazy"])
+def test_a_value_that_was_taken_out_is_restored_too(module: Any) -> None:
+    def batch(state: Any) -> None:
+        job = state.jobs.pop(1)
+        skip(state, lambda _: job.notes.append("lost"))
+        state.jobs[-1] = job
+
+    (stored := Stored(module.MODEL)).do(lambda it: module.fill(it, 5))
+    before = stored.loaded().jobs[1]
+    stored.do(batch)
+    assert stored.loaded().jobs[-1] == before
+
+
+def test_alarms_are_restored() -> None:
+    def step(state: State) -> list[str]:
+        skip(state, lambda it: set_alarm("early", 0, it.run))
+        set_alarm("first", 0, state.run)
+        skip(state, lambda it: (set_alarm("second", 0, it.run), cancel_alarm("first")))
+        return [alarm.key for alarm in list_alarms()]
+
+    found: list[list[str]] = []
+    Stored().do(lambda it: found.append(step(it)))
+    assert found[-1] == ["first"]
+
+
+def test_the_calls_of_several_threads_take_turns() -> None:
+    def count(state: State, number: int) -> None:
+        with contextlib.suppress(ZeroDivisionError):
+            state.attempt()
+
+    def step(state: State) -> None:
+        state.numbers.append(0)
+        state.numbers[-1] = 1 // next(outcomes)
+
+    def batch(state: State) -> None:
+        nonlocal outcomes
+        outcomes = iter([0, 1] * 100)
+        STEPS.append(step)
+        with ThreadPoolExecutor(4) as pool:
+            list(pool.map(count, [state] * 200, range(200)))
+        STEPS.pop()
+
+    outcomes = iter([0])
+    (stored := Stored()).do(batch)
+    assert stored.loaded().numbers == [1, 2] + [1] * 100
+
+
+def test_an_ordinary_instance_undoes_nothing() -> None:
+    skip(state := State(), rename)
+    assert state.name == "x"
+
+
+# --- the types of values --------------------------------------------------------------------------
+
+
+class WithSpareSlot:
+    __slots__ = ("spare",)
+
+
+@dataclass(slots=True)
+class Slotted(WithSpareSlot):
+    rank: int = 0
+
+
+@attrs.define
+class Defined:
+    rank: int = 0
+
+
+class Validated(pydantic.BaseModel):
+    rank: int = 0
+
+
+class Struct(msgspec.Struct):
+    rank: int = 0
+
+
+@dataclass
+class Varied:
+    records: tuple[Slotted, Defined, Validated, Struct] = field(
+        default_factory=lambda: (Slotted(), Defined(), Validated(), Struct())
+    )
+    data: bytearray = field(default_factory=lambda: bytearray(b"ab"))
+    array: np.ndarray = field(default_factory=lambda: np.arange(6.0).reshape(2, 3))
+    ring: HashRing = field(default_factory=lambda: HashRing(["a", "b"], vnodes=4))
+    run, attempt = State.run, State.attempt
+
+
+def show(it: Varied) -> str:
+    has_spare, unset = hasattr(it.records[0], "spare"), it.records[2].model_fields_set
+    return repr((it.records, has_spare, unset, it.data, it.array, it.ring.to_bytes()))
+
+
+@pytest.mark.parametrize(
+    "step",
+    [
+        lambda s: [setattr(record, "rank", 7) for record in s.records],
+        lambda s: (delattr(s.records[0], "rank"), setattr(s.records[0], "spare", 1)),
+        lambda s: s.data.extend(b"c"),
+        lambda s: s.array[1].fill(9),
+        lambda s: (s.array.resize(3, 2), s.array.setflags(write=False)),
+        lambda s: (s.ring.add_node("c"), s.ring.remove_node("a")),
+    ],
+)
+def test_each_mutable_type_is_restored(step: Any) -> None:
+    def finish(it: Varied) -> None:
+        it.ring.add_node("d")
+        it.array[0, 0] = -1
+
+    (stored := Stored(Model(Varied, ""))).do(repr)
+    seen = []
+    stored.do(lambda it: (skip(it, step), finish(it), seen.append(show(it))))
+    finish(expected := Varied())
+    assert seen[-1] == show(stored.loaded()) == show(expected)
+
+
+def test_a_value_that_cannot_be_restored_undoes_the_whole_call(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.delattr(tracker, "put_parts")
+    stored = Stored()
+    with pytest.raises(StateError, match="after a change, which could not be undone"):
+        stored.do(lambda it: (rename(it), skip(it, lambda it: it.numbers.clear())))
+    assert stored.edits is None
+
+
+class AtomicWords(Words):
+    run, attempt = State.run, State.attempt
+
+
+def test_a_class_with_its_own_snapshot_can_undo_only_a_whole_call() -> None:
+    stored = Stored(Model(AtomicWords, ""))
+    stored.do(lambda it: (it.add("a"), skip(it, lambda it: it.text)))
+    with pytest.raises(StateError, match="attempt raised ZeroDivisionError .* own `snapshot`"):
+        stored.do(lambda it: (it.add("b"), skip(it, lambda it: it.add("c"))))
+    assert stored.loaded().text == "a "
+
+
+# --- loops of the outer method --------------------------------------------------------------------
+
+
+@dataclass
+class Containers:
+    mapping: dict[int, int] = field(default_factory=dict)
+    ordered: OrderedDict[int, int] = field(default_factory=OrderedDict)
+    table: Table[int, int] = field(default_factory=Table)
+    line: deque[int] = field(default_factory=deque)
+    members: set[int] = field(default_factory=set)
+    nested: Table[int, dict[int, int]] = field(default_factory=Table)
+    run, attempt = State.run, State.attempt
+
+    def get(self, name: str) -> Any:
+        return self.nested.setdefault(0, {}) if name == "nested" else getattr(self, name)
+
+    def add(self, name: str, number: int) -> None:
+        if name in ("line", "members"):
+            (self.line.append if name == "line" else self.members.add)(number)
+        else:
+            self.get(name)[number] = number
+
+
+def containers(name: str, count: int) -> Stored:
+    stored = Stored(Model(Containers, ""))
+    stored.do(lambda it: [it.add(name, number) for number in range(count)])
+    return stored
+
+
+@pytest.mark.parametrize("count", [5, 100])
+@pytest.mark.parametrize("name", ["mapping", "ordered", "table", "line", "nested"])
+def test_a_loop_goes_on_after_the_undoing_of_assignments(name: str, count: int) -> None:
+    def batch(state: Containers) -> None:
+        met.clear()
+        for key in state.get(name):
+            skip(state, lambda it, key=key: it.get(name).__setitem__(key, -1))
+            met.append(state.get(name)[key])
+
+    met: list[int] = []
+    containers(name, count).do(batch)
+    assert met == [*range(count)]
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+@pytest.mark.parametrize("count", [5, 100])
+@pytest.mark.parametrize("name", ["mapping", "ordered", "table", "line", "members", "nested"])
+def test_a_loop_raises_after_the_undoing_of_an_insertion(
+    name: str, count: int, is_new: bool
+) -> None:
+    """It does so in plain Python too. If it went on, it could skip items."""
+
+    def batch(state: Containers) -> None:
+        if is_new and name == "nested":
+            state.nested[0] = state.nested[0].copy()
+        elif is_new:
+            setattr(state, name, state.get(name).copy())
+        for _ in state.get(name):
+            skip(state, lambda it: it.add(name, -1))
+
+    with pytest.raises(RuntimeError, match="during (an )?iteration"):
+        containers(name, count).do(batch)
+
+
+@pytest.mark.parametrize("name", ["mapping", "members", "nested"])
+def test_without_a_loop_nothing_searches_for_one(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(tracker, "_invalidate_iterators")
+    (stored := containers(name, 5)).do(lambda it: skip(it, lambda it: it.add(name, -1)))
+    assert sorted(stored.loaded().get(name)) == [*range(5)]
+
+
+# --- costs ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(("seconds", "expected"), [(4.0, [False, False]), (6.0, [True])])
@@ -133,9 +372,9 @@ def test_each_run_has_one_deadline(seconds: float, expected: list[bool]) -> None
     guard, method = Guard(lambda: sum(spent)), plain.MODEL.methods["run"]
 
     def batch(state: State) -> None:
-        skip(state, repr)
         spent.append(seconds)
         revoked.append(guard.revoke() is not None)
+        skip(state, repr)
 
     STEPS[:] = [batch]
     guard.begin(5.0, "run")
@@ -144,58 +383,136 @@ def test_each_run_has_one_deadline(seconds: float, expected: list[bool]) -> None
     assert revoked == expected
 
 
-def test_an_alarm_is_a_change() -> None:
-    def step(state: State) -> None:
-        set_alarm("first", 0, state.run)
-        skip(state, lambda it: set_alarm("second", 0, it.run))
+def test_savepoints_count_towards_the_deadline_only_beyond_their_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(savepoints, "OBJECT_INNER_FAILURES_MAX", 1)
+    spent, changes = [0.0], Tracker.changes
+    guard, method = Guard(lambda: sum(spent)), plain.MODEL.methods["run"]
+    monkeypatch.setattr(Tracker, "changes", lambda it: spent.append(1.0) or changes(it))
 
-    with pytest.raises(StateError, match=REFUSAL):
-        Stored().do(step)
+    def endless(state: State) -> None:
+        while guard.revoke() is None:
+            skip(state, rename)
 
-
-class AtomicWords(Words):
-    run, attempt = State.run, State.attempt
-
-
-def test_a_class_with_its_own_snapshot_is_compared_by_that() -> None:
-    stored = Stored(Model(AtomicWords, ""))
-    stored.do(lambda it: (it.add("a"), skip(it, lambda it: it.text)))
-    with pytest.raises(StateError, match=REFUSAL):
-        stored.do(lambda it: skip(it, lambda it: it.add("b")))
-    assert stored.loaded().text == "a "
+    STEPS[:] = [endless]
+    guard.begin(5.0, "run")
+    Stored().copy().call(method, method.pack((), {}), guard)
+    assert sum(spent) == OBJECT_CONVERSION_S + 6
 
 
-def test_an_ordinary_instance_undoes_nothing() -> None:
-    skip(state := State(), rename)
-    assert state.name == "x"
+def test_a_batch_over_a_table_compares_only_few_items(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(savepoints, "OBJECT_TRACKED_VALUES", 20)
+    sizes, changes = [], Tracker.changes
+    monkeypatch.setattr(Tracker, "changes", lambda it: sizes.append(len(it)) or changes(it))
+
+    def batch(large: lazy.Large) -> None:
+        held = large.jobs[0].notes
+        for key in [*range(200)] * 2:
+            skip(large, lambda it, key=key: (it.jobs[key].notes.append("no"), held.append("no")))
+            attempt(large, lambda it, key=key: setattr(it.jobs[key], "notes", [str(key)]))
+        assert held == []
+
+    (stored := Stored(lazy.MODEL)).do(lambda it: it.jobs.update({n: Job(n) for n in range(200)}))
+    stored.do(batch)
+    assert stored.loaded().jobs == {key: Job(key, [str(key)]) for key in range(200)}
+    assert max(sizes) < 50
+
+
+# --- random programs ------------------------------------------------------------------------------
+
+
+@dataclass
+class Inner:
+    """An inner atomic call in a program, whose other steps are functions."""
+
+    steps: list[Any]
+    fails: bool
+    is_caught: bool
+
+
+def hold(state: Any, held: list[Any], n: int) -> None:
+    """Keep a part of the object in a variable. The next savepoint finds it in the object."""
+    jobs = state.jobs
+    job = jobs[[*jobs][n % len(jobs)]] if jobs and n % 4 else next(iter(state.line), None)
+    if job is not None:
+        held.append(job.notes if n % 3 else job)
+        skip(state, bool)
+
+
+def poke(state: Any, held: list[Any], n: int) -> str:
+    if held:
+        value = held[n % len(held)]
+        (value if type(value) is list else value.notes).append(str(n))
+    return repr(held)
+
+
+def draw(random: Random, changes: list[Any], depth: int) -> list[Any]:
+    steps: list[Any] = []
+    for _ in range(random.randrange(7 - depth)):
+        kind, n, change = random.random(), random.randrange(40), random.choice(changes)
+        if kind < 0.4 and depth < 3:
+            inner = draw(random, changes, depth + 1)
+            steps.append(Inner(inner, random.random() < 0.5, random.random() < 0.9))
+        elif kind < 0.55:
+            use = hold if depth == 0 and kind < 0.5 else poke
+            steps.append(lambda state, held, use=use, n=n: use(state, held, n))
+        else:
+            steps.append(lambda state, _, change=change, n=n: change(state, n))
+    return steps
+
+
+def run(state: Any, held: list[Any], steps: list[Any], seen: list[Any], is_model: bool) -> None:
+    """Run a program. The model tries each inner call on a copy, and leaves it out if it raises."""
+    for step in steps:
+        if not isinstance(step, Inner):
+            outcome = step(state, held)
+            seen.append(repr(outcome) if type(outcome) in (tuple, list, int, str) else None)
+            continue
+
+        def body(own: Any, own_held: Any = held, own_seen: Any = seen, step: Inner = step) -> None:
+            run(own, own_held, step.steps, own_seen, is_model)
+            if step.fails:
+                raise ZeroDivisionError
+
+        try:
+            if is_model:
+                body(*copy.deepcopy((state, held)))
+                body(state, held, [])
+            else:
+                attempt(state, body)
+        except ZeroDivisionError:
+            if not step.is_caught:
+                raise
+            seen.append("undone")
 
 
 @pytest.mark.ci
 @pytest.mark.usefixtures("tiny")
 @pytest.mark.parametrize("module", [plain, lazy], ids=["plain", "lazy"])
-@pytest.mark.parametrize("seed", seeds(range(1), soak=30))
-def test_each_change_is_noticed_and_no_read_is(seed: int, module: Any) -> None:
-    random, stored, expected = Random(seed), Stored(module.MODEL), module.MODEL.cls()
-    show, refusals = plain.text if module is plain else repr, 0
+@pytest.mark.parametrize("seed", seeds(range(1), soak=60))
+def test_random_nested_calls_equal_real_savepoints(
+    seed: int, module: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(savepoints, "OBJECT_TRACKED_VALUES", -(10**6) if seed % 2 == 0 else 5)
+    random, stored, model = Random(seed), Stored(module.MODEL), module.MODEL.cls()
+    show, undone = plain.text if module is plain else repr, 0
+    for _ in range(60):
+        steps, outcomes = draw(random, module.CHANGES, 0), []
 
-    def draw() -> Any:
-        change, number = random.choice(module.CHANGES), random.randrange(40)
-        return lambda state: change(state, number)
+        def program(state: Any, steps: Any = steps, outcomes: Any = outcomes) -> None:
+            seen: list[Any] = []
+            with contextlib.suppress(ZeroDivisionError):
+                run(state, [], steps, seen, is_model=not outcomes)
+            outcomes.append(seen)
 
-    for _ in range(120):
-        first, second, third = draw(), draw(), draw()
-
-        def batch(state: Any, last: Any = show, first: Any = first, second: Any = second) -> None:
-            first(state)
-            attempt(state, second)
-            skip(state, last)
-
-        batch(expected)
-        third(changed := copy.deepcopy(expected))
-        if show(changed) != show(expected):
-            refusals += 1
-            with pytest.raises(StateError, match=REFUSAL):
-                stored.do(lambda it, batch=batch, third=third: batch(it, third))
-        stored.do(batch)
-        assert show(stored.loaded()) == show(expected)
-    assert refusals > 30
+        if random.random() < 0.1:
+            program(copy.deepcopy(model))
+            stored.do(program, "look")
+        else:
+            program(model)
+            stored.do(program)
+        assert outcomes[-1] == outcomes[0]
+        assert show(stored.loaded()) == show(model)
+        undone += outcomes[0].count("undone")
+    assert undone > 20

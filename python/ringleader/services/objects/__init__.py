@@ -27,7 +27,8 @@ tables        what a call has read and changed of those
 kept          the decoded values of plain types and their changes, with `inner` for their tables
 layouts       where the values of each class have their parts
 cache         lends the kept values to calls, and limits what `memory` counts for them
-atomic        whether an atomic command within a call has changed anything
+savepoints    undoes an atomic command that another method has called
+tracker       finds the changes since a savepoint, which `restoring` undoes in place
 fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object
 readers       runs queries on the committed rows

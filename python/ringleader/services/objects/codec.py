@@ -35,7 +35,7 @@ from ringleader._internal import features
 from ringleader.errors import SchemaError
 from ringleader.limits import LEVEL_MAX, OBJECT_NESTING_MAX
 from ringleader.services.objects import records, shapes
-from ringleader.services.objects.containers import LAZY, kind_of, ordinary
+from ringleader.services.objects.containers import LAZY, is_scanned, kind_of, ordinary
 from ringleader.services.objects.hashes import scheme_of
 from ringleader.services.objects.values import encode
 
@@ -524,6 +524,8 @@ def _spilling(codec: Codec, lazy: Any = None) -> Codec:
         if type(value) not in LAZY:
             return codec.dump(value, seen)
         note(value, seen)
+        if lazy and isinstance(seen, Saving) and is_scanned(value):
+            _check_numbers(value)
         if lazy and kind_of(value) is set is codec.classes[0]:  # it keeps its order
             return dump_all(codec.parts[0], value, seen, value)
         return codec.dump(ordinary(value), seen)
@@ -540,6 +542,15 @@ def _spilling(codec: Codec, lazy: Any = None) -> Codec:
 
     spilling = codec._replace(dump=dump, load=load, lazy=lazy)
     return spilling
+
+
+def _check_numbers(table: Any) -> None:
+    """Raise unless the items of a table keep their numbers when it is stored within a value."""
+    if any(at != item[0] for at, item in enumerate(table._items.numbered(None))):
+        raise Misfit(
+            "was scanned, but has no rows of its own, so its cursor would be lost: finish the "
+            "cluster's upgrade, and give the table no constraint and no union with another mapping"
+        )
 
 
 def _deque(item: Codec, lazy: Any = None) -> Codec:

@@ -33,17 +33,22 @@ V = TypeVar("V")
 
 
 class _Numbered(OrderedDict[Any, Any]):
-    """The items of a mapping or a set outside an object, numbered as in a stored table."""
+    """The items of a mapping or a set outside an object, numbered as in a stored table.
+
+    Attributes:
+        is_scanned: whether `scan` has returned one of the numbers as a cursor.
+    """
 
     def __init__(self, items: Any = ()) -> None:
         self.numbers: dict[Any, int] = {}
-        self._first = self._next = 0
+        self._first = self.next_number = 0
+        self.is_scanned = False
         super().__init__(items)
 
     def __setitem__(self, key: Any, value: Any) -> None:
         if key not in self.numbers:
-            self.numbers[key] = self._next
-            self._next += 1
+            self.numbers[key] = self.next_number
+            self.next_number += 1
         super().__setitem__(key, value)
 
     def __delitem__(self, key: Any) -> None:
@@ -59,8 +64,8 @@ class _Numbered(OrderedDict[Any, Any]):
             return
         super().move_to_end(key, last)
         if last:
-            self.numbers[key] = self._next
-            self._next += 1
+            self.numbers[key] = self.next_number
+            self.next_number += 1
         else:
             self._first -= 1
             self.numbers[key] = self._first
@@ -80,7 +85,9 @@ def _scan(items: Any, cursor: int | None, count: int) -> tuple[int | None, list[
         raise ValueError(f"the count of a scan must be at least 1, not {count}")
     numbered = items.numbered(None if cursor is None else operator.index(cursor))
     found = [*islice(numbered, count)]
-    return next((number for number, _, _ in numbered), None), found
+    cursor = next((number for number, _, _ in numbered), None)
+    items.is_scanned |= cursor is not None
+    return cursor, found
 
 
 class Lazy:
@@ -468,10 +475,19 @@ def kind_of(value: Any) -> type:
     return LAZY.get(type(value), type(value))
 
 
-def numbers_of(value: Any) -> dict[Any, int] | None:
-    """Return the number of each key of a `Table` or `TableSet` that is not stored, or else None."""
-    is_numbered = type(value) in LAZY and type(value._items) is _Numbered
-    return value._items.numbers if is_numbered else None
+def is_stored(value: Any) -> bool:
+    """Return whether a value is a lazy container whose items are in a stored table."""
+    return type(value) in LAZY and type(value._items) not in (_Numbered, deque)
+
+
+def is_scanned(value: Any) -> bool:
+    """Return whether a value is a `Table` or `TableSet` that has given the method a cursor."""
+    return type(value) in (Table, TableSet) and value._items.is_scanned
+
+
+def may_have_cursors(value: Any) -> bool:
+    """Return whether this call or an earlier one may have got a cursor from a value."""
+    return is_scanned(value) or (type(value) in (Table, TableSet) and is_stored(value))
 
 
 def ordinary(value: Any) -> Any:

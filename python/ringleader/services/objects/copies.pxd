@@ -21,7 +21,9 @@ cdef class LiveCopy:
     cdef readonly bint is_unreadable
     cdef public bint saves_queries
     cdef object _state
+    cdef object _savepoints
     cdef object _inner
+    cdef object _undo_problem
     cdef object _guard
     cdef bint _is_running
     cdef readonly bint is_command
@@ -39,9 +41,9 @@ cdef class LiveCopy:
     cpdef load(self, Py_ssize_t at, dict attributes)
     @cython.locals(copy=LiveCopy)
     cpdef tuple call(self, Signature method, arguments, guard=*)
-    cdef bint _is_settled(self) except -1
+    cdef bint _must_repeat(self) except -1
     @cython.locals(copy=LiveCopy)
-    cdef LiveCopy _next_copy(self, alarms, inner)
+    cdef LiveCopy _next_copy(self, alarms)
     cdef tuple _attempt(self, Signature method, arguments)
     cdef tuple _call(self, Signature method, arguments)
     @cython.locals(running=dict, attributes=dict, has_raised=bint)

@@ -13,9 +13,13 @@ from typing import Any, Final
 
 from ringleader._internal import features
 from ringleader.errors import RemoteError, SnapshotRefused, StateError, VersionError
-from ringleader.limits import OBJECT_CHANGE_BYTES_MAX, OBJECT_RESULT_BYTES_MAX
+from ringleader.limits import (
+    OBJECT_CHANGE_BYTES_MAX,
+    OBJECT_CONVERSION_S,
+    OBJECT_RESULT_BYTES_MAX,
+    OBJECT_SLOW_METHOD_S,
+)
 from ringleader.services.objects import results
-from ringleader.services.objects.atomic import Failure, InnerCalls, without_frames
 from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, advice
 from ringleader.services.objects.context import current
@@ -24,6 +28,7 @@ from ringleader.services.objects.kept import KeptItems, KeptValue
 from ringleader.services.objects.models import Model
 from ringleader.services.objects.pages import decode
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
+from ringleader.services.objects.savepoints import InnerCalls, Savepoints
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
 
@@ -145,8 +150,11 @@ class LiveCopy:
         self._only_reads = False
         #: The instance and its dict, only while the method runs, because they make a cycle.
         self._state: Any = None
-        #: The `InnerCalls` of the method, or None if there are none to check.
+        #: The run's `InnerCalls` once it has any, and the `Savepoints` of each run but the first.
         self._inner: Any = None
+        self._savepoints: Any = None
+        #: A clause on an inner call that could not be undone, or None.
+        self._undo_problem: str | None = None
         self.alarms: dict[str, bytes | None] | None = None
 
     def _begin(self, attributes: dict[str, Any]) -> Any:
@@ -194,6 +202,7 @@ class LiveCopy:
         if self._fields is None:
             saves = self.is_command or self.saves_queries
             self._fields = Fields(self._rows, self._lent(), self.level, saves)
+            self._fields.savepoints = self._savepoints
         return self._fields  # type: ignore[no-any-return]
 
     def _row(self, row: tuple[str, int]) -> Any:
@@ -220,8 +229,9 @@ class LiveCopy:
                     attributes.setdefault(name, self._stored().load(slot))
         self._is_loaded[at] = True
         value = attributes.setdefault(name, value)
-        if self._fields is not None and self._fields.monitor is not None:
-            self._fields.monitor.add_field(name, value)
+        if self._savepoints is not None and self._state is not None:
+            with self._lock:
+                self._savepoints.note_field(name, value)
         return value
 
     def load_all(self, attributes: dict[str, Any]) -> dict[str, Any]:
@@ -241,40 +251,88 @@ class LiveCopy:
         return self._state is not None and value is self._state[0]
 
     def call_atomic(self, function: Any, args: Any, kwargs: Any) -> Any:
-        """Run an atomic command that the running method has called (`atomic.py`)."""
+        """Run an atomic command that the running method has called (`savepoints.py`)."""
         if self._state is None:
             return function(*args, **kwargs)
+        if self._savepoints is None:
+            return self._call_inner(function, args, kwargs)
+        while not self._savepoints.turn.acquire(True, OBJECT_SLOW_METHOD_S):
+            if self._guard is not None and self._guard.is_revoked:
+                raise Abandoned
+        try:
+            return self._call_inner(function, args, kwargs)
+        finally:
+            self._savepoints.turn.release()
+
+    def _call_inner(self, function: Any, args: Any, kwargs: Any) -> Any:
         with self._lock:
             if (inner := self._inner) is None:
                 inner = self._inner = InnerCalls()
-            number = inner.begun
-            if number in inner.skipped:
-                inner.begun = inner.skipped[number].begun
-                raise inner.skipped.pop(number).error
-            inner.begun += 1
-        is_compared = not inner.problem and (inner.compared is None or number in inner.compared)
-        before = self._count_changes() if is_compared else None
+            number = next(inner.numbers)
+        if inner.protected is None or number in inner.protected:
+            return self._call_with_savepoint(function, args, kwargs)
         try:
             return function(*args, **kwargs)
-        except (Abandoned, Interrupted):
-            raise
         except BaseException as error:
-            if not is_compared:
-                inner.unchecked[number] = Failure(without_frames(error), inner.begun)
-            elif self._state and not inner.problem and self._count_changes() != before:
-                raised = f"{type(error).__name__} ({results.message_of(error):.200})"
-                inner.problem = f"{function.__name__}, which raised {raised}"
-            raise
+            if self._ends_run(error):
+                raise
+            inner.failed.add(number)
+            # The method may wait for a thread of its own, so that must get the usual exception.
+            if inner.is_informative or current.copy is not self:
+                raise
+        raise Interrupted
 
-    def _count_changes(self) -> Any:
-        model, (instance, attributes) = self.model, self._state
+    def _ends_run(self, error: BaseException) -> bool:
+        """Return whether an exception is not the method's own."""
+        if isinstance(error, Abandoned | Interrupted):
+            return True
+        return not self.is_command and may_be_signal(error)
+
+    def _call_with_savepoint(self, function: Any, args: Any, kwargs: Any) -> Any:
+        instance, attributes = self._state
+        before = self._paused(self._begin_savepoint, instance, attributes)
+        try:
+            return function(*args, **kwargs)
+        except BaseException as error:
+            if self._ends_run(error) or self._state is None:
+                raise
+            # This stands unless the rollback ends, which even the limit of recursion can prevent.
+            problem, self._undo_problem = self._undo_problem, "a command could not be undone"
+            if why := self._paused(self._roll_back, instance, attributes, before):
+                self._undo_problem = (
+                    f"the atomic command {function.__name__} raised {type(error).__name__} "
+                    f"({results.message_of(error):.200}) after a change, {why}. Let that command "
+                    "make its checks before its changes"
+                )
+                raise Interrupted from None
+            self._undo_problem = problem
+            raise
+        finally:
+            self._savepoints.release()
+
+    def _paused(self, work: Any, *args: Any) -> Any:
+        """Do the work of a savepoint outside the deadline, which must still end an endless loop."""
         with self._lock:
-            state = {"the alarms": self.alarms}
-            if model.is_custom:
-                state["the state"] = _encoded_state(model, instance)
-            else:
-                state.update({it: attributes[it] for it in model.fields if it in attributes})
-            return self._stored().monitored().look(state)
+            loan = self._lent()
+            is_free = loan is not None and loan.seconds < OBJECT_CONVERSION_S
+            return loan.paused(work, *args) if is_free else work(*args)
+
+    def _begin_savepoint(self, instance: Any, attributes: dict[str, Any]) -> Any:
+        """Open a savepoint, and return the state that it does not cover."""
+        state = _encoded_state(self.model, instance) if self.model.is_custom else None
+        self._savepoints.begin(attributes)
+        return state, self._is_loaded.copy(), None if self.alarms is None else self.alarms.copy()
+
+    def _roll_back(self, instance: Any, attributes: dict[str, Any], before: Any) -> str:
+        """Return to the last savepoint. If that is impossible, return a clause on the reason."""
+        state, self._is_loaded, self.alarms = before
+        if self.model.is_custom and _encoded_state(self.model, instance) != state:
+            return "and a class with its own `snapshot` can undo only a whole call"
+        try:
+            self._savepoints.roll_back(attributes)
+        except Exception as error:
+            return f"which could not be undone ({error!r:.200})"
+        return ""
 
     def call(
         self, method: Signature, arguments: bytes, guard: Any = None
@@ -283,37 +341,27 @@ class LiveCopy:
         self._guard = guard
         alarms = None if self.alarms is None else self.alarms.copy()
         outcome = self._attempt(method, arguments)
-        if self._is_settled():
-            return outcome
-
-        # An inner atomic command has raised. `atomic.py` explains the further runs.
-        failures, self._inner = self._inner.unchecked, None
-        numbers = set(failures)
-        copy = self._next_copy(alarms, InnerCalls(skipped=failures))
-        is_same = copy._attempt(method, arguments) == outcome and copy.alarms == self.alarms
-        if is_same and copy._is_settled():
-            return outcome
-        for compared in (numbers, None):
-            copy = self._next_copy(alarms, InnerCalls(compared=compared))
+        copy = self
+        while copy._must_repeat():
+            copy = copy._next_copy(alarms)
             outcome = copy._attempt(method, arguments)
-            if copy._is_settled():
-                break
-        self.alarms, self.has_run = copy.alarms, copy.has_run
-        self.is_unreadable = copy.is_unreadable
+            self.alarms, self.has_run = copy.alarms, copy.has_run
+            self.is_unreadable = copy.is_unreadable
         return outcome
 
-    def _is_settled(self) -> bool:
-        """Return whether the outcome cannot hold a change of an inner call that has raised."""
-        return self._inner is None or not self._inner.unchecked or self._inner.problem is not None
+    def _must_repeat(self) -> bool:
+        """Return whether an inner call has raised without a savepoint."""
+        return self._inner is not None and bool(self._inner.failed)
 
-    def _next_copy(self, alarms: Any, inner: Any) -> LiveCopy:
+    def _next_copy(self, alarms: Any) -> LiveCopy:
         """Return a copy for another run of the call, and restart its deadline and `random()`."""
         if self._guard is not None:
             self._guard.restart()
         if self.is_command and current.context is not None:
             current.context.rewind()
         copy = LiveCopy(self.model, self.name, self._rows, self.level)
-        copy._initial, copy._guard, copy._inner = self._initial, self._guard, inner
+        copy._initial, copy._guard = self._initial, self._guard
+        copy._inner, copy._savepoints = self._inner.next_run(), Savepoints()
         copy.alarm_rows, copy.saves_queries = self.alarm_rows, self.saves_queries
         copy.alarms = None if alarms is None else alarms.copy()
         return copy
@@ -341,11 +389,16 @@ class LiveCopy:
                 outcome = self._run(method, arguments)
             except Interrupted:
                 outcome = None
-            if self._fields is None or not self._fields.problem:
-                assert outcome is not None
-                return outcome
-            self.is_unreadable = True
-            return results.refusal(VersionError, _unreadable(self.model, self._fields)), None
+            if self._fields is not None and self._fields.problem:
+                self.is_unreadable = True
+                return results.refusal(VersionError, _unreadable(self.model, self._fields)), None
+            if self._undo_problem is not None:
+                why = f"{method.where} changed nothing: {self._undo_problem}"
+                return results.refusal(StateError, why), None
+            if self._must_repeat():
+                return b"", None
+            assert outcome is not None
+            return outcome
         finally:
             self._end()  # the instance is gone by now, unless the method has left it somewhere
 
@@ -370,9 +423,7 @@ class LiveCopy:
         try:
             value = method.invoke(instance, *args)
         except BaseException as error:
-            if isinstance(error, Abandoned | Interrupted) or (
-                not method.is_command and may_be_signal(error)
-            ):
+            if self._ends_run(error):
                 raise
             if isinstance(error, MemoryError):
                 why = f"{method.where} ran out of memory, and changed nothing"
@@ -381,17 +432,11 @@ class LiveCopy:
         finally:
             running["name"], running["copy"] = outer
             self._state = None
-            if self._fields is not None:
-                self._fields.monitor = None  # its references would make all values seem shared
-        if has_raised and (method.is_atomic or not method.is_command):
-            self._inner = None  # the whole call is undone anyway
-        if self._inner is not None and self._inner.problem:
-            why = (
-                f"{method.where} changed nothing: it called the atomic command "
-                f"{self._inner.problem} after a change, and only a whole call can be undone. Let "
-                "that command make its checks before its changes, or call it through a handle"
-            )
-            return results.refusal(StateError, why), None
+            if self._savepoints is not None:
+                self._savepoints.close()
+                self._stored().savepoints = None
+        if self._must_repeat() or self._undo_problem is not None:
+            raise Interrupted
         if not has_raised:
             result, problem = self._result(method, value)
             value = None  # a further reference to a part of the state would have that encoded

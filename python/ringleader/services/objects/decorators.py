@@ -171,9 +171,9 @@ def command(
         deadline: the seconds after which the method is stopped, as in `@command(deadline=30)`.
             If you raise it, the default timeout of its calls rises by as much.
         atomic: whether an exception undoes all changes of the call, including those of alarms.
-            If another method has called the command and it raises, that method may run again, and
-            its whole call is undone if the command has left a change. On an ordinary instance, as
-            in a unit test, nothing is undone.
+            If another method has called the command and it raises, only the command's changes are
+            undone, for which that method runs again. On an ordinary instance, as in a unit test,
+            nothing is undone.
     """
     mark = partial(Command, deadline=deadline, atomic=atomic)
     return mark if function is None else mark(function)

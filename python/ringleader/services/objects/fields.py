@@ -27,7 +27,6 @@ from ringleader.limits import (
     OBJECT_INLINE_ITEMS,
     OBJECT_PIECE_ITEMS,
 )
-from ringleader.services.objects.atomic import Monitor
 from ringleader.services.objects.cache import Cost, Damage, Entry, Loan
 from ringleader.services.objects.codec import (
     REFERENCE,
@@ -40,11 +39,12 @@ from ringleader.services.objects.codec import (
     is_native,
     subscript,
 )
-from ringleader.services.objects.containers import LAZY, kind_of
+from ringleader.services.objects.containers import LAZY, kind_of, may_have_cursors
 from ringleader.services.objects.kept import Kept, KeptItems, KeptValue
 from ringleader.services.objects.keys import INDEX, KeyIndex
 from ringleader.services.objects.pages import DIRECTORY, Pages, paginate
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
+from ringleader.services.objects.savepoints import Savepoints
 from ringleader.services.objects.tables import (
     PAIR,
     StoredTable,
@@ -94,7 +94,7 @@ def slot_of(name: str, key: str, codec: Codec, default: Any) -> Slot:
 
 
 class Interrupted(BaseException):
-    """Ends a method whose call cannot go on. Its `Fields` say why, even if this is caught."""
+    """Ends a run of a method that cannot go on. The run has no effect, even if this is caught."""
 
 
 class Fields(Saving):
@@ -107,10 +107,11 @@ class Fields(Saving):
 
     Attributes:
         problem: the field or table with a value that the class cannot load, and the error.
+        savepoints: set this before anything is loaded, if the run has any.
     """
 
     problem: tuple[str, Exception] | None = None
-    monitor: Monitor | None = None
+    savepoints: Savepoints | None = None
     opened, field = 0, ""
     #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
     _unchanged: tuple[str, ...] = ()
@@ -139,7 +140,7 @@ class Fields(Saving):
         The caller must have dropped its own references to the values, or else they are forgotten.
         """
         self.clear()
-        self.spill, self.decode, self.monitor, self.saves = None, _ended, None, False
+        self.spill, self.decode, self.savepoints, self.saves = None, _ended, None, False
         while self._tables:
             self._tables.pop().close()
         self._sources, self._nested, self._containers = {}, {}, []
@@ -148,17 +149,6 @@ class Fields(Saving):
         if loan is not None and exposed:
             loan.paused(_end_call, exposed)
             _note_costs(loan, exposed)
-
-    def monitored(self) -> Monitor:
-        """Return the monitor of the values that the call has loaded, and will load."""
-        if self.monitor is None:
-            self.monitor = Monitor()
-            for entry in self._exposed:
-                for values, shadows in entry.shadowed():
-                    self.monitor.adopt(values, shadows)
-            for table in self._tables:
-                self.monitor.add(table.values.values())
-        return self.monitor
 
     # --- what tables need ----------------------------------------------------------------------
 
@@ -220,9 +210,9 @@ class Fields(Saving):
         value = entry.load(self, *args)
         self._exposed.append(entry)
         self._nested.update(entry.inner.sources)
-        if self.monitor is not None:
+        if self.savepoints is not None:
             for values, shadows in entry.shadowed():
-                self.monitor.adopt(values, shadows)
+                self.savepoints.tracker.adopt(values, shadows)
         return value
 
     def _open(self, name: str, codec: Codec) -> tuple[Any, Any]:
@@ -296,7 +286,8 @@ class Fields(Saving):
         name, own, source = self._nested.get(id(value), ("", codec, None))
         if own.shape != codec.shape:
             name, own, source = "", codec, None
-        if len(value) <= (0 if codec.lazy else OBJECT_INLINE_ITEMS // (4 if name else 1)):
+        is_short = len(value) <= (0 if codec.lazy else OBJECT_INLINE_ITEMS // (4 if name else 1))
+        if is_short and not (codec.lazy and may_have_cursors(value)):
             return None
         if not name:
             stored = self.edits.get(_TABLE_COUNT) or self.rows.get(_TABLE_COUNT)

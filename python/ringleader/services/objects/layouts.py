@@ -19,6 +19,8 @@ from ringleader.services.objects.containers import LAZY
 #: The immutable classes whose values the garbage collector would visit, although it need not.
 #: An IP network is none of them, because one with two addresses refers to itself.
 _ATOMS: Final = (UUID, Decimal, PurePath, IPv4Address, IPv6Address)
+#: Stands for the content of a slot that has none.
+UNSET: Final = object()
 
 
 def is_ring(cls: type) -> bool:
@@ -64,6 +66,27 @@ class Layouts(dict[type, Any]):
 
     def __missing__(self, cls: type) -> Any:
         return self.setdefault(cls, _layout_of(cls))
+
+
+def attribute_of(value: Any, descriptor: Any) -> Any:
+    """Return the part of a value that an element of its layout names, or `UNSET`."""
+    try:
+        return vars(value) if descriptor is None else descriptor.__get__(value, type(value))
+    except AttributeError:
+        return UNSET
+
+
+class WithUnsetSlots(dict[type, Any]):
+    """Slower layouts with the same parts as some others, which accept a record's unset slots."""
+
+    def __init__(self, layouts: Layouts) -> None:
+        self._layouts = layouts
+
+    def __missing__(self, cls: type) -> Any:
+        layout = self._layouts[cls]
+        if type(layout) is not tuple:
+            return layout
+        return lambda record: [attribute_of(record, it) for it in layout]
 
 
 #: With these, a lazy container has a new part each time, and so always counts as changed.

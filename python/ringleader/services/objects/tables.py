@@ -8,7 +8,8 @@ encodes those that were set, and those whose shadows show a change or a second o
 A *damaged* table has a key more than once, because a change of the class has made two keys equal,
 or release 0.6.0 has missed one. An iteration meets all its items, and a lookup finds the last.
 
-A container that the call has replaced is saved by `assign`, which compares all its items.
+A container that the call has replaced is saved by `assign`, which compares all its items. A cursor
+of `scan` is the number of an item, so a container that may have given one keeps its numbers instead.
 """
 
 from __future__ import annotations
@@ -25,7 +26,6 @@ import msgspec
 
 from ringleader._internal import features
 from ringleader.kernels import shadows
-from ringleader.services.objects.atomic import Monitor
 from ringleader.services.objects.cache import Damage, Entry
 from ringleader.services.objects.codec import (
     REFERENCE,
@@ -33,17 +33,19 @@ from ringleader.services.objects.codec import (
     Codec,
     Misfit,
     Reference,
+    advice,
     is_native,
     load_all,
     subscript,
 )
-from ringleader.services.objects.containers import numbers_of
+from ringleader.services.objects.containers import LAZY, is_scanned, may_have_cursors
 from ringleader.services.objects.hashes import NoStableHash
 from ringleader.services.objects.keys import KeyIndex
 from ringleader.services.objects.layouts import LAYOUTS
 from ringleader.services.objects.memory import memory_of
 from ringleader.services.objects.pages import Edits, Pages, decode, split
 from ringleader.services.objects.rows import HEAD, NO_ROWS, RowEdits, RowView
+from ringleader.services.objects.savepoints import Savepoints
 from ringleader.services.objects.values import encode
 
 #: The first byte of an item of a dict, which is an array of the key and the value.
@@ -67,7 +69,7 @@ class Owner(Protocol):
         opened: how many of those references have been followed.
         field: the name of the field whose values are being loaded.
         saves: whether the changes of the call will be saved.
-        monitor: must learn of each value that is loaded and of each change, unless it is None.
+        savepoints: must learn of each value that is handed out and of each change, if any.
     """
 
     rows: RowView
@@ -77,7 +79,7 @@ class Owner(Protocol):
     opened: int
     field: str
     saves: bool
-    monitor: Monitor | None
+    savepoints: Savepoints | None
 
     def paused(self, work: Callable[..., Any], *args: Any) -> Any:
         """Do some work outside the method's deadline."""
@@ -199,6 +201,8 @@ class StoredTable:
         self._run: dict[int, Any] = {}
         #: The values that were read or set, by number.
         self.values: dict[int, Any] = {}
+        #: The further ones, which no savepoint tracks.
+        self._parked: dict[int, Any] = {}
         #: The shadow of each value that may need saving. It is False if the value certainly does.
         self._shadows: dict[int, Any] = {}
 
@@ -225,9 +229,12 @@ class StoredTable:
         """Return the value of an item, which stays the same object for the whole call."""
         if number in self.values:
             return self.values[number]
+        if number in self._parked:
+            self._unpark(number)
+            return self.values[number]
         if number in self._run:
             plains, self._run = self._run, {}
-            for loaded in self.values.keys() & plains.keys():
+            for loaded in (self.values.keys() & plains.keys()) | (self._parked.keys() & plains):
                 del plains[loaded]
         else:
             plain = self._plain(number)
@@ -235,37 +242,80 @@ class StoredTable:
         owner, codec, opened = self._owner, self.codec.parts[-1], self._owner.opened
         values = self._loaded(load_all, codec, [*plains.values()])
         self.values.update(zip(plains, values, strict=True))
-        if owner.opened != opened:  # the tables within the values find their own changes
+        if owner.savepoints is not None and not codec.is_sealed:
+            self._shadows.update(dict.fromkeys(plains, False))  # with shadows, none could be parked
+            owner.savepoints.note_loaded(self, plains)
+        elif owner.opened != opened:  # the tables within the values find their own changes
             self._shadows.update(dict.fromkeys(plains, False))
         elif owner.saves and not codec.is_sealed:
             self._shadows.update(zip(plains, shadows.take(values, LAYOUTS), strict=True))
-        if owner.monitor is not None:
-            owner.monitor.add(values)
         return self.values[number]
 
     def _set(self, number: int, value: Any) -> None:
-        if self._owner.monitor is not None:
-            self._owner.monitor.note_assignment(self.values.get(number, _ABSENT), value)
+        if (savepoints := self._owner.savepoints) is not None:
+            self._note_value(savepoints, number)
         self.values[number], self._shadows[number] = value, False
+        if savepoints is not None:
+            savepoints.note_assigned(self, number)
 
     def _drop(self, number: int) -> None:
+        if (savepoints := self._owner.savepoints) is not None:
+            self._note_value(savepoints, number)
+        self._forget(number)
+        self._resized()
+
+    def _forget(self, number: int) -> None:
         self.values.pop(number, None)
         self._shadows.pop(number, None)
-        self._resized()
 
     def _resized(self) -> None:
         """Note that items have come or gone."""
         self._version += 1
         self._run = {}
-        if self._owner.monitor is not None:
-            self._owner.monitor.note_change()
 
     def _unsaved(self) -> dict[int, Any]:
         """Return the values that were set, have changed or are shared, in order and by number."""
         owners = 0 if self.codec.parts[-1].is_immutable else 1
         numbers = [*self._shadows]
         positions = shadows.changed([*self._shadows.values()], owners)
-        return {number: self.values[number] for number in sorted(numbers[at] for at in positions)}
+        values = self.values | self._parked if self._parked else self.values
+        return {number: values[number] for number in sorted(numbers[at] for at in positions)}
+
+    # --- savepoints ----------------------------------------------------------------------------
+
+    def park(self, number: int) -> None:
+        """Give a value to the savepoints again before its next use."""
+        self._parked[number] = self.values.pop(number)
+
+    def _unpark(self, number: int) -> None:
+        self.values[number] = self._parked.pop(number)
+        if self._owner.savepoints is not None:
+            self._owner.savepoints.note_loaded(self, [number])
+
+    def _note_value(self, savepoints: Savepoints, number: int) -> None:
+        """Let the savepoints undo the next assignment or removal of a value."""
+        if number in self._parked:
+            self._unpark(number)
+        if number in self.values:
+            savepoints.note_undo(self._put_back, number, self.values[number])
+        else:
+            savepoints.note_undo(self._forget, number)
+
+    def _put_back(self, number: int, value: Any) -> None:
+        self.values[number], self._shadows[number] = value, False
+
+    def _note_attributes(self, *names: str) -> None:
+        """Let the savepoints undo the next assignments to some attributes, or to any."""
+        if (savepoints := self._owner.savepoints) is not None:
+            own = vars(self)
+            former = {name: own[name] for name in names or own.keys() - {"_version"}}
+            savepoints.note_undo(self._put_attributes, former)
+
+    def _put_attributes(self, former: dict[str, Any]) -> None:
+        vars(self).update(former)
+        self._resized()
+
+    # --- saving --------------------------------------------------------------------------------
 
     def _write(self, edits: Edits, head: Any) -> bool:
         """Add the rows for some edits of items, and return whether the table has a directory."""
@@ -286,9 +336,12 @@ class StoredTable:
 class KeyedTable(StoredTable):
     """The items of a dict or a set. Its head is the next number."""
 
+    #: Whether `scan` has returned a cursor in this call.
+    is_scanned = False
+
     def _open(self, rows: RowView) -> None:
         super()._open(rows)
-        self._next: int = self._head or 0
+        self.next_number: int = self._head or 0
         self._index = KeyIndex(rows, self.name, self.codec.scheme)
         if self._index.is_stored and self._index.duplicates:
             self._note_damage(self._index.duplicates)
@@ -302,6 +355,8 @@ class KeyedTable(StoredTable):
         self._back: OrderedDict[int, None] = OrderedDict()
         #: No stored item is left before the first of these numbers, or after the second.
         self._ends: list[int | None] = [None, None]
+        #: Whether a savepoint has put numbers back into `_front` or `_back`, out of their order.
+        self._is_disordered = False
         self._kept_keys: _KeptKeys | None = None
 
     def _key_of(self, plain: Any) -> Any:
@@ -360,6 +415,9 @@ class KeyedTable(StoredTable):
     def __delitem__(self, key: Any) -> None:
         key = self._keys.pop(number := self._number_of(key))
         del self._numbers[key]
+        if (savepoints := self._owner.savepoints) is not None:
+            end = next((it for it in (self._front, self._back) if number in it), None)
+            savepoints.note_undo(self._undo_removal, number, key, end, self._ends.copy())
         if self._front.pop(number, True) and self._back.pop(number, True):
             self._gone[number] = key
         self._drop(number)
@@ -384,10 +442,11 @@ class KeyedTable(StoredTable):
     def clear(self) -> None:
         """Remove all items. No number is used again, on which replicas of release 0.4.0 rely."""
         if self._front or self._back or next(self._pages.ids(), None) is not None:
-            number = self._next
-            self._erased += [*self._pages.all_rows(), *self._index.all_rows()]
+            self._note_attributes()
+            number = self.next_number
+            self._erased = [*self._erased, *self._pages.all_rows(), *self._index.all_rows()]
             self._open(NO_ROWS)
-            self._next = number
+            self.next_number = number
             self._resized()
 
     def move_to_end(self, key: Any, last: bool) -> None:
@@ -432,13 +491,30 @@ class KeyedTable(StoredTable):
         return self._stored_keys().numbers.get(key, ())
 
     def _append(self, key: Any, value: Any) -> None:
-        self._back[self._next] = None
-        self._add(self._next, key, value)
-        self._next += 1
+        self._back[self.next_number] = None
+        self._add(self.next_number, key, value)
+        self.next_number += 1
 
     def _add(self, number: int, key: Any, value: Any) -> None:
+        if (savepoints := self._owner.savepoints) is not None:
+            savepoints.note_undo(self._undo_addition, number, self.next_number)
         self._numbers[key], self._keys[number] = number, key
         self._set(number, value)
+        self._resized()
+
+    def _undo_addition(self, number: int, next_number: int) -> None:
+        del self._numbers[self._keys.pop(number)]
+        del (self._front if number in self._front else self._back)[number]
+        self.next_number = next_number
+        self._resized()
+
+    def _undo_removal(self, number: int, key: Any, end: Any, ends: list[int | None]) -> None:
+        """Put an item back among the stored ones, or else into `end`, where the new ones are."""
+        self._numbers[key], self._keys[number], self._ends = number, key, ends
+        if end is None:
+            del self._gone[number]
+        else:
+            end[number], self._is_disordered = None, True
         self._resized()
 
     def _stored_runs(self, backwards: bool, start: int | None) -> Iterator[tuple[Any, Any]]:
@@ -467,6 +543,11 @@ class KeyedTable(StoredTable):
 
     def _runs(self, backwards: bool, start: int | None = None) -> Iterator[tuple[Any, Any]]:
         """Yield the numbers and the keys of the items, without the pages before `start`."""
+        if self._is_disordered:
+            self._is_disordered = False
+            for end in (self._front, self._back):
+                for number in sorted(end):
+                    end.move_to_end(number)
         for number in reversed(self._back) if backwards else self._front:
             yield [number], [self._keys[number]]
         is_damaged = self._is_damaged()
@@ -529,22 +610,22 @@ class KeyedTable(StoredTable):
             else:
                 used[number] = value
         changed = dumped_items(self._owner, self.codec.parts[-1], used, self._keys)
-        self._write_keyed(changed, self._gone, added, self._next)
+        self._write_keyed(changed, self._gone, added, self.next_number)
 
     def assign(self, value: Any) -> None:
         """Add the rows that may differ if the table holds these items, or raise `Misfit`.
 
         The keys of any container but a set keep their places until one is out of line.
         """
+        if self.codec.lazy is not None and type(value) in LAZY:
+            if self._owner.level >= features.REUSED_NUMBERS:
+                if self._head is None or may_have_cursors(value):
+                    self._replace(value._items)
+                    return
+            elif is_scanned(value):
+                needs = advice(features.REUSED_NUMBERS)
+                raise Misfit(f"was both assigned and scanned, which {needs}")
         is_ordered, item = not isinstance(value, set | frozenset), self._item
-        if self._head is None and (numbers := numbers_of(value)) and self.name[0] == "@":
-            # A cursor from `scan` stays valid when a lazy container first gets rows of its own.
-            added = {
-                number: self._new_item(key, None if item is None else value[key])
-                for key, number in numbers.items()
-            }
-            self._write_keyed({}, {}, added, max(added) + 1)
-            return
         gone: dict[int, Any] = {}
         for page in self._pages.all_data().values():
             gone |= self._keys_in(page)
@@ -566,6 +647,12 @@ class KeyedTable(StoredTable):
                 used[number], keys[number] = own, key
         changed = {} if item is None else dumped_items(self._owner, item, used, keys)
         self.write(changed, gone, new, is_sorted=not is_ordered)
+
+    def _replace(self, items: Any) -> None:
+        """Add the rows that hold the items of a lazy container under their own numbers."""
+        added = {number: self._new_item(key, value) for number, key, value in items.numbered(None)}
+        self.clear()
+        self._write_keyed({}, {}, added, items.next_number)
 
     def _differs(self, key: Any, equal: Any) -> bool:
         """Return whether two equal keys are stored differently, as `1.0` and `1.00` are."""
@@ -595,8 +682,8 @@ class KeyedTable(StoredTable):
         if is_sorted:
             items.sort(key=operator.itemgetter(0))
         added = dict(enumerate(items[:front], self._first_stored() - front)) if front else {}
-        added.update(enumerate(items[front:], self._next))
-        self._write_keyed(changed, gone, added, self._next + len(items) - front)
+        added.update(enumerate(items[front:], self.next_number))
+        self._write_keyed(changed, gone, added, self.next_number + len(items) - front)
 
     def _write_keyed(
         self,
@@ -721,12 +808,14 @@ class SequenceTable(StoredTable):
     def clear(self) -> None:
         """Remove all items."""
         if self._size:
+            self._note_attributes()
             self._first += self._size
-            self._size, self.values, self._shadows = 0, {}, {}
+            self._size, self.values, self._parked, self._shadows = 0, {}, {}, {}
             self._resized()
 
     def append(self, value: Any, end: int = -1) -> None:
         """Add an item at the right end, or with an `end` of 0 at the left."""
+        self._note_attributes("_first", "_size")
         self._first -= end == 0
         self._size += 1
         self._resized()
@@ -738,6 +827,7 @@ class SequenceTable(StoredTable):
         """Remove and return the item at the right end, or with an `end` of 0 at the left."""
         value = self[end]
         self._drop(self._number_at(end))
+        self._note_attributes("_first", "_size")
         self._first += end == 0
         self._size -= 1
         return value
