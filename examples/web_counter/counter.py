@@ -7,6 +7,8 @@ from ringleader.replicated import command, query
 
 @dataclass
 class Counter:
+    __keep_objects__ = True
+
     total: int = 0
 
     @command

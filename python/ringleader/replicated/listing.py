@@ -58,7 +58,7 @@ def names(channel: Channel, cls: Declaration, prefix: str, timeout: float | None
     if any(_has_dropped(channel, cls, name, timeout) for name in asked.values()):
         warnings.warn(
             f"names() may be incomplete, because objects of {cls.name} were dropped when they "
-            "equalled their defaults. With `__keep_objects__ = True`, a class loses no more of them",
+            "equalled their defaults. With `__keep_objects__ = True`, a class loses no more",
             RuntimeWarning,
             stacklevel=4,
         )

@@ -286,7 +286,7 @@ class AtomicWords(Words):
 def test_a_class_with_its_own_snapshot_can_undo_only_a_whole_call() -> None:
     stored = Stored(Model(AtomicWords, ""))
     stored.do(lambda it: (it.add("a"), skip(it, lambda it: it.text)))
-    with pytest.raises(StateError, match="attempt raised ZeroDivisionError .* own `snapshot`"):
+    with pytest.raises(StateError, match=r"attempt raised ZeroDivisionError .* own `snapshot`"):
         stored.do(lambda it: (it.add("b"), skip(it, lambda it: it.add("c"))))
     assert stored.loaded().text == "a "
 
@@ -350,7 +350,7 @@ def test_a_loop_raises_after_the_undoing_of_an_insertion(
         for _ in state.get(name):
             skip(state, lambda it: it.add(name, -1))
 
-    with pytest.raises(RuntimeError, match="during (an )?iteration"):
+    with pytest.raises(RuntimeError, match=r"during (an )?iteration"):
         containers(name, count).do(batch)
 
 

@@ -9,7 +9,7 @@ A *damaged* table has a key more than once, because a change of the class has ma
 or release 0.6.0 has missed one. An iteration meets all its items, and a lookup finds the last.
 
 A container that the call has replaced is saved by `assign`, which compares all its items. A cursor
-of `scan` is the number of an item, so a container that may have given one keeps its numbers instead.
+of `scan` is the number of an item, so a table that may have given one keeps its numbers instead.
 """
 
 from __future__ import annotations
