@@ -58,7 +58,7 @@ class _Driver(Driver):
             elif record.membership.learners and self.core.last_applied:
                 checker.reach(number, MoveStep.CATCH_UP, core.id)
 
-    def propose(self, commands: Sequence[bytes], done: Done) -> None:
+    def propose(self, commands: Any, done: Done) -> None:
         """Propose commands, and tell the checker of those that change the cluster map."""
         if self.number == MAP_GROUP:
             self.process.note_suspects()
