@@ -317,3 +317,54 @@ def test_sound_and_damaged_tables_pass_between_release_0_6_and_this_one(tmp_path
     steps = "damaged.buyers()", "damaged.keep_first_buyers()", named, "damaged.buyers()"
     expected = ["a" * 200 + "b" * 200 + "ccc", None, [], "a" * 200 + "ccc"]
     assert run(None, "BOX STALLS", *steps) == expected
+
+
+MAILING = """\
+import json, sys
+from dataclasses import dataclass, field
+from ringleader.replicated import TableSet, command, connect, replicate
+
+@dataclass
+class Mailing:
+    recipients: TableSet[int] = field(default_factory=TableSet)
+    cursor: int | None = None
+
+    @command(deadline=120)
+    def begin(self, first: int, count: int) -> list[int]:
+        self.recipients, self.cursor = TableSet(range(first, first + 300)), None
+        return self.next_part(count) if count else []
+
+    @command(deadline=120)
+    def next_part(self, count: int) -> list[int]:
+        self.cursor, part = self.recipients.scan(self.cursor, count)
+        for recipient in part:
+            self.recipients.remove(recipient)
+        return part
+
+options = json.loads(sys.argv[1])
+is_client = "addresses" in options
+it = connect(Mailing, **options) if is_client else replicate(Mailing, **options).start()
+mailing = it.get(timeout=120)
+for line in sys.stdin:
+    print(json.dumps(eval(line)), flush=True)
+"""
+
+
+@pytest.mark.soak
+def test_release_0_7_goes_on_with_a_scan_and_lists_its_names(tmp_path: Path) -> None:
+    old, [port] = release(NINTH, tmp_path / "old"), free_ports(1)
+
+    def run(source: Path | None, expression: str) -> Any:
+        options, addresses = {"directory": "data", "port": port}, {"addresses": f"127.0.0.1:{port}"}
+        with (
+            program(tmp_path, options, source, NINTH, MAILING) as member,
+            program(tmp_path, addresses, None if source else old, NINTH, MAILING) as client,
+        ):
+            result = client(expression)
+            assert client("it.names(timeout=120)") == [""]
+            member("it.stop()")
+        return result
+
+    run(old, "mailing.begin(0, 0)")
+    sent = run(None, "mailing.begin(1000, 100)") + run(old, "mailing.next_part(500)")
+    assert sent == [*range(1000, 1300)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
-from collections import OrderedDict, deque
+from collections import OrderedDict, defaultdict, deque
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from random import Random
@@ -23,7 +23,7 @@ from support.scale import seeds
 from ringleader import HashRing
 from ringleader.errors import StateError
 from ringleader.limits import OBJECT_CONVERSION_S
-from ringleader.replicated import Table, cancel_alarm, list_alarms, set_alarm
+from ringleader.replicated import Table, cancel_alarm, command, list_alarms, set_alarm
 from ringleader.services.objects import context, savepoints, tracker
 from ringleader.services.objects.copies import Abandoned
 from ringleader.services.objects.guard import Guard
@@ -417,6 +417,84 @@ def test_a_batch_over_a_table_compares_only_few_items(monkeypatch: pytest.Monkey
     stored.do(batch)
     assert stored.loaded().jobs == {key: Job(key, [str(key)]) for key in range(200)}
     assert max(sizes) < 50
+
+
+class NotCovered(Exception):
+    """It has no code of its own."""
+
+
+class Meddling(Exception):
+    def __init__(self, job: Job) -> None:
+        job.rank = -1
+
+
+@dataclass
+class Bank:
+    jobs: dict[int, Job] = field(default_factory=lambda: {0: Job(0)})
+    counts: defaultdict[int, int] = field(default_factory=lambda: defaultdict(int))
+    run = State.run
+
+    @command(atomic=True)
+    def checks_first(self, key: int) -> None:
+        if self.jobs[key].rank < 1:
+            raise NotCovered(f"{key} is not covered")
+        self.counts[key] += 1
+
+    @command(atomic=True)
+    def checks_last(self, key: int) -> None:
+        self.jobs[0].rank += 1
+        self.jobs[key].rank += 1
+
+    @command(atomic=True)
+    def looks_up(self, key: int) -> None:
+        raise NotCovered(self.counts[key])
+
+    @command(atomic=True)
+    def looks_into(self, counts: dict[int, int]) -> None:
+        raise NotCovered(counts[0])
+
+    @command(atomic=True)
+    def loops(self, key: int) -> None:
+        while True:
+            if self.jobs[key].rank > 1:
+                raise NotCovered
+            self.jobs[key].rank += 1
+
+    @command(atomic=True)
+    def cleans_up(self, key: int) -> None:
+        try:
+            raise NotCovered
+        finally:
+            self.jobs[key].rank += 1
+
+    @command(atomic=True)
+    def meddles(self, key: int) -> None:
+        raise Meddling(self.jobs[key])
+
+
+@pytest.mark.parametrize(
+    ("step", "run_count"),
+    [
+        (lambda s: s.checks_first(0), 1),
+        (lambda s: s.checks_first(key=1), 1),
+        (lambda s: s.checks_last(1), 2),
+        (lambda s: s.looks_up(0), 2),
+        (lambda s: s.looks_into(s.counts), 2),
+        (lambda s: s.loops(0), 2),
+        (lambda s: s.cleans_up(0), 2),
+        (lambda s: s.meddles(0), 2),
+    ],
+)
+def test_a_command_that_has_only_read_needs_no_savepoint(step: Any, run_count: int) -> None:
+    runs = []
+
+    def batch(bank: Bank) -> None:
+        runs.append(None)
+        with pytest.raises((NotCovered, Meddling, KeyError)):
+            step(bank)
+
+    (stored := Stored(Model(Bank, ""))).do(batch)
+    assert (stored.loaded(), len(runs)) == (Bank(), run_count)
 
 
 # --- random programs ------------------------------------------------------------------------------

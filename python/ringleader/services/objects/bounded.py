@@ -1,7 +1,8 @@
 """Recognizes the methods that can neither wait nor loop, and the queries that also only read.
 
 The former need no thread of their own, because a deadline would have nothing to end. After the
-latter, no value needs a comparison. A method passes only if all of these are known to be harmless:
+latter, no value needs a comparison. Nor does an inner atomic command need a savepoint if it has
+raised while it had only read. Code passes only if all of these are known to be harmless:
 
 1. Each of its instructions. They are listed by their exact names in Python 3.11 to 3.14.
 2. Each global and each attribute that it names.
@@ -15,12 +16,18 @@ from __future__ import annotations
 import builtins
 import dis
 from collections import deque
-from collections.abc import Collection, Set
+from collections.abc import Collection, Mapping, Set
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum, StrEnum
 from itertools import pairwise
-from types import FunctionType, MappingProxyType, MemberDescriptorType, NoneType
+from types import (
+    FunctionType,
+    GetSetDescriptorType,
+    MappingProxyType,
+    MemberDescriptorType,
+    NoneType,
+)
 from typing import Any, Final
 from uuid import UUID
 
@@ -67,6 +74,9 @@ _BUILT_IN: Final = _SCALARS | _CONTAINERS
 #: The classes whose values no reading instruction changes. A lookup changes a `defaultdict`.
 _KNOWN: Final = _BUILT_IN | {Any, date, datetime, time, timedelta, Decimal, UUID}
 
+#: The attributes of an exception's class that has no code of its own.
+_INERT: Final = _BUILT_IN | {GetSetDescriptorType}
+
 #: The functions that any method may call, and the methods of containers that a bounded one may.
 _FUNCTIONS: Final = (abs, bool, float, int, len, max, min, round, str, now, object_name)
 _METHODS: Final = {"add", "append", "discard", "get", "pop", "popleft", "remove", "setdefault"}
@@ -102,13 +112,50 @@ def is_bounded(function: Any, cls: type, fields: Set[str], met: Met) -> bool:
 
 def only_reads(function: Any, cls: type, fields: Set[str], met: Met) -> bool:
     """Return whether a method can neither change nor keep any value that it reaches."""
+    return _reads(function, _instructions(function), cls, fields, met)
+
+
+def has_only_read(
+    function: Any, offset: int, cls: type, fields: Mapping[str, Met], of_parameters: Met
+) -> bool:
+    """Return whether a method has changed nothing if it has raised at this offset of its code.
+
+    Args:
+        fields: the classes within each field.
+    """
+    code = _instructions(function)
+    # Without handlers and jumps back into it, only the code up to the offset can have run.
+    begun = [it for it in code if it.offset <= offset]
+    targets = [it.argval for it in code[len(begun) :] if it.opcode in dis.hasjrel]
+    if not code or function.__code__.co_exceptiontable or any(it <= offset for it in targets):
+        return False
+    met = of_parameters.copy()
+    for name in _names(begun) & fields.keys():
+        met |= fields[name]
+    return _reads(function, begun, cls, fields.keys(), met, _CONSTANTS)
+
+
+def is_known(value: Any, met: Met) -> bool:
+    """Return whether an argument that nothing has checked is a scalar, or one of some records."""
+    cls = type(value)
+    is_record = cls in met and (met[cls] is not None or issubclass(cls, Enum))
+    return is_record or cls in _KNOWN - _CONTAINERS
+
+
+def _reads(
+    function: Any,
+    code: list[dis.Instruction],
+    cls: type,
+    fields: Set[str],
+    met: Met,
+    constants: Set[type] = frozenset(),
+) -> bool:
     fields_of = {
         own: [field.name for field in record.fields] if record else []
         for own, record in met.items()
     }
     attributes = {"get", *fields}.union(*fields_of.values()) - _UNSAFE_NAMES
-    code = _instructions(function)
-    if not _uses_only(function, code, _READING_OPCODES, attributes, frozenset()):
+    if not _uses_only(function, code, _READING_OPCODES, attributes, constants):
         return False
     if any(operator.endswith("=") for operator in _operators(code)):
         return False
@@ -156,10 +203,11 @@ def _uses_only(
 
 
 def _is_known_global(function: Any, name: str, constants: Set[type]) -> bool:
-    """Return whether a global is a listed function, a built-in exception, or such a constant."""
+    """Return whether a global is a listed function, a plain exception, or such a constant."""
     value = function.__globals__.get(name, vars(builtins).get(name))
     if isinstance(value, type) and issubclass(value, Exception):
-        return value.__module__ == "builtins"
+        own = [vars(base).values() for base in value.__mro__ if base.__module__ != "builtins"]
+        return type(value) is type and all(type(it) in _INERT for each in own for it in each)
     return type(value) in constants or any(value is each for each in _FUNCTIONS)
 
 

@@ -276,6 +276,10 @@ class LiveCopy:
         except BaseException as error:
             if self._ends_run(error):
                 raise
+            if self.is_instance(args[0]) and self.model.has_changed_nothing(
+                function, (*args[1:], *kwargs.values()), error
+            ):
+                raise
             inner.failed.add(number)
             # The method may wait for a thread of its own, so that must get the usual exception.
             if inner.is_informative or current.copy is not self:

@@ -23,7 +23,7 @@ from ringleader._internal import features
 from ringleader.errors import ArgumentError, SchemaError, VersionError
 from ringleader.limits import LEVEL_MAX, OBJECT_DESCRIPTION_BYTES_MAX
 from ringleader.services.objects import fields, records, shapes
-from ringleader.services.objects.bounded import is_bounded, only_reads
+from ringleader.services.objects.bounded import has_only_read, is_bounded, is_known, only_reads
 from ringleader.services.objects.cache import Cache
 from ringleader.services.objects.codec import (
     EMPTY_FACTORIES,
@@ -100,10 +100,14 @@ class Model(Declaration):
         super().__init__(cls)
         self.kind = kind
         self.declared = frozenset(self.fields)
-        met: Met = {}
+        #: The classes within each field, and the results of `has_only_read`.
+        self._met: dict[str, Met] = {name: {} for name in self.annotations}
+        self._has_only_read: dict[tuple[Any, int], bool] = {}
         codecs = [
-            codec_of(it, f"{self.name}.{name}", met=met) for name, it in self.annotations.items()
+            codec_of(it, f"{self.name}.{name}", met=self._met[name])
+            for name, it in self.annotations.items()
         ]
+        met = {own: record for each in self._met.values() for own, record in each.items()}
         shared = [*self.shared, *(it for record in met.values() if record for it in record.shared)]
         public = [it for it in shared if not it.is_private]
         self.constants = Constants(public) if public else None
@@ -116,7 +120,8 @@ class Model(Declaration):
         forms += self.delete, self.names, self.has_dropped
         self.forms: dict[int, Signature] = {form.fingerprint: form for form in forms}
         self.bounded, self.readers = set[int](), set[int]()
-        for method in [] if self.is_custom or shared else coded:
+        self._analyzable = {it.function: it for it in coded if not (self.is_custom or shared)}
+        for method in self._analyzable.values():
             reach = method.function, cls, self.declared, met | method.met
             if is_bounded(*reach):
                 self.bounded |= {method.fingerprint, method.preferred.fingerprint}
@@ -219,6 +224,21 @@ class Model(Declaration):
     def earlier_forms(self) -> list[CodedMethod]:
         """The forms of the methods that callers with an earlier version of the class may use."""
         return [form for method in self.coded for form in method.earlier_forms()]
+
+    def has_changed_nothing(
+        self, function: Any, arguments: Iterable[Any], error: BaseException
+    ) -> bool:
+        """Return whether the code of a method proves that it has raised before any change."""
+        method, trace = self._analyzable.get(function), error.__traceback__
+        if method is None or not all(is_known(it, method.met) for it in arguments):
+            return False
+        while trace is not None and trace.tb_frame.f_code is not function.__code__:
+            trace = trace.tb_next
+        if trace is None:
+            return False
+        if (key := (function, trace.tb_lasti)) not in self._has_only_read:
+            self._has_only_read[key] = has_only_read(*key, self.cls, self._met, method.met)
+        return self._has_only_read[key]
 
     def command_of(self, call_text: str) -> CodedMethod | None:
         """Return the command that an alarm names, or None."""

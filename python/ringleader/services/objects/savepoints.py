@@ -2,8 +2,8 @@
 
 A whole call is undone by not saving it. An inner call needs a *savepoint* instead, which restores
 each value in place, because the outer method may hold any of them in a variable. There is one rule:
-**a run of a method counts only if each inner call that raised has had a savepoint.** Otherwise the
-method runs again, on a new live copy.
+**a run of a method counts only if each inner call that raised has had a savepoint**, or had
+only read by then (`bounded.py`). Otherwise the method runs again, on a new live copy.
 
 A savepoint costs a comparison of the loaded plain values. So the first run has none, and the second
 has one for each inner call that raised in the first. If yet another one raises, the third has all.
