@@ -286,9 +286,10 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
     )
     page = [it[:5] if len(it) == 7 else it for it in page]  # A hot path has two more columns.
     compared = [it[-5:] for it in page if re.match(r"too noisy|within 5%|\S+x \w+er \(", it[-1])]
+    peers = [re.sub(r" \d+(\.\d+)+", "", it[2]) for it in compared]  # The README has no versions.
     for _, ours, peer, _ in readme:
         assert any(it[1].startswith(ours) for it in compared), "The README has drifted."
-        assert any(it[2].startswith(peer) for it in compared), "The README has drifted."
+        assert any(it.startswith(peer) for it in peers), "The README has drifted."
     titled = [it for it in compared if it[0]]
     assert len({it[0] for it in titled}) == len(titled)
     for row in titled:
