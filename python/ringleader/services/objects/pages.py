@@ -9,7 +9,7 @@ Without one, as below feature level 7, the ids are collected from all rows of th
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping
 from itertools import chain, repeat
 from typing import Any, Final, TypeAlias
@@ -146,6 +146,8 @@ class Pages:
         Args:
             may_list: begin a directory if the table needs one.
         """
+        if len(edits) == 1 and self.has_directory and self._write_in_place(edits, out):
+            return True
         changed: dict[int, dict[int, Raw]] = {}
         numbers = sorted(edits)
         first: int | None = None
@@ -182,6 +184,18 @@ class Pages:
                 return False
             self._list(pages, [], out)
         return self.has_directory or may_list
+
+    def _write_in_place(self, edits: Mapping[int, bytes | None], out: RowEdits) -> bool:
+        """Write the usual edit, which sets one item and fits its page. Else return False."""
+        [(number, data)] = edits.items()
+        if data is None or (id := self.find(number)) is None:
+            return False
+        numbers, raws = split(self.data(id))
+        at, end = bisect_left(numbers, number), bisect_right(numbers, number)
+        numbers[at:end], raws[at:end] = [number], [Raw(data)]
+        if (page := page_of(numbers, raws)) is not None:
+            out[self._name, row_of(id)] = page
+        return page is not None
 
     def _list(self, pages: Edits, root: list[int], out: RowEdits) -> None:
         """Add the rows of the directory that change if these pages come and go."""
