@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
+from collections.abc import Callable
 from dataclasses import dataclass
 from statistics import median
 
@@ -147,16 +148,25 @@ def turn(library: str, only_kills: bool) -> dict[str, float]:
         return found | fail_over(group)
 
 
-def measure(libraries: list[str]) -> Values:
+def contestants() -> tuple[list[str], list[Absent]]:
+    """Return the libraries to measure, and why the peer is not among them."""
+    if reason := missing("pysyncobj"):
+        return [OURS], [Absent(DEFAULT_PEER, reason)]
+    return [OURS, *(PYSYNCOBJ if wanted(DEFAULT_PEER) else ())], []
+
+
+def measure(
+    libraries: list[str], rounds: int, take_turn: Callable[[str, int], dict[str, float]]
+) -> Values:
     """Give each contestant a turn in each round. A peer's turn that breaks off is taken again."""
     values: Values = defaultdict(lambda: defaultdict(list))
-    for round_number in range(KILL_ROUNDS):
-        progress(f"Round {round_number + 1} of {KILL_ROUNDS}.")
+    for round_number in range(rounds):
+        progress(f"Round {round_number + 1} of {rounds}.")
         for at in range(len(libraries)):
             library = libraries[(at + round_number) % len(libraries)]
             for tries_left in reversed(range(TRIES if library in PYSYNCOBJ else 1)):
                 try:
-                    found = turn(library, only_kills=round_number >= ROUNDS)
+                    found = take_turn(library, round_number)
                     break
                 except (RuntimeError, AssertionError):
                     if not tries_left:
@@ -194,12 +204,10 @@ def result(row: Row, values: dict[str, list[float]], absent: list[Absent]) -> Ti
 
 
 def test_counter(record: Record) -> None:
-    reason = missing("pysyncobj")
-    absent = [Absent(DEFAULT_PEER, reason)] if reason else []
-    libraries = [OURS, FLOOR] if wanted(FLOOR) else [OURS]
-    if wanted(DEFAULT_PEER) and not reason:
-        libraries += PYSYNCOBJ
-    values = measure(libraries)
+    libraries, absent = contestants()
+    if wanted(FLOOR):
+        libraries.insert(1, FLOOR)
+    values = measure(libraries, KILL_ROUNDS, lambda library, at: turn(library, at >= ROUNDS))
     for key, row in ROWS.items():
         if values[key]:
             found = result(row, values[key], absent)

@@ -1,4 +1,4 @@
-"""One member for the suite `cache`. Any release from 0.6.0 on can run this file.
+"""One member for the suites `cache` and `inventory`. Any release from 0.6.0 on can run this file.
 
 Each line of the input has the name of a method of `Measures` and its arguments, and the answer is
 its result: milliseconds of CPU time, or MiB.
@@ -93,6 +93,54 @@ class Shop:
         return sum(order.total for order in self.archive.values())
 
 
+@dataclass
+class Bank:
+    """Each kind of accounts has one payment with a simple check, and one with a helper."""
+
+    rows: dict[int, Row] = field(default_factory=dict)
+    ledger: Table[int, Row] = field(default_factory=Table)
+
+    @command(deadline=SLOW_S)
+    def fill(self, name: str, count: int, each: int = 0) -> None:
+        getattr(self, name).update((key, Row(10**6)) for key in range(count))
+
+    @command(atomic=True)
+    def rows_first(self, key: int, amount: int) -> None:
+        if self.rows[key].amount < amount:
+            raise ValueError("not covered")
+        self.rows[key].amount -= amount
+
+    @command(atomic=True)
+    def ledger_first(self, key: int, amount: int) -> None:
+        if self.ledger[key].amount < amount:
+            raise ValueError("not covered")
+        self.ledger[key].amount -= amount
+
+    @command(atomic=True)
+    def rows_helper(self, key: int, amount: int) -> None:
+        debit(self.rows[key], amount)
+
+    @command(atomic=True)
+    def ledger_helper(self, key: int, amount: int) -> None:
+        debit(self.ledger[key], amount)
+
+    @command(deadline=SLOW_S)
+    def batch(self, payment: str, payments: list[tuple[int, int]]) -> int:
+        pay, skipped = getattr(self, payment), 0
+        for key, amount in payments:
+            try:
+                pay(key, amount)
+            except ValueError:
+                skipped += 1
+        return skipped
+
+
+def debit(row: Row, amount: int) -> None:
+    if row.amount < amount:
+        raise ValueError("not covered")
+    row.amount -= amount
+
+
 def cpu_ms(work: Callable[[], object]) -> float:
     gc.collect()
     began_s = time.process_time()
@@ -111,8 +159,9 @@ class Measures:
         self._member = member
         self._filled: set[str] = set()
 
-    def _shop(self, fields: str, count: int, each: int = 0) -> Any:
-        shop = self._member.get(name := f"{fields} {count} {each}", timeout=SLOW_S)
+    def _shop(self, fields: str, count: int, each: int = 0, cls: type = Shop) -> Any:
+        name = f"{cls.__name__} {fields} {count} {each}"
+        shop = self._member.get(name, cls=cls, timeout=SLOW_S)
         if name not in self._filled:
             self._filled.add(name)
             for own in fields.split():
@@ -143,6 +192,15 @@ class Measures:
         method(0)
         return cpu_ms(lambda: [method(key % count) for key in range(calls)]) / calls
 
+    def batch(self, name: str, count: int, calls: int, check: str, percent: int) -> float:
+        """Make some payments in one call, of which some in each hundred are not covered."""
+        bank, skipped = self._shop(name, count, cls=Bank), []
+        payments = [(at * 37 % count, 10**9 if at % 100 < percent else 1) for at in range(calls)]
+        bank.batch(f"{name}_{check}", [(0, 1)])
+        spent_ms = cpu_ms(lambda: skipped.append(bank.batch(f"{name}_{check}", payments)))
+        assert skipped == [calls * percent // 100], "a wrong number of payments was skipped"
+        return spent_ms
+
     def sweep(self, name: str, count: int) -> float:
         return cpu_ms(getattr(self._shop("archive", count), name))
 
@@ -158,7 +216,7 @@ class Measures:
 
 
 def main() -> None:
-    with replicate(Shop) as member:
+    with replicate(Shop, others=[Bank]) as member:
         measures = Measures(member)
         for line in sys.stdin:
             name, *arguments = json.loads(line)

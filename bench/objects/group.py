@@ -22,11 +22,11 @@ from ringleader.replicated import new_secret
 class Process:
     """One member, which answers each request with one line."""
 
-    def __init__(self, library: str, directory: Path) -> None:
+    def __init__(self, library: str, directory: Path, program: str) -> None:
         directory.mkdir(0o700)
         self.library = library
         self.popen = subprocess.Popen(
-            [sys.executable, "-m", "bench.objects.member", library, str(directory)],
+            [sys.executable, "-m", f"bench.objects.{program}", library, str(directory)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             encoding="utf-8",
@@ -83,8 +83,8 @@ class Group:
 
 
 @contextmanager
-def running(library: str) -> Iterator[Group]:
-    """Run a new group with its files on a real disk."""
+def running(library: str, program: str = "member") -> Iterator[Group]:
+    """Run a new group with its files on a real disk. `program` is a module of this folder."""
     with ExitStack() as stack:
         folder = tempfile.TemporaryDirectory(
             prefix="ringleader-bench-", dir=real_disk(), ignore_cleanup_errors=True
@@ -93,7 +93,7 @@ def running(library: str) -> Iterator[Group]:
         group = Group([])
         stack.callback(lambda: [member.kill() for member in group.members])
         for number in range(3):
-            group.members.append(Process(library, directory / str(number)))
+            group.members.append(Process(library, directory / str(number), program))
         # In this order, PySyncObj finds each lower port open. Otherwise it would wait five seconds.
         for number, member in enumerate(group.members):
             member.ask("start", number, ports, secret)

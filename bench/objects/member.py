@@ -283,7 +283,7 @@ class PySyncObj(Library):
         self.settings = settings
 
     def start(self, me: int, ports: list[int], secret: str) -> None:
-        from pysyncobj import SyncObj, SyncObjConf, SyncObjException, replicated
+        from pysyncobj import SyncObj, replicated
 
         class Counter(SyncObj):
             def __init__(self, *args: Any) -> None:
@@ -295,16 +295,20 @@ class PySyncObj(Library):
                 self.total += number
                 return self.total
 
+        counter = self._replicate(Counter, me, ports)
+        self.add = lambda number: counter.add(number, sync=True, timeout=TIMEOUT_S)
+
+    def _replicate(self, cls: type, me: int, ports: list[int]) -> Any:
+        from pysyncobj import SyncObjConf, SyncObjException
+
         others = [f"127.0.0.1:{port}" for port in ports]
         files = {
             "journalFile": f"{self.directory}/journal",
             "fullDumpFile": f"{self.directory}/dump",
         }
-        counter = self.counter = Counter(
-            others.pop(me), others, SyncObjConf(**files, **self.settings)
-        )
-        self.add = lambda number: counter.add(number, sync=True, timeout=TIMEOUT_S)
+        self.counter = cls(others.pop(me), others, SyncObjConf(**files, **self.settings))
         self.errors = (SyncObjException,)
+        return self.counter
 
     def role(self) -> str:
         if not self.counter.isReady():
@@ -338,20 +342,16 @@ class PySyncObj(Library):
         return len(results) / (perf_counter() - begun_s)
 
 
-def main() -> None:
+def serve(kinds: dict[str, Callable[[Path], Library | Yardstick]], peer: type[PySyncObj]) -> None:
+    """Answer the requests of the input with the contestant that the command line names."""
     name, directory = sys.argv[1], Path(sys.argv[2])
     if name != "floor":  # the three processes import at the same time, and then start in order
         importlib.import_module("pysyncobj" if name in PYSYNCOBJ else "ringleader.replicated")
-    member: Library | Yardstick
-    if name in PYSYNCOBJ:
-        member = PySyncObj(directory, PYSYNCOBJ[name])
-    else:
-        kinds = {"ringleader": Ringleader, DICT: RingleaderDict, "floor": Yardstick}
-        member = kinds[name](directory)
+    member = peer(directory, PYSYNCOBJ[name]) if name in PYSYNCOBJ else kinds[name](directory)
     for line in sys.stdin:
         method, *arguments = json.loads(line)
         print(json.dumps(getattr(member, method)(*arguments)), flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    serve({"ringleader": Ringleader, DICT: RingleaderDict, "floor": Yardstick}, PySyncObj)

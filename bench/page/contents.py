@@ -168,15 +168,17 @@ SECTIONS = (
     Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
 )
 
-#: The sections of the full tables that have no peers, and that are each measured by a run of their
-#: own, by their suites.
+#: The sections of the full tables that are each measured by a run of their own, by their suites.
 SEPARATE = {
     "sizes": "Large objects",
     "plain": "Plain types",
     "cache": "The cache and sweeps",
     "transactions": "Transactions across shards",
     "transfer": "Importing from Redis",
+    "inventory": "Reservations and batches",
 }
+#: Those of them that stand on the performance page instead.
+SEPARATE_ON_PAGE = ("inventory",)
 
 #: Other forms of ours that get a row of their own, by the case.
 VARIANTS = {

@@ -54,6 +54,7 @@ SERVICES = {
     "writes": "Writes with shards and snapshots",
     "locks": "The lock service",
     "objects": "Replicated objects",
+    "inventory": "Reservations and batches of replicated objects",
     "sizes": "Large replicated objects",
     "plain": "Replicated objects with plain types",
     "cache": "The cache of replicated objects, and sweeps",
