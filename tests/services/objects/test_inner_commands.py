@@ -24,7 +24,7 @@ from ringleader import HashRing
 from ringleader.errors import StateError
 from ringleader.limits import OBJECT_CONVERSION_S
 from ringleader.replicated import Table, cancel_alarm, command, list_alarms, set_alarm
-from ringleader.services.objects import context, savepoints, tracker
+from ringleader.services.objects import context, fields, savepoints, tracker
 from ringleader.services.objects.copies import Abandoned
 from ringleader.services.objects.guard import Guard
 from ringleader.services.objects.models import Model
@@ -399,6 +399,19 @@ def test_savepoints_count_towards_the_deadline_only_beyond_their_limit(
     guard.begin(5.0, "run")
     Stored().copy().call(method, method.pack((), {}), guard)
     assert sum(spent) == OBJECT_CONVERSION_S + 6
+
+
+def test_the_cost_of_a_large_plain_field_includes_its_savepoints(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The status names that cost, and advises a `Table`."""
+    (stored := Stored(model := Model(State, ""))).do(lambda it: plain.fill(it, 70))
+    spent, changes, method = [0.0], Tracker.changes, model.methods["run"]
+    monkeypatch.setattr(fields, "OBJECT_COSTLY_BYTES", 100)
+    monkeypatch.setattr(Tracker, "changes", lambda it: spent.append(1.0) or changes(it))
+    STEPS[:] = [lambda it: skip(it, lambda it: it.jobs.clear())]
+    stored.copy().call(method, method.pack((), {}), Guard(lambda: sum(spent)))
+    assert model.cache.costs["", "jobs"].seconds == 2
 
 
 def test_a_batch_over_a_table_compares_only_few_items(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -82,8 +82,8 @@ def _put_pairs(base: Any, mapping: Any, parts: list[Any]) -> bool:
 
 def _put_array(array: Any, data: bytes, dtype: str, flags: str, *shape_and_strides: int) -> None:
     shape = shape_and_strides[: len(shape_and_strides) // 2]
+    array.setflags(write=True)
     if array.shape != shape:
         array.resize(shape, refcheck=array.nbytes != len(data))
-    array.setflags(write=True)
     array[...] = sys.modules["numpy"].frombuffer(data, dtype).reshape(shape)
     array.setflags(write="WRITEABLE : True" in flags)
