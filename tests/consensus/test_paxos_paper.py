@@ -1107,6 +1107,17 @@ def test_a_snapshot_keeps_what_was_accepted_beyond_it() -> None:
     assert ready.aside
 
 
+def test_a_snapshot_that_the_log_has_overtaken_is_not_installed() -> None:
+    """PMS §3: the state only goes forward, also if a snapshot is late."""
+    core = paxos(accepted=[b(1, 2)])
+    assert "Fetch" in kinds(answer(core, heartbeat(core, b(2, 3), commit=1)))
+    answer(core, Learn(3, 1, b(2, 3), 9, packed(1, b(2, 3), [b"chosen"] * 6)))
+    assert core.commit == 6
+    data = b"state"
+    core.step(SnapshotPart(3, 1, b(2, 3), 4, b(1, 2), MEMBERS, 5, crc32c(data), 0, data))
+    assert (core.log.base, core.commit, core.has_ready) == (0, 6, False)
+
+
 def test_a_damaged_snapshot_is_not_installed() -> None:
     """PML §5: its checksum is wrong."""
     core = paxos(accepted=[b(1, 2)])

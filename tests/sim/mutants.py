@@ -1109,7 +1109,8 @@ HEAD = """\
 Each bug is injected alone: a text in the source is replaced (tests/sim/mutants.py and
 tests/sim/paxos_mutants.py have the texts).  The simulator then runs seeds from 1 on, until an
 invariant breaks that the bug is about.  Without the bug, the same seed passes.
-tests/sim/test_mutants.py checks both.
+tests/sim/test_mutants.py checks both in the soak.  Of the bugs that no seed catches, it shows two
+with scripted tests: "lower ballot joins the log" and "older snapshot takes the state back".
 
 "Faults" is `all` if that catches the bug within a hundred seeds (of 12 s with Raft, of 8 s with
 Multi-Paxos).  For the other bugs it says how the faults were tuned.  Here `all` is

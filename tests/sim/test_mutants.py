@@ -3,6 +3,11 @@ it."""
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 from sim import paxos_mutants
 from sim.mutants import ALL, DOCUMENT, MUTANTS, TABLE, document
@@ -15,6 +20,42 @@ from ringleader.sim import invariants, paxos_invariants
 def test_the_mutant_is_caught(name: str) -> None:
     """KNOWN_BUGS.md explains the mutants that no seed is known to catch."""
     assert not TABLE.check(name)
+
+
+#: Runs a scripted test, changes one method of the core as a mutant does, and runs the test again.
+SCRIPTED = """
+import sys, pytest
+from consensus import test_paxos_paper
+from sim.mutants import TABLE
+from support.injection import changed_sources
+from ringleader.consensus.paxos import core
+
+name, method, test = sys.argv[1:]
+getattr(test_paxos_paper, test)()
+(source,) = changed_sources(TABLE.mutants[name].changes).values()
+exec(source, changed := dict(vars(core)))
+setattr(core.MultiPaxos, method, getattr(changed["MultiPaxos"], method))
+with pytest.raises(AssertionError):
+    getattr(test_paxos_paper, test)()
+"""
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    "names",
+    [
+        ("lower ballot joins the log", "_absorb", "test_the_highest_ballot_aside_joins"),
+        (
+            "older snapshot takes the state back",
+            "_on_snapshot_part",
+            "test_a_snapshot_that_the_log_has_overtaken_is_not_installed",
+        ),
+    ],
+    ids=lambda names: names[0],
+)
+def test_a_script_catches_a_mutant_that_is_too_rare_for_a_search(names: tuple[str, ...]) -> None:
+    env = os.environ | {"RINGLEADER_PURE": "cores", "PYTHONPATH": str(Path(__file__).parents[1])}
+    subprocess.run([sys.executable, "-c", SCRIPTED, *names], env=env, check=True)
 
 
 def test_the_page_is_up_to_date() -> None:
