@@ -23,6 +23,7 @@ enum { GUARD_BYTES = 0 };
 
 /* Sizes count in words of 8 bytes. */
 enum { WORD = 8, PAGE_BYTES = 1 << 16, PAGE_WORDS = PAGE_BYTES / WORD, REGION_PAGES = 512 };
+enum { HUGE_PAGE_BYTES = 1 << 21 };
 
 /* Blocks have no headers.  So a bit marks the first and the last word of each gap, and those words
  * hold its length.  The page's own last word is never used, so every block has two neighbours.
@@ -48,6 +49,9 @@ static uint64_t filled[LISTS / 64]; /* a bit for each list that has a gap */
 static page **spare; /* has room for all pages */
 static size_t spare_count, page_count, taken_bytes;
 static size_t trimmed; /* the first so many spare pages take no memory */
+#ifdef __GLIBC__
+static uintptr_t heap_first = UINTPTR_MAX; /* where the heap ended before the first block */
+#endif
 
 /* Lets the system have its pages that lie wholly in this range. */
 static void discard(void *at, size_t size) {
@@ -55,6 +59,27 @@ static void discard(void *at, size_t size) {
     uintptr_t mask = (uintptr_t)sysconf(_SC_PAGESIZE) - 1;
     uintptr_t first = ((uintptr_t)at + mask) & ~mask, end = ((uintptr_t)at + size) & ~mask;
     if (first < end) madvise((void *)first, end - first, MADV_DONTNEED);
+#endif
+}
+
+/* Keeps transparent huge pages from this range, whose ends are those of pages.  The system would
+ * otherwise fill the discarded pages again, to join them with their neighbours.  The range must not
+ * reach into a mapping of somebody else, which could no longer be resized if this divides it. */
+static void refuse_huge_pages(uintptr_t first, uintptr_t end) {
+#ifdef MADV_NOHUGEPAGE
+    if (first < end) madvise((void *)first, end - first, MADV_NOHUGEPAGE);
+#endif
+}
+
+/* The same for a large block, if it is in glibc's heap.  Any other has a mapping of its own, which
+ * ends with it.  Whole huge pages are refused, or each block would divide the heap's mapping. */
+static void refuse_huge_pages_in_heap(void *block, size_t size) {
+#ifdef __GLIBC__
+    uintptr_t at = (uintptr_t)block, mask = HUGE_PAGE_BYTES - 1, heap_end = (uintptr_t)sbrk(0);
+    uintptr_t first = at & ~mask, end = (at + size + mask) & ~mask;
+    if (at >= heap_first && at < heap_end) {
+        refuse_huge_pages(first < heap_first ? heap_first : first, end < heap_end ? end : heap_end);
+    }
 #endif
 }
 
@@ -139,6 +164,11 @@ int rl_pool_reserve(void) {
     spare = grown;
     uint8_t *region = malloc((size_t)(REGION_PAGES + 1) * PAGE_BYTES);
     if (region == NULL) return -1;
+    uintptr_t first = (uintptr_t)page_of(region + PAGE_BYTES);
+    refuse_huge_pages(first, first + (size_t)REGION_PAGES * PAGE_BYTES);
+#ifdef __GLIBC__
+    if (page_count == 0) heap_first = (uintptr_t)page_of(sbrk(0)) + PAGE_BYTES;
+#endif
     memmove(spare + REGION_PAGES, spare, spare_count * sizeof *spare);
     for (size_t i = 0; i < REGION_PAGES; i++) {
         spare[i] = page_of(region + (REGION_PAGES - i) * PAGE_BYTES);
@@ -168,6 +198,7 @@ void *rl_pool_take(size_t size) {
 void rl_pool_give(void *block, size_t size) {
     taken_bytes -= size;
     if (size > RL_POOL_SMALL_BYTES) {
+        refuse_huge_pages_in_heap(block, size);
         discard(block, size);
         free(block);
         return;
