@@ -45,8 +45,10 @@ def test_the_size_is_announced(tmp_path):
         into_unused = [*command[:-1], urls[1].removesuffix("0") + "2", "--check"]
         output = CliRunner().invoke(app, into_unused).output
         assert ("It may not fit" in output, "Stopped" in output) == (True, False), output
+        source.call("DEL", unsampled)
+        assert "It fits" not in CliRunner().invoke(app, into_unused).output
         source.call("FLUSHDB")
-        source.call("EVAL", FILL, 0, 0, 300)
+        source.call("EVAL", FILL, 0, 0, 160)
         done = CliRunner().invoke(app, command)
         assert (done.exit_code, "It fits" in done.output) == (0, True), done.output
         used = int(re.search(rb"used_memory:(\d+)", cluster.call("eu-1", "INFO", "memory"))[1])

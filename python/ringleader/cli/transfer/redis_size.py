@@ -31,6 +31,8 @@ _COLLECTIONS: Final = {
     b"stream": (b"XLEN", b"XRANGE - + COUNT 4", 1, ELEMENT_OVERHEAD_BYTES),
     b"zset": (b"ZCARD", b"ZRANGE 0 3", 1, FIELD_OVERHEAD_BYTES),
 }
+#: Redis packs a small number into two bytes, so unsampled keys may take this much more here.
+_UNPACKED_FACTOR: Final = ELEMENT_OVERHEAD_BYTES / 2
 #: The keys of one pipeline. Their items may be large.
 _BATCH_KEYS: Final = 50
 
@@ -45,8 +47,8 @@ async def announce(source: Client, target: Client, counts: Mapping[int, int], jo
         await source.select(number)
         size += count * await _mean_bytes(source)
     text = f"By a sample of its keys, the data takes about {size / 1e6:,.1f} MB in the store."
-    reported = 0
-    if max(counts.values()) > _SAMPLE_KEYS:
+    reported, has_all_keys = 0, max(counts.values()) <= _SAMPLE_KEYS
+    if not has_all_keys:
         reported = (await _memory(source)).get(b"used_memory_dataset", 0)
     if reported > size:
         text += (
@@ -56,9 +58,11 @@ async def announce(source: Client, target: Client, counts: Mapping[int, int], jo
     memory = await _memory(target)
     if limit := memory.get(b"maxmemory"):
         room = max(0, MEMORY_PUSHES_PART * limit - memory.get(b"used_memory", 0))
-        verdict = "does not fit" if size > room else "may not fit" if reported > room else "fits"
+        worst = size + _UNPACKED_FACTOR * max(0, reported - size)
+        verdict = "fits" if has_all_keys else "probably fits"
+        verdict = "does not fit" if size > room else "may not fit" if worst > room else verdict
         text += f" It {verdict} into the {room / 1e6:,.1f} MB that one node has left."
-        if max(size, reported) > room:
+        if worst > room:
             text += " Unless it is spread over more nodes, raise limits.memory_bytes_max."
             job.warnings.append(text)
     job.say(text)
