@@ -1,6 +1,7 @@
 """Measure what grows with the data, beside Valkey.
 
     python -m bench.size [MB ...]         by default 40, 400 and 4000
+    python -m bench.size --restarts [MB ...]   the start after a kill, by what came before
     python -m bench.size --collections    the memory of small collections
 
 A key and its random value have 400 bytes, so 4 GB are ten million keys. There is one shard, on
@@ -13,11 +14,17 @@ disk     the bytes that it writes for each byte of keys and values, from the end
 p99.9    of single SETs, one after another, while snapshots are being saved.
 rebuild  until a follower that has lost its disk has caught up, under writes of up to 1 MB/s.
 restart  until all keys are served again, after all members were killed.
+
+With --restarts, one node is killed at three moments of each load, and a cell has the longest start.
+That is the CPU time of the new process until it serves, which leaves out its election's timeout.
+The loads are pipelines of SETs with such records, and SUNIONSTORE of two sets of 10,000 members,
+both as fast as one client can. The disk's figure is that of the SETs.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import random
 import socket
 import tempfile
@@ -26,7 +33,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from statistics import quantiles
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from cluster.processes import Connection, wait_until
 
@@ -44,6 +51,8 @@ BATCH: Final = 1000
 #: Snapshots are probed until there are this many samples, or for this many snapshots.
 SAMPLES: Final = 3000
 SNAPSHOTS_MAX: Final = 20
+#: A load is killed after these multiples of the time that a fresh start takes.
+KILL_FACTORS: Final = (2, 3.5, 6)
 #: For each kind of collection, its command and the arguments after the key.
 COLLECTIONS: Final = {
     "a set of 20 integers": ("SADD", *range(1000, 1020)),
@@ -169,6 +178,56 @@ def measure(kind: type[Store], size: int) -> list[str]:
     return [str(members), f"{memory:.2f}x", f"{disk:.1f}x", f"{tail:.0f} ms", rebuild, restart]
 
 
+def restarts(size: int) -> list[str]:
+    """Return the time of a start from a fresh snapshot, the longest after each load, and the
+    bytes that small writes put on the disk."""
+    count = size // RECORD_BYTES
+    members = [b"%d" % it for it in range(15_000)]
+    small = [("SET", KEY % (it * 7919 % count), b"v" * 384) for it in range(min(count, 50 * BATCH))]
+    loads = small, [("SUNIONSTORE", "{s}all", "{s}a", "{s}b")]
+
+    def send(store: Store, commands: list[Any], seconds: float) -> int:
+        sent, end_s = 0, time.monotonic() + seconds
+        with connect(store) as connection:
+            while time.monotonic() < end_s:
+                some = commands[sent % len(commands) :][:BATCH]
+                connection.send(*some)
+                errors = [it for _ in some if isinstance(it := connection.reply(), Exception)]
+                assert not errors, errors[0]
+                sent += len(some)
+        return sent
+
+    def start_s(store: Store) -> float:
+        restart_s(store, 1, count + 3)
+        fields = Path(f"/proc/{store.pid()}/stat").read_bytes().rpartition(b")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+    with running(Ringleader, 1) as store:
+        with connect(store) as connection:
+            writer = Writer(store, connection, count)
+            while writer.written < count:
+                writer.write()
+            connection.call("SADD", "{s}a", *members[:10_000])
+            connection.call("SADD", "{s}b", *members[5_000:])
+            send(store, loads[1], 0.001)
+            connection.call("BGREWRITEAOF")
+            done = b"aof_rewrite_in_progress:0"
+            wait_until(lambda: done in connection.call("INFO"), "it is saved", WAIT_SECONDS)
+        fresh_s = start_s(store)
+        longest_s, stored, sent = [], 0, 0
+        for commands in loads:
+            starts_s = []
+            for factor in KILL_FACTORS:
+                before = _disk_bytes(store)
+                number = send(store, commands, factor * fresh_s)
+                if commands is small:
+                    stored, sent = stored + _disk_bytes(store) - before, sent + number
+                starts_s.append(start_s(store))
+            longest_s.append(max(starts_s))
+    times = [f"{it:.1f} s ({it / fresh_s:.1f}x)" for it in longest_s]
+    return [f"{fresh_s:.1f} s", *times, f"{stored / (sent * RECORD_BYTES):.1f}x"]
+
+
 def collection_bytes(kind: type[Store], name: object, *args: object) -> str:
     """Return by how much the process grows for each of the second 100,000 collections."""
     sizes = []
@@ -190,10 +249,16 @@ def main() -> None:
     )
     parser.add_argument("sizes", nargs="*", type=int, default=[40, 400, 4000], metavar="MB")
     parser.add_argument("--collections", action="store_true")
+    parser.add_argument("--restarts", action="store_true")
     parser.add_argument("--no-valkey", action="store_true")
     chosen = parser.parse_args()
     if min(chosen.sizes) < 20:
         parser.error("a size must be at least 20 MB, or its snapshots are too short to be seen")
+    if chosen.restarts:
+        _print_row("data", "fresh snapshot", "after small writes", "after merges", "disk")
+        for size in chosen.sizes:
+            _print_row(f"{size:,} MB", *restarts(size * 10**6))
+        return
     if not chosen.no_valkey and (reason := servers.needs("valkey-server", "valkey-server")):
         parser.error(reason)
     kinds = [Ringleader] if chosen.no_valkey else [Ringleader, Valkey]
