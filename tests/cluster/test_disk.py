@@ -78,14 +78,13 @@ def test_one_node_with_a_full_disk(tmp_path: Path, disk: Path) -> None:
 
         def has_failed() -> bool:
             leave_free(disk, 0)
-            with cluster.connect("eu-1") as connection:  # never refused, and it fills the log
+            # This command is never refused, and it fills the log.
+            with suppress(OSError), cluster.connect("eu-1") as connection:
                 connection.call("DEL", *["x" * 1000] * 1000)
             return "the disk failed" in cluster.nodes["eu-1"].log.read_text("utf-8")
 
         wait_until(has_failed, "the reserve is used up", step=0)
-        # Still nothing is acknowledged, whether the process lives on or not.
-        for _ in range(3):
-            assert not write(cluster, "eu-1", "later", VALUE)
+        assert cluster.nodes["eu-1"].process.wait(60) == 1, "it exits for its supervisor"
         said = cluster.nodes["eu-1"].log.read_text("utf-8").lower()
         assert "no space left" in said
         cluster.kill()
@@ -145,6 +144,23 @@ def test_writes_are_refused_while_a_majority_needs_a_nearly_full_disk(
         (disk / "ballast").unlink()
         wait_until(lambda: replies("eu-2") == {"b'OK'"}, "space helps, without a restart")
         assert "the disk failed" not in log.read_text("utf-8")
+
+
+@pytest.mark.ci
+def test_a_node_frees_its_log_and_old_snapshots_without_any_write(
+    tmp_path: Path, disk: Path
+) -> None:
+    make_space(disk)
+    with Cluster(tmp_path / "c", dcs={"eu": 1}, settings={"shards": 2}) as cluster:
+        cluster.start()
+        cluster.call("eu-1", "SET", "{b}quiet", "v")
+        for number in range(800):
+            cluster.call("eu-1", "SET", f"{{a}}{number}", VALUE)
+        cluster.call("eu-1", "DEL", *(f"{{a}}{number}" for number in range(800)))
+        leave_free(disk, 40 * 2**20)
+        wait_until(lambda: shutil.disk_usage(disk).free > 141 * 2**20, "the node frees its files")
+        wait_until(lambda: write(cluster, "eu-1", "later", "v"), "it takes writes")
+        assert cluster.call("eu-1", "GET", "{b}quiet") == b"v"
 
 
 def write(cluster: Cluster, name: str, key: str, value: str) -> bool:

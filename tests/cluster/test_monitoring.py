@@ -42,6 +42,7 @@ ALERTS = [
     ("ReplicaFallsBehind", "ringleader_lag_entries", "0+500x30"),
     ("PeerLost", "ringleader_peer_connected", "0+0x30"),
     ("Detour", "ringleader_peer_relays", "1+0x30"),
+    ("SnapshotsFail", "ringleader_wal_failed_snapshots_total", "0+20x30"),
     ("DiskLow", "ringleader_disk_low", "1+0x30"),
     ("MemoryLow", "ringleader_data_bytes", "850000000+0x30"),
     ("ProcessMemoryLow", "ringleader_memory_limit_bytes", "1000000+0x30"),

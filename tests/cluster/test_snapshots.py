@@ -54,3 +54,26 @@ def test_a_copy_is_never_seen_in_part(tmp_path: Path, consensus: str) -> None:
         cluster.kill(away)
         cluster.start(away)
         watch_until(new.upper())
+
+
+@pytest.mark.ci
+def test_an_operator_and_a_graceful_stop_take_snapshots(tmp_path: Path) -> None:
+    def snapshots() -> set[Path]:
+        return {*cluster.nodes["eu-1"].directory.glob("log/*.snapshot")}
+
+    def has_ended() -> bool:
+        return b"aof_rewrite_in_progress:0" in cluster.call("eu-1", "INFO", "persistence")
+
+    with Cluster(tmp_path / "c", {"eu": 1}, {"shards": 1}) as cluster:
+        cluster.start()
+        cluster.call("eu-1", "SADD", "{t}a", *range(20_000))
+        assert not snapshots()
+        assert b"started" in cluster.call("eu-1", "BGREWRITEAOF")
+        wait_until(has_ended, "the snapshots have ended")
+        assert (requested := snapshots())
+        for _ in range(40):
+            cluster.call("eu-1", "SUNIONSTORE", "{t}b", "{t}a")
+        assert cluster.stop("eu-1") == {"eu-1": 0}
+        assert snapshots() - requested
+        cluster.start()
+        assert cluster.call("eu-1", "SCARD", "{t}b") == 20_000

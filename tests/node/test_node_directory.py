@@ -661,11 +661,11 @@ def test_a_shard_that_takes_no_snapshots_is_told_once(used: Path) -> None:
             said.append(fields)
 
     def press(node: Node) -> None:
-        node.logger = Loud()  # type: ignore[assignment]
+        node.snapshots._logger = Loud()  # type: ignore[assignment]
         node.shards[0].driver.failed = ValueError("its machine")
         for _ in range(3):
-            node._on_log_pressure(0)
-            node._on_log_pressure(1)
+            node.snapshots.on_pressure(0)
+            node.snapshots.on_pressure(1)
 
     Boot(used).run(press)
     assert said == [{"shard": 0}]

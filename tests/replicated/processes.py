@@ -32,7 +32,7 @@ from ringleader.replicated import (
     query,
     replicate,
 )
-from ringleader.runtime.groups import replica
+from ringleader.runtime import snapshot_policy
 from ringleader.runtime.host import SYSTEM, LogSizes
 
 WAIT_S = 60.0
@@ -138,7 +138,7 @@ def _serve(
     logging.basicConfig(filename=journal.with_name(f"{arguments['me']}.log"), level=logging.INFO)
     if caller:
         SYSTEM.sizes = LogSizes(snapshot_bytes_min=2_000, keep_entries_max=10)
-        replica.SHARD_SNAPSHOT_DIVISOR = 2**30
+        snapshot_policy.SHARD_SNAPSHOT_DIVISOR = 2**30
     member: Member[Any] = replicate(cls, **arguments).start()
     stop = threading.Event()
     given = (stop, member.get(timeout=1), journal, caller)

@@ -765,6 +765,19 @@ def tiny(tmp_path: Path) -> Iterator[Path]:
     subprocess.run(["umount", "--lazy", str(tmp_path)], check=True)
 
 
+def test_a_snapshot_without_room_fails_only_itself(tiny: Path) -> None:
+    name, errors = layout.part_name(1), []
+    with Directory(tiny, segment_bytes=SMALL) as disk:
+        for data in bytes(2**21), b"small":
+            disk.create(name)
+            disk.append(name, data)
+            disk.sync(name, errors.append)
+            disk.wait()
+            disk.truncate(name, 0)
+            disk.delete(name)
+        assert (errors[0].errno, errors[1], disk.failed) == (errno.ENOSPC, None, None)
+
+
 def test_a_full_disk_stops_acknowledging(tiny: Path) -> None:
     disk, wal = opened(tiny)
     group = wal.group(0)

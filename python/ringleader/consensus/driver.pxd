@@ -66,6 +66,8 @@ cdef class Driver:
     cdef public object failed
     cdef public object on_wake
     cdef bint _strict_callbacks
+    cdef object _stopwatch_s
+    cdef public double replay_s, snapshot_s
     cdef object _costly, _leader, _on_leader, _notices
     cdef bint _pumping
     cdef int64_t _unwritten
@@ -134,6 +136,9 @@ cdef class Driver:
     cdef _applied(self, kernel.Entries entries, results)
     @cython.final
     cdef _apply(self, kernel.Entries entries)
+    @cython.locals(now_s=double)
+    @cython.final
+    cdef _count_replay(self, double began_s)
     @cython.locals(
         proposal=_Proposal,
         first=int64_t,

@@ -253,6 +253,11 @@ class Driver:
             the last applied entry. If several changes are applied at once, it gets only the last.
         strict_callbacks: let an exception in a callback pass through the driver, which may stop it.
             This is for programs whose state is unknown after such an exception.
+        stopwatch_s: a clock, such as `time.thread_time`, that times the state machine.
+
+    Attributes:
+        replay_s: the time that the machine has taken for the entries after the newest snapshot.
+        snapshot_s: the time that it has taken to make or restore that snapshot.
 
     If the storage or the state machine fails, its state is unknown. The driver then stops for good,
     and `failed` holds the error. An exception in a callback, such as `done` or `on_leader`, does
@@ -275,6 +280,7 @@ class Driver:
         on_leader: Callable[[NodeId | None], object] | None = None,
         on_members: Callable[[Membership], object] | None = None,
         strict_callbacks: bool = False,
+        stopwatch_s: Callable[[], float] = float,
     ) -> None:
         check_recovered(core, storage)
         check_callback("on_leader", on_leader)
@@ -294,6 +300,8 @@ class Driver:
         #: Set while the group rests and gets no ticks; see `consensus.quiescence`.
         self.on_wake: Callable[[], None] | None = None
         self._strict_callbacks = strict_callbacks
+        self._stopwatch_s = stopwatch_s
+        self.replay_s = self.snapshot_s = 0.0
         #: The leader that `on_leader` got last.
         self._leader: NodeId | None = None
         self._on_leader = on_leader
@@ -334,8 +342,10 @@ class Driver:
         self._receipts_due = 0
         snapshot = self._snapshot()
         if snapshot is not None and machine is not None:
+            began_s = stopwatch_s()
             for _ in self._restore(snapshot) or ():
                 pass
+            self.snapshot_s = stopwatch_s() - began_s
 
     @property
     def restoring(self) -> bool:
@@ -619,7 +629,14 @@ class Driver:
         self.pump()
 
     def _apply(self, entries: Entries) -> None:
-        self._applied(entries, self.machine.apply(entries) if self.machine is not None else ())
+        began_s = self._stopwatch_s()
+        results = self.machine.apply(entries) if self.machine is not None else ()
+        self._count_replay(began_s)
+        self._applied(entries, results)
+
+    def _count_replay(self, began_s: float) -> None:
+        now_s = self._stopwatch_s()
+        self.replay_s += now_s - began_s
 
     def _applied(self, entries: Entries, results: Sequence[Any]) -> None:
         last = entries.last
@@ -831,11 +848,15 @@ class Driver:
             if self._steps is None:
                 self._apply(log._c_entries(first, end, APPLY_SLICE_BYTES))
                 return
+        began_s = self._stopwatch_s()
         try:
             next(self._steps)
         except StopIteration as stop:
+            self._count_replay(began_s)
             self._steps = None
             self._applied(log._c_entries(first, first + 1, APPLY_SLICE_BYTES), [stop.value])
+        else:
+            self._count_replay(began_s)
 
     def _paced(self) -> PacedMachine:
         """Return the optional members of the machine, which the caller may have replaced."""
@@ -883,6 +904,7 @@ class Driver:
             if self._steps is not None:
                 self._steps.close()
                 self._steps = None
+            self.replay_s = self.snapshot_s = 0.0
             self._slices = self._restore(snapshot)
         except BaseException as error:
             self._fail(error)
@@ -930,10 +952,10 @@ class Driver:
         if not membership.voters or not self._paced().takes_snapshots:
             return  # without voters, a joining node has no configuration to record yet
         has_pieces = self._pacer is not None and hasattr(self.storage, "save_pieces")
-        data = b""
+        data, feed, began_s = b"", None, self._stopwatch_s()
         try:
             if has_pieces and (cut := self._paced().cut()) is not None:
-                self._feed = CutFeed(cut, self._pacer, self._on_cut_error)
+                feed = self._feed = CutFeed(cut, self._pacer, self._on_cut_error, self._stopwatch_s)
             elif self.machine is not None:
                 data = self.machine.snapshot()
         except SnapshotRefused:
@@ -946,6 +968,7 @@ class Driver:
         )
         keep_from = max(index + 1 - self.keep_entries, core.log.base + 1)
         self._saving = True
+        covered_s, taken_s = self.replay_s, self._stopwatch_s() - began_s
 
         def done() -> None:
             self._saving = False
@@ -953,6 +976,8 @@ class Driver:
             # A newer one may have been installed meanwhile.
             if self.failed is None and index > max(core.log.base, self._snapshot_index()):
                 snapshot.source = self.storage.open_snapshot()
+                self.replay_s -= covered_s
+                self.snapshot_s = taken_s + (feed.read_s if feed else 0.0)
                 core.compact(snapshot, max(keep_from, core.log.base + 1))
 
         try:
@@ -965,10 +990,16 @@ class Driver:
             self._fail(error)
             raise
 
+    def abandon_snapshot(self) -> None:
+        """Forget the snapshot that is being saved, after the storage has discarded it."""
+        if self._feed is not None:
+            self._feed.end()
+        self._saving = False
+        self._feed = None
+
     def _on_cut_error(self, error: Exception) -> None:
         if isinstance(error, SnapshotRefused):
-            self._saving = False
-            self._feed = None
+            self.abandon_snapshot()
         else:
             self._fail(error)
 

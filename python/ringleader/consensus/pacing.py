@@ -128,12 +128,24 @@ class Pacer(Protocol):
 
 
 class CutFeed:
-    """Feeds a cut to a storage. It closes the cut once, and never during a read."""
+    """Feeds a cut to a storage. It closes the cut once, and never during a read.
 
-    def __init__(self, cut: Cut, pacer: Pacer, on_error: Callable[[Exception], None]) -> None:
+    Attributes:
+        read_s: the time that the reads have taken, by `stopwatch_s`.
+    """
+
+    def __init__(
+        self,
+        cut: Cut,
+        pacer: Pacer,
+        on_error: Callable[[Exception], None],
+        stopwatch_s: Callable[[], float] = float,
+    ) -> None:
+        self.read_s = 0.0
         self._cut = cut
         self._pacer = pacer
         self._on_error = on_error
+        self._stopwatch_s = stopwatch_s
         self._reading = False
         self._ended = False
 
@@ -143,13 +155,22 @@ class CutFeed:
             take(None)
         else:
             self._reading = True
-            self._pacer.read(self._cut, lambda pieces: self._on_read(pieces, take))
+            self._pacer.read(self, lambda pieces: self._on_read(pieces, take))
+
+    def read(self) -> bytes:
+        """Read and time the cut's next piece. The pacer calls this, in any thread."""
+        began_s = self._stopwatch_s()
+        piece = self._cut.read()
+        self.read_s += self._stopwatch_s() - began_s
+        return piece
 
     def end(self) -> None:
         """Give no more pieces."""
         if not self._ended and not self._reading:
             self._cut.close()
         self._ended = True
+
+    close = end  # with this and `read`, a feed is a `Cut`
 
     def _on_read(self, pieces: list[bytes] | Exception, take: Take) -> None:
         self._reading = False

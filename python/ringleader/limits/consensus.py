@@ -51,7 +51,7 @@ WAL_SEGMENT_BYTES: Final = 2**24
 WAL_FILE_BYTES: Final = WAL_SEGMENT_BYTES + 2**20
 #: If a group's entries are in a segment older than the last N, the group is asked for a snapshot.
 WAL_SEGMENTS_MAX: Final = 8
-#: It may decline until the log is this many times its size (`runtime.log_retention`).
+#: It may decline until the log is this many times its size (`runtime.snapshot_policy`).
 WAL_GROUP_FACTOR: Final = 16
 #: The log's watermark is synced in the background after at most this many batches.
 WAL_WATERMARK_BATCHES: Final = 256

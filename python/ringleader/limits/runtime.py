@@ -156,6 +156,18 @@ SHARD_SNAPSHOT_BYTES_MIN: Final = 2**22
 SHARD_SNAPSHOT_DIVISOR: Final = 4
 #: The replicas of a large shard spread their limits evenly over a range of this relative width.
 SHARD_SNAPSHOT_SPREAD: Final = 0.25
+#: A node takes snapshots when replaying its log would take more CPU than this, and also more than
+#: FACTOR times as much as loading fresh snapshots.
+REPLAY_S_MIN: Final = 1.0
+REPLAY_FACTOR: Final = 1.5
+#: A snapshot is assumed to load no faster than this.
+SNAPSHOT_BYTES_PER_S_MAX: Final = 10**9
+#: The pause after a snapshot has failed, and how long a requested one may fail to begin.
+SNAPSHOT_RETRY_S: Final = 2.0
+SNAPSHOT_REQUEST_S_MAX: Final = 30.0
+#: A stopping node spends at most this long on snapshots, and takes none to spare a shorter replay.
+STOP_SNAPSHOTS_S_MAX: Final = 5.0
+STOP_REPLAY_S_MIN: Final = 0.05
 #: Time after a shard has moved during which Redis Cluster clients are redirected.
 MOVED_SECONDS: Final = 600.0
 #: The nodes that `ringleader init` puts on one machine.

@@ -29,10 +29,13 @@ from ringleader.runtime.groups.quiescence import NodeQuiescence
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.inspector import snapshot_file
 from ringleader.runtime.membership.map.cluster_map import title
+from ringleader.runtime.monitor.logs import Logger
+from ringleader.runtime.monitor.space import DiskMonitor
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.router import Router
 from ringleader.runtime.service import is_shard
 from ringleader.runtime.service_set import ServiceSet
+from ringleader.runtime.snapshot_policy import SnapshotPolicy
 from ringleader.storage.snapshot import SnapshotFile
 from ringleader.storage.wal import Wal
 
@@ -46,12 +49,14 @@ class ReplicaRegistry:
         on_dirty: is called with a replica that has commands to propose in the next turn.
         on_loss: is called with the reason if a replica turns out to have lost entries.
         diverged: returns the nodes whose replica has diverged, by group.
+        disk: measures the free space, for `snapshots`.
 
     Attributes:
         running: all replicas, by group number.
         serving: the replicas that belong to services: all except the replica of the cluster map.
         shards: the replicas of shards, ordered by number.
         sizes: the bytes in memory of each serving replica, as of the last call of `changed`.
+        snapshots: decides when the replicas take snapshots.
     """
 
     def __init__(
@@ -67,6 +72,8 @@ class ReplicaRegistry:
         on_dirty: Callable[[Replica], None],
         on_loss: Callable[[str], None],
         diverged: Callable[[], Mapping[int, Collection[str]]],
+        logger: Logger,
+        disk: DiskMonitor,
     ) -> None:
         self.config = config
         self.wal = wal
@@ -77,6 +84,7 @@ class ReplicaRegistry:
         self.serving: dict[int, Replica] = {}
         self.shards: list[Replica] = []
         self.sizes: dict[int, int] = {}
+        self.snapshots = SnapshotPolicy(peers.host, logger, wal, disk, self.running, self.sizes)
         self.on_loss, self.diverged = on_loss, diverged
         self.services = services
         self._pacer = pacer
@@ -131,9 +139,11 @@ class ReplicaRegistry:
         assert machine is not None, f"no service owns group {number}"
         storage = self.wal.group(number)
         transport = owner.transport(number) if owner else ShardTransport(self.peers, number)
+        storage.may_snapshot = may_begin = partial(self.snapshots.may_begin, number)
+        storage.on_discard = partial(self.snapshots.on_discard, number)
         if owner and owner.may_diverge:
             transport = DivergenceFilter(transport, machine)
-            storage.may_snapshot = lambda: machine.divergence is None
+            storage.may_snapshot = lambda: machine.divergence is None and may_begin()
         found = self.services.shard_owner.prepared_log(number) if is_routed else None
         found = found or storage.load()
         core_of = partial(
@@ -156,6 +166,7 @@ class ReplicaRegistry:
             forward=False, snapshot_bytes=sizes.snapshot_bytes_min,
             keep_entries=sizes.keep_entries_max, patience_ticks=self.config.patience_ticks,
             pacer=self._pacer, on_leader=owner.on_leader if owner else None, strict_callbacks=True,
+            stopwatch_s=self.peers.host.cpu_s,
         )  # fmt: skip
         replica = self.running[number] = (owner.make_replica if owner else Replica)(
             number,

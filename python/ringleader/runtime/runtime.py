@@ -148,6 +148,8 @@ class Runtime:
         )
         self.ready = False
         self.failed: str | None = None
+        #: Is set if the process must exit because of that, so that its supervisor restarts it.
+        self.must_exit = asyncio.Event()
         self.timing_warning: str | None = None
         self.disk_warning: str | None = None
         self.loop = asyncio.get_running_loop()
@@ -222,8 +224,6 @@ class Runtime:
         self.observer = NodeObserver(
             config, logger, self.router, self.peers, self.wake, self.services.leader_changed
         )
-        #: The groups that hold old log segments and cannot take snapshots; each is logged once.
-        self._stuck: set[int] = set()
         self.pacer = LoopPacer(
             self.loop, turn.attempt, self.wake, host.budget_s, host.executor("snapshots")
         )
@@ -236,7 +236,7 @@ class Runtime:
                 segment_bytes=host.sizes.segment_bytes,
                 manual=True,
                 on_failure=self._on_storage_failure,
-                on_pressure=self._on_log_pressure,
+                on_pressure=lambda number: self.snapshots.on_pressure(number),
                 has_begun=recorded is not None and recorded >= incarnation,
             )
             on_step("reading and checking the log")
@@ -253,7 +253,10 @@ class Runtime:
                 turn.proposer.add,
                 on_loss=admission.retire,
                 diverged=lambda: self.agent_host.agent.executor.diverged,
+                logger=logger,
+                disk=self.observer.space,
             )
+            self.snapshots = self.registry.snapshots
             losses = LossMonitor(
                 self.registry.running, self.level, logger, self.observer.label, config.tick_ms
             )
@@ -425,7 +428,7 @@ class Runtime:
 
     async def stop(self) -> None:
         """Hand over leadership, answer pending commands, and close all ports and files."""
-        self.ready = False
+        was_ready, self.ready = self.ready, False
         self.router.is_removed = self.agent_host.removed.is_set()
         self.peers.drain()
         services = self.services.all[::-1]
@@ -435,6 +438,8 @@ class Runtime:
             await self.peers.await_last_requests()
         for service in services:
             await service.stop()
+        if was_ready and self.failed is None and not self.router.is_removed:
+            await self.snapshots.before_stop(self.wake)
         # Turns go on until no more requests can arrive, so that every accepted one is answered.
         await self.peers.stop()
         self.turn.is_stopped = self.admission.is_stopped = True
@@ -480,7 +485,6 @@ class Runtime:
             if replica.is_busy and self.level.active >= features.LONG_SCRIPTS:
                 self.router.busy_notices.send(replica.number)
             replica.report_reads()
-            replica.bound_log(self.host.sizes)
             if replica.failed is not None:
                 self.router.remove(replica)
         if self.level.active >= features.LONG_SCRIPTS:
@@ -488,6 +492,10 @@ class Runtime:
         if changed and (limit := self.config.limits.memory_bytes_max):
             log_retention.share_memory(changed.values(), sum(sizes.values()), limit)
         self.observer.poll(changed, sizes, is_ready=self.ready, hangs=bool(self.disk_warning))
+        if self._has_log:
+            self.snapshots.poll(changed)
+        if self.observer.space.is_low:
+            self.disk.free_spares()
 
     def _watch_leaders(self) -> None:
         """Stay awake while the node may be cut off, so that its services notice that at once."""
@@ -638,19 +646,6 @@ class Runtime:
             self.clock.catch_up()
             replica.allow_for_backlog(peer)
 
-    def _on_log_pressure(self, number: int) -> None:
-        """Take a snapshot of a group whose old entries keep the write-ahead log too long."""
-        replica = self.registry.running.get(number)
-        if replica is not None and replica.failed is None:
-            most = log_retention.pinned_bytes_max(
-                number, self.registry.sizes, self.observer.space.usage
-            )
-            if self.wal.pinned_segments(number) * self.host.sizes.segment_bytes >= most:
-                replica.take_snapshot()
-        elif number not in self._stuck:
-            self._stuck.add(number)
-            self.logger.warning("the log cannot shrink: a shard takes no snapshots", shard=number)
-
     def _on_storage_failure(self, error: StorageError) -> None:
         """Mark the node as failed after an error of its disk, and log the first such error."""
         if self.failed is None:
@@ -659,6 +654,8 @@ class Runtime:
                 "the disk failed: this node acknowledges nothing until it is restarted",
                 error=str(error),
             )
+            if not self.config.is_embedded:  # that process belongs to the application
+                self.must_exit.set()
 
     def _on_sync(self, count: int, seconds: float) -> None:
         """Count a sync of the disk and its duration, for the status and the metrics."""
@@ -713,6 +710,9 @@ class Runtime:
             status |= fields
             if warnings:
                 status["service_warnings"] = warnings
+        if failure := self.snapshots.failure:
+            warnings = status.get("service_warnings", [])
+            status["service_warnings"] = [*warnings, f"a snapshot has failed: {failure}"]
         refused |= {f"peer: {reason}": count for reason, count in self.peers.refused.items()}
         if len(self.config.layout.shards) > self.config.shards:
             found = database_statuses(self.config, self.registry.running, self.router)
@@ -745,6 +745,7 @@ class Runtime:
                 "syncs": sum(self.metrics.syncs.counts),
                 "sync_seconds": self.metrics.syncs.seconds,
                 "segments": self.wal.segment_count,
+                "failed_snapshots": self.snapshots.failed_count,
             },
             refused=refused,
             clock_ahead_s=self.clock.behind_ms / 1000,

@@ -66,6 +66,7 @@ from ringleader.runtime.net.tls import TlsContexts
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.routing.reachability import Reachability
 from ringleader.runtime.routing.router import Router
+from ringleader.runtime.snapshot_policy import SnapshotPolicy
 from ringleader.runtime.users import Users
 from ringleader.storage.wal import Wal
 
@@ -92,6 +93,7 @@ class ServiceContext(Protocol):
         reachability: knows from which databases this node is cut off.
         shards: this node's running replicas of shards, ordered by number. The list stays current.
         pacer: limits the time that state machines take in one iteration of the event loop.
+        snapshots: decides when the replicas take snapshots.
         ready: whether the node has started, and is not stopping.
         failed: the error of the disk that has stopped the node, or None.
     """
@@ -114,6 +116,7 @@ class ServiceContext(Protocol):
     shards: list[Replica]
     wal: Wal
     pacer: LoopPacer
+    snapshots: SnapshotPolicy
     ready: bool
     failed: str | None
 

@@ -169,7 +169,8 @@ class Directory:
 
     Attributes:
         failed: the error that stopped all writes, or None. A failed sync leaves the files in an
-            unknown state. To continue, open a new `Directory` and recover the log.
+            unknown state. To continue, open a new `Directory` and recover the log. The error of an
+            unfinished snapshot stops nothing.
         observe: the argument, which may be replaced.
 
     Raises:
@@ -255,7 +256,7 @@ class Directory:
         except FileExistsError:
             raise StorageError(f"{path}: there is a file of this name") from None
         except OSError as error:
-            raise self._fail(failure(path, "it cannot be created", error)) from error
+            raise self._fail_file(path, "it cannot be created", error) from error
         if os.name == "nt":
             os.close(fd)
             fd = self._open_removable(path)
@@ -417,6 +418,10 @@ class Directory:
             job = (file, lambda error: None, record.HEADER_BYTES)
             self._submit(job, file.fd, 0, [], writer.DATA, _NAMES)
 
+    def free_spares(self) -> None:
+        """Delete the segments that are kept for reuse, as far as the disk lacks the room."""
+        self._spares.keep_what_fits()
+
     # --- completions -------------------------------------------------------------------------
 
     def fileno(self) -> int:
@@ -492,7 +497,7 @@ class Directory:
         if number and error is None:
             path = self.path if file is None else file.path
             what = f"{count} bytes cannot be made durable"
-            error = self._fail(failure(path, what, OSError(number, os.strerror(number))))
+            error = self._fail_file(path, what, OSError(number, os.strerror(number)))
         try:
             if self.observe is not None and file is not None and file.is_log:
                 self.observe(count, nanoseconds / 1e9)
@@ -514,6 +519,13 @@ class Directory:
         if self.failed is None:
             self.failed = error
         return error
+
+    def _fail_file(self, path: Path, what: str, error: OSError) -> StorageError:
+        """Return the error of a write. It stops all writes, unless the file is an unfinished
+        snapshot, which its writer can delete."""
+        if path.suffix == ".part" and layout.parse_name(path.name) is not None:
+            return _numbered(f"{path}: {what}: {error.strerror}", error.errno or 0)
+        return self._fail(failure(path, what, error))
 
     def _release(self) -> None:
         """Close all descriptors."""

@@ -26,6 +26,7 @@ cdef class GroupLog:
     cdef public object wal
     cdef public object number
     cdef public object may_snapshot
+    cdef public object on_discard
     cdef public object _found
     cdef public bint _given
     cdef public list _live

@@ -51,6 +51,7 @@ class _Wal(Protocol):
     def _is_old(self, segment: int) -> bool: ...
     def _take_file(self) -> int: ...
     def _then(self, error: StorageError | None, step: Callable[[], None]) -> None: ...
+    def _call(self, call: Callable[..., None], *args: object) -> None: ...
     def _save(self, saving: _Saving) -> None: ...
     def _saved(self) -> None: ...
 
@@ -89,6 +90,9 @@ class GroupLog:
         self.number = number
         #: Returns whether the group's state may be saved. While it may not, the log is kept whole.
         self.may_snapshot: Callable[[], bool] = _always
+        #: If set, a local snapshot that cannot be written is deleted, and this is called in place
+        #: of its `done`. Otherwise such an error fails the log.
+        self.on_discard: Callable[[StorageError], None] | None = None
         #: The recovered state, until `load()` returns it.
         self._found: GroupState | None = None
         self._given = False
@@ -484,6 +488,7 @@ class _Saving:
 
     __slots__ = (
         "done",
+        "error",
         "group",
         "keep_from",
         "number",
@@ -509,15 +514,39 @@ class _Saving:
         self.pull = pull
         #: Pulled, and not yet in the file. More are pulled only when these are durable.
         self.pieces: deque[memoryview] = deque()
-        #: The syncs of pieces that have not ended.
+        #: The syncs of pieces that have not ended, and the first error among those that have.
         self.syncs = 0
+        self.error: StorageError | None = None
         self.keep_from = keep_from
         self.done = done
         self.number = self.wal._take_file()
         self.received = Received()
 
     def begin(self) -> None:
-        self.wal._then(None, self._begin)
+        self._then(None, self._begin)
+
+    def _then(self, error: StorageError | None, step: Callable[[], None]) -> None:
+        """Go on writing the file, unless a sync of it has failed."""
+        self.wal._then(None, lambda: self._attempt(error, step))
+
+    def _attempt(self, error: StorageError | None, step: Callable[[], None]) -> None:
+        try:
+            if error is not None:
+                raise error
+            step()
+        except StorageError as failure:
+            if self.group.on_discard is None:
+                raise
+            self.wal._call(self.group.on_discard, failure)
+            self._discard()
+
+    def _discard(self) -> None:
+        """Delete the file. No record names it yet, so the log is as it was."""
+        name, disk = layout.part_name(self.number), self.wal.disk
+        if name in disk.names():
+            disk.delete(name)
+        self.group._saving -= 1
+        self.wal._saved()
 
     def _begin(self) -> None:
         self.wal.disk.create(layout.part_name(self.number))
@@ -529,13 +558,11 @@ class _Saving:
         elif self.pieces:
             self._write_pieces()
         else:
-            self.pull(lambda pieces: self.wal._then(None, lambda: self._take(pieces)))
+            self.pull(lambda pieces: self._then(None, lambda: self._take(pieces)))
 
     def _take(self, pieces: list[bytes] | None) -> None:
         if pieces is None:
-            self.wal.disk.delete(layout.part_name(self.number))
-            self.group._saving -= 1
-            self.wal._saved()
+            self._discard()
         elif pieces:
             self.pieces.extend(map(memoryview, pieces))
             self._write_pieces()
@@ -564,8 +591,9 @@ class _Saving:
 
     def _piece_synced(self, error: StorageError | None) -> None:
         self.syncs -= 1
-        if error is not None or not self.syncs:
-            self._synced(error)
+        self.error = self.error or error
+        if not self.syncs:
+            self._synced(self.error)
 
     def _copy_source(self) -> None:
         source, received, disk = self.snapshot.source, self.received, self.wal.disk
@@ -590,10 +618,13 @@ class _Saving:
         disk.sync(name, self._whole)
 
     def _synced(self, error: StorageError | None) -> None:
-        self.wal._then(error, self._write_next)
+        self._then(error, self._write_next)
 
     def _whole(self, error: StorageError | None) -> None:
-        self.wal._then(error, self._rename)
+        if error is None:
+            self.wal._then(None, self._rename)
+        else:
+            self._synced(error)
 
     def _named(self, error: StorageError | None) -> None:
         self.wal._then(error, self._record)

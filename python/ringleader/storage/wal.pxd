@@ -23,7 +23,7 @@ cdef class Wal:
     cdef public bint _has_begun
     cdef public bint _manual
     cdef public object _segment_bytes_max
-    cdef public object _segments_max
+    cdef public object segments_max
     cdef public bint _loaded
     cdef public int64_t _sequence
     cdef public int64_t _durable
@@ -64,7 +64,13 @@ cdef class Wal:
     cdef _finish(self)
     cdef _write_watermark(self, after)
     @cython.locals(
-        item=_Item, batch=list, version=int64_t, has_records=bint, is_new=bint, has_names=bint
+        item=_Item,
+        batch=list,
+        version=int64_t,
+        has_records=bint,
+        is_new=bint,
+        is_marked=bint,
+        has_names=bint,
     )
     cdef _write(self)
     cdef _finish_empty(self)

@@ -64,12 +64,13 @@ class Wal:
         segment_bytes: a segment is full at this size, or at twice the size of its checkpoint if
             that is more.
         segments_max: groups with entries before the last N segments are reported to `on_pressure`.
+            The attribute of this name may be changed.
         manual: if true, `flush()` starts a batch; otherwise any write does. In both cases the next
             batch starts as soon as the previous one is durable.
         on_failure: called once when the disk has failed, after `failed` is set.
         on_pressure: called with the number of a group that pins old segments and should take a
-            snapshot. It is called at most once per group and new segment, and only while fewer than
-            `limits.SNAPSHOTS_SAVED_MAX` snapshots are being saved.
+            snapshot. It is called at most once per group for each new segment and each `shrink`,
+            and only while fewer than `limits.SNAPSHOTS_SAVED_MAX` snapshots are being saved.
         shared: if false, the log has only group 0 (`GroupStorage`).
         has_begun: if true, a log without records was lost, and `load()` refuses it.
 
@@ -103,7 +104,7 @@ class Wal:
         self._has_begun = has_begun
         self._manual = manual
         self._segment_bytes_max = segment_bytes
-        self._segments_max = segments_max
+        self.segments_max = segments_max
         self._loaded = False
 
         # Invariant: durable <= sequence, and all records after `durable` are in the current batch.
@@ -242,6 +243,15 @@ class Wal:
             self._then(None, self._sync_watermark)
         if self.failed is None and self.idle and self._unmarked:
             self._marking = True
+            self._advance(False)
+
+    def shrink(self) -> None:
+        """Work towards deleting the old segments without any write. Call this periodically."""
+        self._check_usable()
+        if self.failed is None and self._is_old(self._segments[0]):
+            self._marking = True  # the record is also the witness that a deletion waits for
+            self._pressed.clear()
+            self._then(None, self._press)
             self._advance(False)
 
     @property
@@ -438,14 +448,14 @@ class Wal:
             return
         parts: list[Bytes] = []
         is_new = self._begin_segment(parts, version)
-        if self._marking:
-            self._marking = False
+        is_marked, self._marking = self._marking, False
+        if is_marked:
             self._encode(parts, record.MARK, 0, b"")
         received: dict[str, bool] = {}
         for item in batch:
             if item.writes:
                 item.group._encode_item(parts, item, received)
-        if is_new:
+        if is_new or is_marked:
             self._forget_covered(parts)
         if not parts:
             self._finish_empty()
@@ -522,7 +532,7 @@ class Wal:
         record.encode(parts, kind, payload, self.identity.tag, self._sequence, self._durable, group)
 
     def _is_old(self, segment: int) -> bool:
-        return segment <= self._segments[-1] - self._segments_max
+        return segment <= self._segments[-1] - self.segments_max
 
     def _holding(self) -> list[GroupLog]:
         """The groups that pin old segments, oldest segment first."""

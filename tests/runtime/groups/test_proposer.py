@@ -9,11 +9,9 @@ from typing import Any
 import pytest
 
 from ringleader import limits
-from ringleader.consensus.raft import Raft
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.groups.proposer import Proposer
 from ringleader.runtime.groups.replica import Replica
-from ringleader.runtime.host import LogSizes
 
 
 class Shard:
@@ -144,20 +142,3 @@ def test_only_followers_that_do_not_succeed_the_leader_may_lag(
     )
     stand_in: Any = SimpleNamespace(core=core)
     assert Replica.followers_not_needed(stand_in) == expected
-
-
-@pytest.mark.parametrize(("size", "count"), [(2**20, 1), (2**30, 3)])
-def test_the_replicas_of_a_large_shard_take_their_snapshots_apart(size: int, count: int) -> None:
-    def limit(name: str) -> int:
-        replica: Any = SimpleNamespace(
-            core=Raft(name, ["a", "b", "c"]),
-            driver=SimpleNamespace(),
-            machine=SimpleNamespace(size=size),
-        )
-        Replica.bound_log(replica, LogSizes())
-        return int(replica.driver.snapshot_bytes)
-
-    found = [limit(name) for name in "abc"]
-    assert len(set(found)) == count
-    usual = max(limits.SHARD_SNAPSHOT_BYTES_MIN, size // limits.SHARD_SNAPSHOT_DIVISOR)
-    assert sum(found) / 3 == pytest.approx(usual)

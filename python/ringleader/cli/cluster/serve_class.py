@@ -23,6 +23,7 @@ from ringleader.errors import (
     RefusedError,
     RingleaderError,
     SettingError,
+    StorageError,
     Unavailable,
     VersionError,
     nearest,
@@ -38,6 +39,8 @@ _F = TypeVar("_F", bound=Callable[..., Any])
 _LOG: Final = logging.getLogger("ringleader.replicated")
 #: The pause between two attempts of --upgrade.
 _UPGRADE_RETRY_S: Final = 1.0
+#: How often the process looks whether its member's log has failed.
+_FAILURE_PERIOD_S: Final = 5.0
 
 #: The options that only a member of a class has. The first one selects that mode.
 _OPTIONS: Final = (
@@ -305,7 +308,9 @@ def _serve(member: Member[Any], *, upgrade: bool) -> int:
             else:
                 _LOG.info("the objects are upgraded")
             break
-        member.wait()
+        while not member.wait(_FAILURE_PERIOD_S):
+            if failure := member.status()["failed"]:
+                raise StorageError(failure)
     except VersionError:
         raise
     except (RingleaderError, OSError) as error:

@@ -61,12 +61,8 @@ from ringleader.limits import (
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
-    SHARD_KEEP_BYTES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
-    SHARD_SNAPSHOT_BYTES_MIN,
-    SHARD_SNAPSHOT_DIVISOR,
-    SHARD_SNAPSHOT_SPREAD,
 )
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.datadir.replica_ids import node_of
@@ -89,7 +85,6 @@ from ringleader.runtime.groups.reads import ReadBudget
 from ringleader.runtime.groups.routing import PENDING, Origin, ReplyWaiter
 from ringleader.runtime.groups.shedding import Shedder
 from ringleader.runtime.groups.stale_reads import StaleReads
-from ringleader.runtime.host import LogSizes
 from ringleader.runtime.monitor import logs
 
 #: The command was not executed: the queue is full.
@@ -1118,24 +1113,6 @@ class Replica:
         """Return the index of the last entry in the newest snapshot, or 0 if there is none."""
         snapshot = self.core.snapshot
         return 0 if snapshot is None else int(snapshot.index)
-
-    def bound_log(self, sizes: LogSizes) -> None:
-        """Adjust how often snapshots are taken and how many entries are kept after one.
-
-        This keeps the log in proportion to the state machine's size. Call it several times a
-        second. All replicas have the same log, so each gets its own limit for a large state.
-        Otherwise their snapshots would slow all their disks at the same time.
-        """
-        driver, log = self.driver, self.core.log
-        log_bytes = self.machine.size // SHARD_SNAPSHOT_DIVISOR
-        if log_bytes > SHARD_SNAPSHOT_BYTES_MIN:
-            members = self.core.membership.members
-            rank = sum(str(it) < str(self.core.id) for it in members)
-            place = (rank + 0.5) / max(len(members), rank + 1) - 0.5
-            log_bytes = int(log_bytes * (1 + SHARD_SNAPSHOT_SPREAD * place))
-        driver.snapshot_bytes = max(sizes.snapshot_bytes_min, log_bytes)
-        entry_bytes = log.nbytes // (len(log) or 1) + 1
-        driver.keep_entries = min(sizes.keep_entries_max, SHARD_KEEP_BYTES // entry_bytes)
 
     @property
     def log_bytes(self) -> int:

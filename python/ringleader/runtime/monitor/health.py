@@ -251,7 +251,8 @@ class LocalNodeStatus(TypedDict, total=False):
             "failures", "bytes_in", "bytes_out".
         clients: "connected", "held_bytes", and counters: "accepted", "commands", and "refused" by
             reason.
-        wal: the counters "batches", "bytes", "syncs" and "sync_seconds" (total); "segments".
+        wal: the counters "batches", "bytes", "syncs", "sync_seconds" (total) and
+            "failed_snapshots"; "segments".
         refused: invalid input from clients and peers, by reason.
         clock_ahead_s: how far the system's clock is ahead of the time that the node uses.
         timing_warning: a warning of a wrong clock or too short an election timeout, or None.

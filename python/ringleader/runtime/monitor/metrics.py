@@ -403,6 +403,7 @@ class Metrics:
             ("bytes", "Bytes appended to the write-ahead log."),
             ("syncs", "Syncs of the write-ahead log."),
             ("sync_seconds", "Total duration of the syncs of the write-ahead log."),
+            ("failed_snapshots", "Snapshots that could not be written, and were discarded."),
         ):
             if _is_count(value := wal.get(key)):
                 yield counter(f"wal_{key}", words, value)

@@ -54,12 +54,13 @@ class DiskMonitor:
     Attributes:
         usage: the disk's free and total bytes; None while they are unknown.
         is_low: free space is low enough for a warning.
+        is_tight: little more than the reserve is left.
         is_short: only the reserve is left, which is for the log and for snapshots in progress.
     """
 
     def __init__(self, logger: Logger) -> None:
         self.usage: tuple[int, int] | None = None
-        self.is_low = self.is_short = False
+        self.is_low = self.is_tight = self.is_short = False
         self._logger = logger
         self._stopped = threading.Event()
         #: Is set if the log has synced since the last measurement began, and by `stop`.
@@ -131,7 +132,7 @@ class DiskMonitor:
     def update(self, sizes: Iterable[int]) -> None:
         """Decide from the last measurement whether disk space is low or nearly used up.
 
-        This sets `is_low` and `is_short`, and logs a change. `sizes` are the sizes of the node's
+        This sets the three flags, and logs a change. `sizes` are the sizes of the node's
         replicas, whose snapshots need room.
         """
         if (usage := self.usage) is None:
@@ -140,6 +141,7 @@ class DiskMonitor:
         reserve = reserve_bytes(total, sizes)
         before = self.is_low, self.is_short
         self.is_low = free < low_bytes(total, reserve) * (RECOVERED if self.is_low else 1)
+        self.is_tight = free < reserve * RECOVERED
         self.is_short = free < reserve * (RECOVERED if self.is_short else 1)
         if before == (self.is_low, self.is_short):
             return

@@ -440,6 +440,11 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         """Return the sections of the INFO command that describe the node and its shards."""
         return views.info(self.runtime, self.server.state.transactions)
 
+    def take_snapshots(self) -> None:
+        """Begin to take a snapshot of each of this node's replicas."""
+        self.runtime.snapshots.request()
+        self.runtime.wake()
+
     def raise_level(self, to: int) -> list[str]:
         """Raise the feature level of the whole cluster. Return the obstacles, or [] on success."""
         return self.runtime.raise_level(to)

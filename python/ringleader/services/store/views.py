@@ -94,6 +94,8 @@ def info(runtime: ServiceContext, coordinator: Coordinator) -> dict[str, dict[st
         "Memory": _memory(sum(store.size for store in stores), config.limits.memory_bytes_max),
         "Persistence": {
             "loading": int(not runtime.ready),
+            "aof_rewrite_in_progress": int(runtime.snapshots.is_busy),
+            "aof_last_bgrewrite_status": "err" if runtime.snapshots.failure else "ok",
             "wal_batches": wal.batch_count,
             "wal_bytes": wal.written_bytes,
             "wal_segments": wal.segment_count,

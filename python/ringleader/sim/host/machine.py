@@ -81,6 +81,9 @@ class _Log:
         if reader := loop.readers.get(0):
             loop.run(reader)
 
+    def free_spares(self) -> None:
+        """Do nothing, because the simulated disk keeps no segments for reuse."""
+
     def fileno(self) -> int:
         """Return the descriptor for `add_reader`."""
         self._host.loop.call_soon(self._finish, lambda _: None, None)  # it may be readable already

@@ -8,13 +8,20 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
+          summary: "{{ $labels.instance }} does not answer. If it keeps exiting, its log says why, such as a full or broken disk."
 
       - alert: RingleaderFailed
         expr: ringleader_failed == 1 or ringleader_replica_faults{kind="failed"} > 0
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} has a failed disk or replica. Read its log, then restart it."
+          summary: "{{ $labels.instance }} has a failed disk or replica. Restart it. If it fails again, its log names the cause: mend that, or refetch its data."
+
+      - alert: RingleaderSnapshotsFail
+        expr: increase(ringleader_wal_failed_snapshots_total[2m]) > 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write snapshots, so its log grows. Free space on its disk."
 
       - alert: RingleaderDiskHangs
         expr: ringleader_disk_silent_seconds > 10

@@ -275,7 +275,6 @@ class LockService(ReservedGroupOwner, Worker, ClusterListener):
             self._listener.stop()
         self._reconfigure()
         self._commits = self._commits[1], self.replica.status().commit
-        self.replica.bound_log(self.runtime.host.sizes)
         self._listener.bound_memory()
         refused = self.cell.shared.refused + self._listener.refused
         for why, count in (refused - self._logged_refusals).items():

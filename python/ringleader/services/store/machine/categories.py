@@ -61,8 +61,8 @@ _LISTED: Final = {
     "fast": "time",
     "dangerous": "info",
     "admin dangerous": "acl|deluser acl|dryrun acl|getuser acl|list acl|log acl|setuser acl|users "
-    "cluster|backup cluster|level config|get config|resetstat config|rewrite config|set "
-    "slowlog|get slowlog|len slowlog|reset",
+    "bgrewriteaof cluster|backup cluster|level config|get config|resetstat config|rewrite "
+    "config|set slowlog|get slowlog|len slowlog|reset",
     "": "acl acl|cat acl|genpass acl|whoami client cluster cluster|countkeysinslot "
     "cluster|getkeysinslot cluster|info cluster|keyslot cluster|links cluster|myid "
     "cluster|myshardid cluster|nodes cluster|shards cluster|slots config memory object pubsub "

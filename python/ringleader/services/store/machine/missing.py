@@ -31,7 +31,7 @@ MISSING: Final = {
     "use EVAL or EVALSHA": "FCALL FCALL_RO FUNCTION",
     "the cluster stores every change of its users at once": "ACL|LOAD ACL|SAVE",
     "every write is on disk before its reply; for a copy, use `ringleader backup`": (
-        "BGREWRITEAOF BGSAVE LASTSAVE SAVE"
+        "BGSAVE LASTSAVE SAVE"
     ),
     "send the node's process SIGTERM": "SHUTDOWN",
     "use `ringleader cluster` to change the cluster": (

@@ -146,6 +146,9 @@ class ClusterInfo(Protocol):
     def info(self) -> Mapping[str, Mapping[str, Any]]:
         """Return the sections of INFO by name, each as a mapping from field to value."""
 
+    def take_snapshots(self) -> None:
+        """Begin to take a snapshot of each of this node's replicas."""
+
     def raise_level(self, to: int) -> list[str]:
         """Raise the cluster's feature level. Return the reasons against it, or [] on success."""
 

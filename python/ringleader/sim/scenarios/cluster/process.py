@@ -132,7 +132,6 @@ class Process(Worker, ClusterListener):
         loop = SimLoop(computer.clock, self.after_iteration, self._on_error)
         self.host = _Host(computer, site.addresses, site.network, loop, site.faults.pieces.paced)
         self.host.process, self.host.sizes = self, site.sizes
-        self._has_failed = False
 
     async def run(self) -> None:
         """Run the node as `ringleader serve` does, and tell the computer how that has ended."""
@@ -142,11 +141,16 @@ class Process(Worker, ClusterListener):
         spec = computer.spec()
         runner = Runner(spec, logger, self.make_services, host=self.host, build=self._build)
         try:
-            await runner.run(asyncio.Event())
+            is_clean = await runner.run(asyncio.Event())
         except (RingleaderError, OSError) as error:
             self.site.clock.after(0, computer.on_exit, (computer.boot, error))
         else:
-            self.site.clock.after(0, computer.on_exit, (computer.boot, None))
+            if is_clean or not self.runtime.failed:
+                self.site.clock.after(0, computer.on_exit, (computer.boot, None))
+            else:  # its supervisor restarts it
+                self.checker.coverage["nodes stopped by their disk"] += 1
+                computer.power = False
+                computer.restart_after(computer.random.randrange(2 * self.site.election_us))
 
     def _build(self, *arguments: Any, **options: Any) -> Runtime:
         """Build the node. A process does that again to refetch, or to take a group over."""
@@ -232,7 +236,7 @@ class Process(Worker, ClusterListener):
         self.map = map
 
     def poll(self) -> None:
-        """Count what the node does, and restart it as an operator would if its disk has failed."""
+        """Count what the node does, and tell the computer if the node knows of a loss."""
         self.note_suspects()
         runtime, computer = self.runtime, self.computer
         if resting := sum(replica.is_quiesced for replica in runtime.shards):
@@ -240,10 +244,6 @@ class Process(Worker, ClusterListener):
         if runtime.admission.disks.state == disks.LOST and not self._is_lost:
             self._is_lost = True
             computer.knows_of_loss(str(runtime.waiting), runtime.admission.can_refetch)
-        if runtime.failed and not self._has_failed:
-            self._has_failed, computer.power = True, False
-            self.checker.coverage["nodes stopped by their disk"] += 1
-            computer.restart_after(computer.random.randrange(2 * self.site.election_us))
 
     # --- watching -------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""The commands about the node: COMMAND, INFO, CONFIG, SLOWLOG, TIME, MEMORY and OBJECT.
+"""The commands about the node: COMMAND, INFO, CONFIG, SLOWLOG, TIME, MEMORY and the like.
 
 INFO has the sections and fields that Redis clients use, and the node's own. CONFIG GET has the
 settings that tools ask for at their start. CONFIG SET changes only `notify-keyspace-events`.
@@ -400,6 +400,12 @@ def time(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply
     return [b"%d" % part for part in divmod(int(session.state.clock_s() * 10**6), 10**6)]
 
 
+def bgrewriteaof(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
+    """Run BGREWRITEAOF: take snapshots of this node's replicas, so that its next start is short."""
+    session.state.cluster.take_snapshots()
+    return "Background append only file rewriting started"
+
+
 def route_internal(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Reply:
     """Run HSCAN, MEMORY USAGE or OBJECT on the key's shard, if the feature level allows it."""
     data = INTERNAL[args[0].upper()]
@@ -437,6 +443,7 @@ COMMANDS: Final = (
     LocalCommand("INFO", -1, info, ""),
     LocalCommand("CONFIG", -2, _CONFIG.run, "admin alone barrier"),
     LocalCommand("SLOWLOG", -2, _SLOWLOG.run, "admin"),
+    LocalCommand("BGREWRITEAOF", 1, bgrewriteaof, "admin alone barrier"),
     LocalCommand("TIME", 1, time, "fast"),
     LocalCommand("HSCAN", -3, route_internal, "read", INTERNAL[b"HSCAN"]),
     LocalCommand("MEMORY", -2, _MEMORY.run, "read", INTERNAL[b"MEMORY"]),
