@@ -15,6 +15,7 @@ from ringleader.consensus.driver import Driver
 from ringleader.consensus.raft import Raft
 from ringleader.errors import StorageError
 from ringleader.runtime import snapshot_policy
+from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.host import LogSizes
 from ringleader.runtime.monitor import space
 from ringleader.runtime.snapshot_policy import SnapshotPolicy, bound_log, pinned_bytes_max
@@ -50,11 +51,12 @@ def test_the_replicas_of_a_large_shard_take_their_snapshots_apart(size: int, cou
     def limit(name: str) -> int:
         replica: Any = SimpleNamespace(
             core=Raft(name, ["a", "b", "c"]),
-            driver=SimpleNamespace(),
+            limit_log=Mock(),
             machine=SimpleNamespace(size=size),
         )
+        replica.place = Replica.place.fget(replica)
         bound_log(replica, LogSizes())
-        return int(replica.driver.snapshot_bytes)
+        return int(replica.limit_log.call_args[0][0])
 
     found = [limit(name) for name in "abc"]
     assert len(set(found)) == count
@@ -88,9 +90,10 @@ class Group:
         self.core.campaign()
         self.driver.pump()
 
-    @property
-    def snapshot_index(self):
-        return self.core.snapshot.index if self.core.snapshot else 0
+    snapshot_index, saved_bytes = Replica.snapshot_index, Replica.saved_bytes
+    applied_index = Replica.applied_index
+    place, limit_log, log_bytes = Replica.place, Replica.limit_log, Replica.log_bytes
+    machine_times_s, abandon_snapshot = Replica.machine_times_s, Replica.abandon_snapshot
 
     def apply(self, entries):
         self.node.now_s += sum(float(bytes(command)) for _, command in entries)

@@ -24,7 +24,6 @@ from ringleader.errors import StorageError
 from ringleader.limits import (
     REPLAY_FACTOR,
     REPLAY_S_MIN,
-    SHARD_KEEP_BYTES,
     SHARD_SNAPSHOT_BYTES_MIN,
     SHARD_SNAPSHOT_DIVISOR,
     SHARD_SNAPSHOT_SPREAD,
@@ -52,16 +51,10 @@ def bound_log(replica: Replica, sizes: LogSizes) -> None:
     All replicas have the same log, so each gets its own limit for a large state. Otherwise their
     snapshots would slow all their disks at the same time.
     """
-    driver, core = replica.driver, replica.core
     log_bytes = replica.machine.size // SHARD_SNAPSHOT_DIVISOR
     if log_bytes > SHARD_SNAPSHOT_BYTES_MIN:
-        members = core.membership.members
-        rank = sum(str(it) < str(core.id) for it in members)
-        place = (rank + 0.5) / max(len(members), rank + 1) - 0.5
-        log_bytes = int(log_bytes * (1 + SHARD_SNAPSHOT_SPREAD * place))
-    driver.snapshot_bytes = max(sizes.snapshot_bytes_min, log_bytes)
-    entry_bytes = core.log.nbytes // (len(core.log) or 1) + 1
-    driver.keep_entries = min(sizes.keep_entries_max, SHARD_KEEP_BYTES // entry_bytes)
+        log_bytes = int(log_bytes * (1 + SHARD_SNAPSHOT_SPREAD * replica.place))
+    replica.limit_log(max(sizes.snapshot_bytes_min, log_bytes), sizes.keep_entries_max)
 
 
 def pinned_bytes_max(number: int, sizes: Mapping[int, int], usage: tuple[int, int] | None) -> int:
@@ -76,24 +69,18 @@ def _is_ample(sizes: Mapping[int, int], usage: tuple[int, int] | None) -> bool:
     return free > space.ample_bytes(total, space.reserve_bytes(total, sizes.values()))
 
 
-def _saved_bytes(replica: Replica) -> int:
-    """Return the size of a replica's newest snapshot."""
-    snapshot = replica.core.snapshot
-    return 0 if snapshot is None else int(snapshot.source.total_bytes)
-
-
 def start_costs_s(replica: Replica) -> tuple[float, float]:
     """Return the seconds of CPU in which a replica would load a fresh snapshot, and how many more
     its start takes now.
 
     Loading a state takes at least as long as saving it, which the driver has measured.
     """
-    driver, saved_bytes = replica.driver, _saved_bytes(replica)
-    fresh_bytes = replica.machine.snapshot_size
+    snapshot_s, replay_s = replica.machine_times_s
+    saved_bytes, fresh_bytes = replica.saved_bytes, replica.machine.snapshot_size
     byte_s = 1 / SNAPSHOT_BYTES_PER_S_MAX
     if saved_bytes >= SHARD_SNAPSHOT_BYTES_MIN:  # the time of a small one says little
-        byte_s = max(byte_s, driver.snapshot_s / saved_bytes)
-    return byte_s * fresh_bytes, driver.replay_s + byte_s * max(0, saved_bytes - fresh_bytes)
+        byte_s = max(byte_s, snapshot_s / saved_bytes)
+    return byte_s * fresh_bytes, replay_s + byte_s * max(0, saved_bytes - fresh_bytes)
 
 
 class SnapshotPolicy:
@@ -166,7 +153,7 @@ class SnapshotPolicy:
         self.failed_count += 1
         self._retry_s = self._host.monotonic_s() + SNAPSHOT_RETRY_S
         if (replica := self._running.get(number)) is not None:
-            replica.driver.abandon_snapshot()
+            replica.abandon_snapshot()
             self._failed[number] = replica.snapshot_index + 1
         if not self.failure:
             self._logger.error("a snapshot has failed, and will be tried again", error=str(error))
@@ -203,7 +190,7 @@ class SnapshotPolicy:
             self._take_missing(self._wanted)
 
     def _want(self, replicas: Mapping[int, Replica]) -> None:
-        self._wanted |= {number: it.core.last_applied for number, it in replicas.items()}
+        self._wanted |= {number: it.applied_index for number, it in replicas.items()}
         self._give_up_s = self._host.monotonic_s() + SNAPSHOT_REQUEST_S_MAX
         self._take_missing(self._wanted)
 
@@ -263,7 +250,7 @@ class SnapshotPolicy:
         for number in self._sizes if is_tight else ():
             replica = self._running[number]
             least = max(self._host.sizes.segment_bytes, 2 * replica.machine.snapshot_size)
-            if _saved_bytes(replica) > least:
+            if replica.saved_bytes > least:
                 replica.take_snapshot()
 
     def _follow_requests(self) -> None:

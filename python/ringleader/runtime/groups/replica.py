@@ -61,6 +61,7 @@ from ringleader.limits import (
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
+    SHARD_KEEP_BYTES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
 )
@@ -1115,6 +1116,30 @@ class Replica:
         return 0 if snapshot is None else int(snapshot.index)
 
     @property
+    def saved_bytes(self) -> int:
+        """Return the size of the newest snapshot, or 0 if there is none."""
+        snapshot = self.core.snapshot
+        return 0 if snapshot is None else int(snapshot.source.total_bytes)
+
+    @property
+    def place(self) -> float:
+        """Return a number from -0.5 to 0.5. Those of a group's replicas are evenly spread."""
+        members = self.core.membership.members
+        rank = sum(str(it) < str(self.core.id) for it in members)
+        return (rank + 0.5) / max(len(members), rank + 1) - 0.5
+
+    @property
+    def machine_times_s(self) -> tuple[float, float]:
+        """Return the machine's CPU time for the newest snapshot, and for the entries after it."""
+        return self.driver.snapshot_s, self.driver.replay_s
+
+    def limit_log(self, snapshot_bytes: int, keep_entries_max: int) -> None:
+        """Set at which size of the log a snapshot is taken, and how many entries may stay then."""
+        entry_bytes = self.log_bytes // (len(self.core.log) or 1) + 1
+        self.driver.snapshot_bytes = snapshot_bytes
+        self.driver.keep_entries = min(keep_entries_max, SHARD_KEEP_BYTES // entry_bytes)
+
+    @property
     def log_bytes(self) -> int:
         """Return the memory of the log's entries."""
         return int(self.core.log.nbytes)
@@ -1126,6 +1151,10 @@ class Replica:
     def take_snapshot(self) -> None:
         """Save a snapshot of the state machine, so that the log before it can be deleted."""
         self.driver.take_snapshot()
+
+    def abandon_snapshot(self) -> None:
+        """Forget the snapshot that is being saved, which the storage has discarded."""
+        self.driver.abandon_snapshot()
 
     def compact_through(self, index: int) -> bool:
         """Work towards a snapshot that replaces the log up to an applied entry, as soon as can be.
