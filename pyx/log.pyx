@@ -1125,7 +1125,7 @@ cdef class Log:
         Raises:
             LogError: the term is 0, or below the last entry's.
             SettingTypeError: an argument or a payload has the wrong type. That includes arrays of
-                objects or of str, and a single row of bytes.
+                str or of other objects than bytes, and a single row of bytes.
             LimitError: a payload is too long, or an index would exceed INDEX_MAX.
         """
         cdef uint64_t number

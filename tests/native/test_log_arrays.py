@@ -41,13 +41,16 @@ FORMS: dict[str, tuple[Any, list[bytes]]] = {
     "times": (RECORDS["amount"].view("<M8[s]"), [it[4:] for it in WHOLE]),
     "big-endian": (np.array([1, 2], ">u2"), [b"\0\1", b"\0\2"]),
     "strings": (np.array([b"a", b"bcd"]), [b"a", b"bcd"]),
+    "bytes as objects": (np.array([b"a\0", b"bcd"], object), [b"a\0", b"bcd"]),
     "empty rows": (ROWS[:, :0], [b""] * 5),
     "ragged": (Ragged(b"abcdef", [0, 1, 1, 6]), [b"a", b"", b"bcdef"]),
     "a part of a buffer": (Ragged(ROWS, np.array([12, 24, 36], np.int32)), WHOLE[1:3]),
     "empty commands": (Ragged(b"", [0, 0, 0]), [b"", b""]),
 }
 REFUSED: dict[str, tuple[Any, str]] = {
-    "objects": (np.array([b"a", b"b"], object), "objects"),
+    "objects": (np.array([b"a", 1], object), "position 1 is int"),
+    "rows of objects": (np.array([[b"a", b"b"]], object), "objects"),
+    "masked strings": (np.ma.masked_array([b"a", b"b"], [False, True]), "position 1"),
     "a field of objects": (np.zeros(2, [("a", "u1"), ("b", object)]), "objects"),
     "objects as a payload": ([b"a", np.array([1], object)], "position 1 .* objects"),
     "a record with an object": (list(np.zeros(1, [("b", object)])), "objects"),

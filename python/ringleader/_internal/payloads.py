@@ -191,7 +191,7 @@ def buffer_of(value: Any, name: str) -> memoryview:
 
 
 def from_buffer(payloads: Any) -> NDArray[np.uint8] | list[bytes]:
-    """Convert an array of payloads to contiguous rows of bytes, or byte strings to a list.
+    """Convert an array of payloads to contiguous rows of bytes, or one of byte strings to a list.
 
     Raises:
         SettingTypeError: `payloads` is another buffer, or its items are not clearly payloads.
@@ -202,10 +202,10 @@ def from_buffer(payloads: Any) -> NDArray[np.uint8] | list[bytes]:
             f"payloads is one {type(payloads).__name__}, but must be a list of payloads, an array "
             "of them, or a Ragged"
         )
+    if payloads.ndim == 1 and payloads.dtype.kind in "SO":
+        items: list[bytes] = payloads.tolist()  # the caller checks the items of any list
+        return items
     _check_items(payloads)
-    if payloads.dtype.kind == "S" and payloads.ndim == 1:
-        strings: list[bytes] = payloads.tolist()
-        return strings
     count = len(payloads)
     if payloads.nbytes == 0:
         return np.empty((count, 0), np.uint8)
