@@ -182,6 +182,19 @@ def test_the_log_shrinks_with_the_room_and_without_any_write(free, segments):
     assert node.wal.segment_count == 30 or segments < 30
 
 
+def test_a_log_that_cannot_shrink_writes_nothing_until_it_can():
+    node = Node(10**5, 10**5)
+    while node.wal.segment_count < 4:
+        node.execute(1, 0, size=1000)
+    node.space.usage = 0, GB
+    node.poll()
+    batch_count = node.wal.batch_count
+    assert (node.poll(), node.wal.batch_count, node.wal.segment_count) == ([], batch_count, 4)
+    node.space.usage = 10**6, GB
+    node.poll()
+    assert node.wal.segment_count == 1
+
+
 def test_a_node_without_room_replaces_the_snapshot_of_a_state_that_has_shrunk():
     node = Node(10**5)
     node.policy.request()

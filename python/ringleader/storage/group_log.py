@@ -372,15 +372,21 @@ class GroupLog:
 
     def _encode_forgotten(self, parts: list[Bytes]) -> None:
         """Drop all entries that the snapshot covers, if that frees an old segment."""
+        if (snapshot := self._forgetting()) is not None:
+            self._snapshot = snapshot
+            self._encode_kept(parts, snapshot)
+
+    def _forgetting(self) -> SnapshotRecord | None:
+        """Return the snapshot's record without kept entries, if that frees an old segment."""
         snapshot = self._snapshot
         if snapshot is None or snapshot.keep_from == snapshot.of_index + 1:
-            return
+            return None
         snapshot = snapshot._replace(keep_from=snapshot.of_index + 1, installed=False)
         left = [*self._live]
         layout.live_from(left, snapshot.keep_from)
         if snapshot.keep_from > self._last_index or left[0][0] > self._live[0][0]:
-            self._snapshot = snapshot
-            self._encode_kept(parts, snapshot)
+            return snapshot
+        return None
 
     def _encode_kept(self, parts: list[Bytes], snapshot: SnapshotRecord) -> None:
         """Encode the record of a local snapshot, and drop the entries below its `keep_from`."""

@@ -246,10 +246,14 @@ class Wal:
             self._advance(False)
 
     def shrink(self) -> None:
-        """Work towards deleting the old segments without any write. Call this periodically."""
+        """Work towards deleting the old segments without any write. Call this periodically.
+
+        While no segment can go, as when a snapshot lacks the room, this writes nothing.
+        """
         self._check_usable()
         if self.failed is None and self._is_old(self._segments[0]):
-            self._marking = True  # the record is also the witness that a deletion waits for
+            if self._untidy or any(it._forgetting() is not None for it in self._holding()):
+                self._marking = True  # the record is also the witness that a deletion waits for
             self._pressed.clear()
             self._then(None, self._press)
             self._advance(False)
