@@ -17,7 +17,7 @@ from hiredis import ReplyError
 from ringleader.cli.cluster import resp
 from ringleader.cli.cluster.resp import Command, RespConnection, RespError, packed
 from ringleader.cli.transfer.endpoints import Endpoint
-from ringleader.cli.transfer.redis_server import PROBES, Server, examined
+from ringleader.cli.transfer.redis_server import PROBES, Server, examined, is_known
 from ringleader.errors import RefusedError, UnreachableError
 from ringleader.limits import TRANSFER_OUTAGE_SECONDS, TRANSFER_SILENCE_SECONDS
 
@@ -53,6 +53,7 @@ class Client:
     Attributes:
         name: "the source" or "the target", with its address.
         server: what the first connection has reached. `open` sets it.
+        has_field_expiries: whether that server knows HPTTL.
     """
 
     server: Server
@@ -64,6 +65,7 @@ class Client:
         self._connection: RespConnection | None = None
         self._connecting = asyncio.Lock()
         self._database = 0
+        self.has_field_expiries = False
         #: The first `run_id` of each host that was reached.
         self._run_ids: dict[tuple[str, int], str] = {}
 
@@ -88,6 +90,8 @@ class Client:
                     ) from error
         if len(self._endpoint.hosts) > 1:
             await self._prefer_leader()
+        if not self.server.is_ours:  # a node would report the question as a refused command
+            self.has_field_expiries = is_known((await self.run([(b"HPTTL",)]))[0])
 
     async def confirm(self) -> None:
         """Raise `RefusedError` if the server has changed, as by becoming a replica. That closes no

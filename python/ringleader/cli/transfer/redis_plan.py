@@ -8,6 +8,7 @@ well hold an earlier copy of keys that are gone, such as finished jobs, so they 
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from ringleader.cli.transfer import redis_fit, redis_size, redis_values
@@ -47,10 +48,12 @@ async def plan(sides: Sides, named: list[int], job: Job) -> list[Pair]:
     """
     _check_replicas(sides, job)
     pairs = [await _named_pair(sides, named)] if named else await _all_pairs(sides, job)
-    await _list_functions(sides.source, job)
+    if not sides.source.server.is_ours:  # a node has none, and would report the question
+        await _list_functions(sides.source, job)
     await _compare_clocks(sides, job)
     if sides.target.server.is_ours and not sides.source.server.is_ours:
         await redis_fit.examine(sides.source, job)
+        await _compare_modes(sides.target, pairs, job)
         if new := {
             it.source: it.source_keys for it in pairs if it.source_keys and not it.target_keys
         }:
@@ -133,10 +136,24 @@ async def _list_functions(source: Client, job: Job) -> None:
             "save them with FUNCTION DUMP, and remove them with FUNCTION FLUSH"
         )
         job.problems.append(Problem(None, "*", reason))
-    elif info is None and str(replies[0]).startswith("NOPERM") and not source.server.is_ours:
+    elif info is None and str(replies[0]).startswith("NOPERM"):
         job.warnings.append(
             "Any functions of the source are not copied, and its user may not list them."
         )
+
+
+async def _compare_modes(target: Client, pairs: list[Pair], job: Job) -> None:
+    """Warn if the keys of a single Redis go to a database that calls itself a cluster."""
+    for number in (it.target for it in pairs if it.source_keys):
+        await target.select(number)
+        (about,) = await target.run([(b"HELLO", b"2")])
+        if isinstance(about, list) and (b"mode", b"cluster") in pairwise(about):
+            job.warnings.append(
+                f"The source is a single Redis, but database {number} of the target calls itself a "
+                "Redis Cluster. A program that asks, such as JuiceFS, then looks for other keys. "
+                "Run `ringleader cluster set redis-mode standalone`"
+                + ("." if number else ", which needs one shard, or import with --db 1.")
+            )
 
 
 async def _compare_clocks(sides: Sides, job: Job) -> None:

@@ -13,7 +13,6 @@ PROBES: Final[tuple[Command, ...]] = (
     (b"HELLO", b"2"),
     (b"INFO",),
     (b"PEXPIRETIME",),
-    (b"HPTTL",),
     (b"SCAN", b"0", b"COUNT", b"0"),
 )
 
@@ -29,7 +28,7 @@ class Server:
         master: if the server is a replica, the words for its master, and otherwise "".
         master_host: the address of that master, if the server tells it.
         databases: the databases that have keys, or None if the server does not tell.
-        has_expire_time, has_field_expiries: whether it knows PEXPIRETIME, and HPTTL.
+        has_expire_time: whether it knows PEXPIRETIME.
     """
 
     obstacle: str
@@ -39,7 +38,6 @@ class Server:
     master_host: tuple[str, int] | None
     databases: frozenset[int] | None
     has_expire_time: bool
-    has_field_expiries: bool
 
     @property
     def estimates_lag(self) -> bool:
@@ -50,7 +48,7 @@ class Server:
 
 def examined(replies: list[Any]) -> Server:
     """Interpret the replies to `PROBES`."""
-    hello, text, expire_time, field_expiries, scan = replies
+    hello, text, expire_time, scan = replies
     lines = _text(text).splitlines() if isinstance(text, bytes) else []
     info = dict(line.partition(":")[::2] for line in lines)
     words = [*map(_text, hello)] if isinstance(hello, list) else []
@@ -86,8 +84,13 @@ def examined(replies: list[Any]) -> Server:
         master,
         master_host,
         numbers if "# Keyspace" in info and not is_ours else None,
-        *("wrong number of arguments" in str(reply) for reply in (expire_time, field_expiries)),
+        is_known(expire_time),
     )
+
+
+def is_known(reply: Any) -> bool:
+    """Return whether a server has the command to which, without arguments, it gave this reply."""
+    return "wrong number of arguments" in str(reply)
 
 
 def _text(reply: Any) -> str:

@@ -165,7 +165,7 @@ def _any(client: Client, key: bytes) -> _Reading[Value | None]:
         case b"set":
             return set((yield from _scan(b"SSCAN", key)))
         case b"hash":
-            return (yield from _hash(key, client.server.has_field_expiries))
+            return (yield from _hash(key, client.has_field_expiries))
         case b"zset":
             scores = _pairs((yield from _scan(b"ZSCAN", key)))
             return SortedSet((member, float(score)) for member, score in scores.items())
