@@ -6,17 +6,26 @@
 from __future__ import annotations
 
 import os
+import re
 from collections import OrderedDict
 from collections.abc import Generator
 from functools import cache
 from importlib.resources import files
-from typing import Any, final
+from typing import Any, Final, final
 
 from ringleader import kernels, limits
 from ringleader._reference import luabridge as reference
-from ringleader.runtime.base.replies import CommandError, ReplyError
+from ringleader.runtime.base.replies import (
+    CommandError,
+    OwnLimitError,
+    ReplyError,
+    UnsupportedError,
+)
 from ringleader.services.store.lua.bytecode import vararg_parameters
 from ringleader.services.store.lua.values import for_lua
+
+#: A first line that names Redis's only engine, and gives it no flags.
+_PLAIN_SHEBANG: Final = re.compile(rb"#!lua([ \t]+flags=)?[ \t\r]*\n")
 
 
 @final
@@ -48,8 +57,10 @@ class Interpreter:
         if sha in self._compiled:
             self._compiled.move_to_end(sha)
             return None
-        if problem := self._compile(sha, text):
-            return ReplyError(f"ERR Error compiling script (new function): {problem}")
+        try:
+            self._compile(sha, text)
+        except CommandError as error:
+            return ReplyError(f"ERR Error compiling script (new function): {error}", type(error))
         self._compiled[sha] = len(text) + 1024
         self._compiled_bytes += self._compiled[sha]
         while self._compiled_bytes > limits.LUA_COMPILED_BYTES_MAX:
@@ -58,22 +69,23 @@ class Interpreter:
             self.state.run([b"forget", oldest])
         return None
 
-    def _compile(self, sha: bytes, text: bytes) -> str | None:
-        """Compile a script, or return why it is refused."""
+    def _compile(self, sha: bytes, text: bytes) -> None:
+        """Compile a script, or raise a `CommandError` whose type says whether Redis would too."""
         if len(text) > limits.LUA_TEXT_BYTES_MAX:
-            return f"a script may have at most {limits.LUA_TEXT_BYTES_MAX} bytes"
+            raise OwnLimitError(f"a script may have at most {limits.LUA_TEXT_BYTES_MAX} bytes")
         if text.startswith(b"\x1b"):
-            return "a script must be source text, not bytecode"
-        if text.startswith(b"#!"):
-            return "a first line with #! is not supported, so remove it"
+            raise CommandError("a script must be source text, not bytecode")
+        if _PLAIN_SHEBANG.match(text):
+            text = b"--" + text[2:]
+        elif text.startswith(b"#!"):
+            raise UnsupportedError("a first line with #! must be #!lua, without flags")
         is_valid, detail = self.state.run([b"compile", sha, text])
         if not is_valid:
-            return str(detail[: limits.LUA_LINE_BYTES_MAX], errors="replace")
+            raise CommandError(str(detail[: limits.LUA_LINE_BYTES_MAX], errors="replace"))
         most = limits.LUA_VARARG_PARAMETERS_MAX
         if b"..." in text and vararg_parameters(detail) > most:
             self.state.run([b"forget", sha])
-            return f"a function with '...' may have at most {most} other parameters"
-        return None
+            raise OwnLimitError(f"a function with '...' may have at most {most} other parameters")
 
     def collecting(self) -> Generator[None, Any, None]:
         """Free the garbage in steps. Lua collects only while it allocates, so an idle state would

@@ -33,7 +33,7 @@ class ScriptCache:
         sha = script_sha(text)
         if self.texts.get(sha) is None:
             if error := self.sandbox.check(text):
-                raise CommandError(error.text)
+                raise (error.cause or CommandError)(error.text)
             self.texts.put(sha, text)
         return sha
 
