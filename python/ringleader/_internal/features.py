@@ -102,3 +102,8 @@ STORE_POLICY: Final = 9
 ABANDONING: Final = 9
 #: Nodes tell each other which databases their clients use, and when a command of theirs has failed.
 CLIENT_FAILURES: Final = 9
+
+#: A request id may name the request that must precede it, or say that connections share it.
+REQUEST_SERIES: Final = 10
+#: A user may have the right to the last part of a memory limit.
+RESERVE: Final = 10

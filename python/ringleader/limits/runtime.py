@@ -135,6 +135,8 @@ SHARD_QUEUE_COMMANDS_MAX: Final = 2**17
 OVERLOAD_TARGET_S: Final = 0.5
 OVERLOAD_INTERVAL_S: Final = 1.0
 OVERLOAD_RATIO: Final = 1.1
+#: So many bytes in flight are never a shard's load, however long their commit takes.
+SHARD_LIGHT_BYTES: Final = 2**18
 #: The status names a shard for this long after an overload, and once a script has run this long.
 OVERLOAD_REPORT_S: Final = 5.0
 HELD_REPORT_S: Final = 1.0

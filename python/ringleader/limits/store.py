@@ -16,7 +16,7 @@ CLIENTS_BYTES_MAX: Final = 2**30
 CLIENTS_OVER_LIMIT_CHECK_SECONDS: Final = 0.05
 #: Clients checked in one turn of the event loop, to find those that must be closed.
 CLIENTS_CHECKED_PER_TURN: Final = 2**8
-#: Clients that have left, and whose connections are closed in one turn.
+#: Clients that have left, and whose connections are closed in one turn. A port accepts as many.
 CLIENTS_CLOSED_PER_TURN: Final = 2**6
 #: Arguments of one command, including its name. The same as in Redis.
 CLIENT_ARGUMENTS_MAX: Final = 2**20
@@ -49,8 +49,9 @@ CLIENTS_READS_BYTES_TARGET: Final = 2**25
 #: for at most CLIENT_ROUND_SECONDS_MAX.
 CLIENT_QUEUE_SECONDS: Final = 0.2
 CLIENT_ROUND_SECONDS_MAX: Final = 0.6
-#: A client that closes its connection after it has waited this long for a reply has given up.
-CLIENT_GIVE_UP_SECONDS: Final = 0.1
+#: A client that closes its connection after it has waited this long for a reply may have given up.
+#: Timeouts begin at a second, of which a busy node sees only this much.
+CLIENT_GIVE_UP_SECONDS: Final = 0.8
 #: A client whose commands wait is read until so many bytes are buffered, to notice its end.
 CLIENT_READ_AHEAD_BYTES: Final = 2**20
 #: Commands of one connection that are parsed and started at a time. Then other clients may get
@@ -141,12 +142,8 @@ CLIENT_STALLED_SECONDS: Final = 60
 CLIENT_PARTIAL_BYTES_PER_SECOND: Final = 2**16
 #: Period in which the node looks for clients that have run out of time.
 CLIENT_SWEEP_SECONDS: Final = 1.0
-#: An overloaded port refuses connections once this many clients give up for each that it accepts.
-CLIENTS_GIVEN_UP_PART: Final = 0.1
-#: Ten times a second, an overloaded node may spend this long on closing connections unread.
-CLIENTS_REFUSAL_SECONDS: Final = 0.02
 #: Connections that wait to be accepted. The kernel drops further ones silently, so that their
-#: clients wait for a timeout. An overloaded node tries to keep half of this room free.
+#: clients wait for a timeout.
 CLIENT_BACKLOG_MAX: Final = 4096
 #: TCP probes a client that is silent for this time, up to three times.
 CLIENT_KEEPALIVE_SECONDS: Final = 300
@@ -309,6 +306,8 @@ PUBSUB_STEP_NAMES: Final = 8
 #: The keyspace events that travel between nodes as one message, and the bytes of their keys.
 KEYSPACE_BATCH_EVENTS: Final = 2**9
 KEYSPACE_BATCH_BYTES: Final = 2**15
+#: A new leader keeps its events for this long, so that the subscribers that it closes can return.
+KEYSPACE_RETURN_S: Final = 1.0
 #: A subscriber with more unread messages than this is closed at the next one.
 PUBSUB_UNREAD_BYTES_MAX: Final = 2**24
 #: One that has sent more commands than this may have as many bytes of unread replies too.

@@ -26,6 +26,7 @@ from ringleader._internal.cgroup import machine_memory_bytes, read_limits
 from ringleader._internal.inheritance import keep_from_children
 from ringleader.consensus.driver import Driver
 from ringleader.limits import (
+    CLIENT_BACKLOG_MAX,
     PAXOS_WINDOW,
     PEER_FAR_WINDOW_BYTES_MIN,
     PEER_WINDOW_BYTES_MIN,
@@ -33,7 +34,8 @@ from ringleader.limits import (
     SHARD_SNAPSHOT_BYTES_MIN,
     WAL_SEGMENT_BYTES,
 )
-from ringleader.runtime.net import backlog, progress, resolver, sockets
+from ringleader.runtime.net import progress, resolver, sockets
+from ringleader.runtime.net.acceptor import Acceptor, connecting
 from ringleader.storage import directory
 
 _T = TypeVar("_T")
@@ -143,6 +145,18 @@ class Host:
         server = await loop.create_server(factory, addresses, port, backlog=backlog)
         return keep_from_children(server, lambda it: it.sockets)
 
+    async def listen_for_clients(
+        self,
+        factory: Callable[[], asyncio.BaseProtocol],
+        host: str,
+        port: int,
+        wants_more: Callable[[], bool],
+    ) -> Acceptor:
+        """Listen on a port to which many may connect at once. `wants_more` is as in `Acceptor`."""
+        acceptor = Acceptor(connecting(factory), wants_more)
+        await acceptor.listen(host, port, CLIENT_BACKLOG_MAX)
+        return acceptor
+
     async def connect(
         self,
         protocol: asyncio.BaseProtocol,
@@ -184,10 +198,6 @@ class Host:
                 writer.transport.abort()
             raise
         return reader, made[0]
-
-    def backlog_of(self, listener: backlog.Listener) -> backlog.Backlog | None:
-        """Return the connections that wait to be accepted, as `backlog.backlog_of` does."""
-        return backlog.backlog_of(listener)
 
     def progress_of(self, transport: asyncio.Transport) -> progress.Progress | None:
         """Begin to count the acknowledged bytes of a connection, as `progress.progress_of` does."""

@@ -1,9 +1,10 @@
 """Decides which writes a node's leaders refuse because memory is short.
 
 There are two limits: `limits.memory_bytes_max` for all data of a node, and a database's own. From
-`MEMORY_PUSHES_PART` of either, pushes are refused, so that workers have room to empty their queues.
-At the limit, all writes that add data are refused. So they are when the process nears the memory
-limit of its cgroup, whatever takes that memory.
+`MEMORY_PUSHES_PART` of either, the rest is a reserve with which workers can empty their queues.
+Only the users with the right `reserve` may then add data. If there is none, only pushes are
+refused. At the limit, all writes that add data are refused. So they are when the process nears the
+memory limit of its cgroup, whatever takes that memory.
 
 Only a leader refuses, before a write enters the log. Replicas apply whatever was committed. So each
 node announces how full it is, and a leader goes by the fullest voter that it hears from.

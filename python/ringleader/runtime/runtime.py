@@ -482,7 +482,8 @@ class Runtime:
                 continue
             replica.poll(expires=False)
             replica.time_out_commands(self.router.timeout_s)
-            if replica.is_busy and self.level.active >= features.LONG_SCRIPTS:
+            is_behind = replica.is_busy or replica.is_overloaded
+            if is_behind and self.level.active >= features.LONG_SCRIPTS:
                 self.router.busy_notices.send(replica.number)
             replica.report_reads()
             if replica.failed is not None:

@@ -1,4 +1,4 @@
-"""A pipeline of writes is forwarded as one request, and ends as its single writes would."""
+"""A pipeline of writes without an id is forwarded as one request, and ends as its writes would."""
 
 from __future__ import annotations
 
@@ -30,6 +30,7 @@ def started(level: int = features.PIPELINES, consensus: str = "raft") -> NodeGro
     group = NodeGroup(consensus=consensus)
     for node in group.nodes.values():
         node.router.relay.level = Level(level)
+        node.router.needs_id = lambda command, number: False
     group.lead("a")
     return group
 

@@ -7,13 +7,16 @@ from typing import Any
 import pytest
 from support.node_group import NAMES, Answer, NodeGroup
 
+from ringleader._internal import features
 from ringleader.consensus.ready import BytesSource
 from ringleader.limits import SESSION_IDLE_MS, SESSION_RESULTS_MAX
+from ringleader.runtime.base.replies import pack
+from ringleader.runtime.groups.request_ids import SKIPPED
 from ringleader.runtime.groups.routing import Origin
+from ringleader.runtime.groups.shedding import OVERLOADED
 from ringleader.runtime.peers.codec import PeerResponse
 from ringleader.runtime.routing import requests
 from ringleader.runtime.routing.pending import UNCERTAIN
-from ringleader.runtime.routing.requests import SKIPPED
 from ringleader.runtime.routing.router import FULL
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.commands import find
@@ -23,9 +26,9 @@ from ringleader.services.store.machine.store import Store
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
-def cluster(consensus: str = "raft") -> NodeGroup:
+def cluster(consensus: str = "raft", level: int = features.REQUEST_SERIES) -> NodeGroup:
     """Keys that begin with "1" are in database 1. "a" leads, and "c" has sessions."""
-    group = NodeGroup((NAMES, NAMES), consensus, level=5)
+    group = NodeGroup((NAMES, NAMES), consensus, level=level)
     for node in group.nodes.values():
         node.router.use_map(group.hosts, [0] * 16384, [0, 0], {1: 1})
         node.router.requests.wake = lambda: None
@@ -97,16 +100,99 @@ def test_a_transaction_is_answered_with_its_reads_by_a_former_follower() -> None
     assert answer.got == [[1, b"1"]]
 
 
-def test_writes_among_reads_and_plain_writes_of_database_0_have_no_id() -> None:
-    group = cluster()
+def test_below_level_10_only_the_writes_among_reads_have_no_id() -> None:
+    group = cluster(level=9)
     got = [group["c"].ask(*it) for it in (("INCR", "1n"), ("GET", "1n"))]
-    plain = group["c"].ask("INCR", "n", origin=Origin(0.0))
+    lone = group["c"].ask("INCR", "n", origin=Origin(0.0))
     lose_the_replies(group)
-    assert got[0] == plain == [UNCERTAIN]
+    assert (got[0], lone) == ([UNCERTAIN], [1])
 
 
-def test_without_an_answer_the_commands_behind_a_request_are_not_executed() -> None:
-    group, answer, overdue = cluster(), Answer(), []
+def test_the_own_writes_of_a_leader_in_database_0_get_no_id() -> None:
+    group = cluster()
+    before = store(group, 0).records.opened
+    got = [group["a"].ask(*it) for it in (("INCR", "n"), ("LPUSH", "q", "x"))]
+    group.tick(2)
+    assert (got, store(group, 0).records.opened) == ([[1], [1]], before)
+
+
+def mixed(group: NodeGroup, key: str, rounds: int) -> list[list[Any]]:
+    """Send writes that may share an id, writes that may not, and reads of both kinds."""
+    lines = [("RPUSH", key, "x", "y"), ("LLEN", key), ("LPOP", key), ("LRANGE", key, "-1", "-1")]
+    return [group["c"].ask(*it) for it in lines * rounds]
+
+
+def replies_to_mixed(rounds: int) -> list[list[Any]]:
+    popped = b"xy" * rounds
+    return [[it] for n in range(rounds) for it in (n + 2, n + 2, popped[n : n + 1], [b"y"])]
+
+
+@both
+@pytest.mark.parametrize("key", ["q", "1q"])
+@pytest.mark.parametrize("arrived", [0, 4, 9])
+def test_a_pipeline_of_any_commands_outlives_its_leader(
+    consensus: str, key: str, arrived: int
+) -> None:
+    group = cluster(consensus)
+    got = mixed(group, key, 2)
+    group["c"].turn()
+    got += mixed(group, key, 1)
+    group["c"].turn()
+    assert len(group.wire) == 9  # none has waited for a round trip
+    for *_, answer in group.wire[arrived:]:
+        answer(PeerResponse(0, "lost"))
+    del group.wire[arrived:]
+    lose_the_replies(group)
+    assert got == replies_to_mixed(3)
+    assert (done(group, "LLEN", key), group["c"].origin.held) == ([3], None)
+
+
+def test_no_request_takes_effect_before_one_that_was_lost_ahead_of_it() -> None:
+    group = cluster()
+    got = mixed(group, "1q", 2)
+    group["c"].turn()
+    group.wire.pop(1)[3](PeerResponse(0, "lost"))
+    group.tick(5)
+    assert got == replies_to_mixed(2)
+
+
+def test_nothing_begins_behind_a_refused_request() -> None:
+    group = cluster()
+    got = [group["c"].ask("GETSET", "1k", "first")]
+    group["c"].turn()
+    refused = group.wire.pop()
+    got.append(group["c"].ask("INCR", "1n"))
+    group.settle()  # it reaches the leader while the refusal is on its way
+    refused[3](PeerResponse(0, "done", pack(OVERLOADED)))
+    group.tick(3)
+    assert (got, done(group, "EXISTS", "1k", "1n")) == ([[OVERLOADED]] * 2, [0])
+
+
+def test_a_full_shard_judges_each_command_of_a_series() -> None:
+    group = cluster()
+    done(group, "RPUSH", "1q", "x", "y")
+    group["a"].router.is_full = True
+    got = mixed(group, "1q", 1)
+    group.tick(5)
+    assert got == [[FULL], [2], [b"x"], [[b"y"]]]
+
+
+def test_the_reads_after_the_last_write_stop_being_recorded() -> None:
+    group = cluster()
+    got = [group["c"].ask(*it) for it in (("GETSET", "1k", "v"), ("GET", "1k"))]
+    group["c"].turn()
+    read = group.wire.pop()
+    group.settle()
+    got.append(group["c"].ask("GET", "1k"))
+    group["c"].turn()
+    assert not group.wire
+    group._carry(*read)
+    group.tick(3)
+    assert got == [[None], [b"v"], [b"v"]]
+
+
+def test_without_an_answer_the_commands_held_behind_a_request_are_not_executed() -> None:
+    group, answer, overdue = cluster(level=9), Answer(), []
     done(group, "RPUSH", "1q", "x", "y")
     gone = Origin(0.0)
     args = [b"LPOP", b"1q"]

@@ -155,7 +155,7 @@ def test_a_pipeline_is_not_held_up_by_its_first_get(group):
     session = RedisSession(ServerState(group["b"].router, group["b"], TABLE), lambda session: None)
     session.receive(b"GET k\r\nSET k new\r\n")
     group["b"].turn()
-    assert sent(group) == [[b"GET", b"k"], [b"SET", b"k", b"new"]]
+    assert [args[0] for args in sent(group)] == [b"GET", b"ONCE.OPEN"]
 
 
 @pytest.mark.parametrize(

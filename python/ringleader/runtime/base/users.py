@@ -3,7 +3,8 @@
 The cluster map stores users, so `User` is a format. It holds only the hashes of passwords. What the
 name of a command or a pattern means is known to the service that checks it.
 
-The rules for databases are Valkey's. Those for the lock service and the console are ringleader's.
+The rules for databases are Valkey's. Those for the lock service, the console and the reserve of
+memory are ringleader's.
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ class User(Struct, frozen=True, omit_defaults=True):
         has_console: whether the console shows the user the keys and locks that it may read.
         epoch: that of the map that first had the user, or 0 if a restore has made it. It tells the
             user from a deleted one of the same name.
+        has_reserve: whether the user may fill the last part of a memory limit (`runtime.memory`).
     """
 
     is_on: bool = False
@@ -65,6 +67,7 @@ class User(Struct, frozen=True, omit_defaults=True):
     subtrees: tuple[str, ...] = ()
     has_console: bool = False
     epoch: int = 0
+    has_reserve: bool = False
 
     def __repr__(self) -> str:
         return "User()"  # a hash lets its reader test guesses
@@ -170,6 +173,8 @@ def _with_word(user: User, word: str) -> User | None:
             return replace(user, subtrees=("/",) * (word == "alllocks"))
         case "console" | "noconsole":
             return replace(user, has_console=word == "console")
+        case "reserve" | "noreserve":
+            return replace(user, has_reserve=word == "reserve")
         case "reset":
             return User(epoch=user.epoch)
         case "sanitize-payload" | "skip-sanitize-payload" | "clearselectors":
@@ -224,5 +229,6 @@ def rules_of(user: User) -> list[str]:
         *[database_rule(user)] * (user.databases is not None),
         *(f"locks={each}" for each in user.subtrees),
         *["console"] * user.has_console,
+        *["reserve"] * user.has_reserve,
         *command_rules(user),
     ]

@@ -31,34 +31,30 @@ class OverloadDetector:
     """Follows one queue.
 
     Attributes:
-        allowance: 0, or during an overload, the commands that the shard executes within the target.
-        overloaded_s: when the queue was last overloaded.
+        is_overloaded: whether it was overloaded in the last interval.
     """
 
     def __init__(self) -> None:
-        self.allowance = 0
-        self.overloaded_s = -math.inf
+        self.is_overloaded = False
         #: The last sample that has shown progress, and the one that began the present interval.
         self._last = Sample(-math.inf, 0, 0)
         self._first: Sample | None = None
 
-    def note(self, sample: Sample, wait_s: float) -> None:
-        """Take a sample, and the age of the oldest command. Call this several times an interval."""
-        has_stalled = sample.at_s - self._last.at_s > OVERLOAD_INTERVAL_S
+    def note(self, sample: Sample, wait_s: float, is_working: bool = False) -> None:
+        """Take a sample, and the wait of the oldest command. Call this several times an interval.
+
+        With `is_working`, a time without progress is no standstill, but belongs to one large step.
+        """
+        has_stalled = not is_working and sample.at_s - self._last.at_s > OVERLOAD_INTERVAL_S
         is_late = wait_s > OVERLOAD_TARGET_S
-        if has_stalled or not (is_late or self.allowance):
-            self._first, self.allowance = None, 0
+        if has_stalled or not (is_late or self.is_overloaded):
+            self._first, self.is_overloaded = None, False
         if sample.executed == self._last.executed:
             return
         self._last = sample
         if self._first is None:
             self._first = sample if is_late else None
         elif sample.at_s - self._first.at_s >= OVERLOAD_INTERVAL_S:
-            self._end_interval(self._first, sample)
-
-    def _end_interval(self, first: Sample, last: Sample) -> None:
-        self._first, self.allowance = last, 0
-        executed = last.executed - first.executed
-        if last.arrived - first.arrived > OVERLOAD_RATIO * executed + 1:
-            self.allowance = max(1, int(executed * OVERLOAD_TARGET_S / (last.at_s - first.at_s)))
-            self.overloaded_s = last.at_s
+            first, self._first = self._first, sample
+            executed = sample.executed - first.executed
+            self.is_overloaded = sample.arrived - first.arrived > OVERLOAD_RATIO * executed + 1

@@ -56,12 +56,14 @@ from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
     CLOCK_SLEW,
+    OVERLOAD_INTERVAL_S,
     OVERLOAD_TARGET_S,
     POLL_PERIOD_S,
     SHARD_BATCH_COMMANDS_MAX,
     SHARD_BATCHES_MAX,
     SHARD_GATHER_S,
     SHARD_KEEP_BYTES,
+    SHARD_LIGHT_BYTES,
     SHARD_QUEUE_COMMANDS_MAX,
     SHARD_QUICK_READ_BYTES,
 )
@@ -70,6 +72,7 @@ from ringleader.runtime.datadir.replica_ids import node_of
 from ringleader.runtime.groups.arrivals import ArrivalTimes
 from ringleader.runtime.groups.attachments import ATTACHED
 from ringleader.runtime.groups.chain import Chain
+from ringleader.runtime.groups.commit_window import CommitWindow
 from ringleader.runtime.groups.connections import QueueIndex, connection_of
 from ringleader.runtime.groups.holds import Holds, NoHolds, Queued
 from ringleader.runtime.groups.interfaces import (
@@ -95,13 +98,15 @@ REPLY_LOST = ReplyError("UNCERTAIN internal error: this command took effect, its
 
 Args = list[bytes]
 _Read: TypeAlias = tuple[RoutedCommand, Args, ReplyWaiter, Origin | None]
-_WAITERS = attrgetter("waiters")
+#: While commits are slow, a batch gathers commands for this part of their time. Otherwise the
+#: latency alone would use up `SHARD_BATCHES_MAX`.
+_GATHER_PART = 4 / SHARD_BATCHES_MAX
 
 
 class _Batch:
     """Tracks the commands that were proposed together as one log entry, until their outcome.
 
-    `last` is the sequence number of the batch's last command.
+    `last` is the sequence number of the batch's last command, and `size` the bytes of its entry.
     """
 
     __slots__ = (
@@ -111,8 +116,10 @@ class _Batch:
         "is_new",
         "is_refused",
         "last",
+        "load_bytes",
         "origins",
         "replica",
+        "size",
         "waiters",
     )
 
@@ -123,6 +130,7 @@ class _Batch:
         waiters: list[ReplyWaiter],
         origins: list[Origin | None],
         last: int,
+        size: int,
         begun_s: float,
     ) -> None:
         self.replica = replica
@@ -130,6 +138,9 @@ class _Batch:
         self.waiters = waiters
         self.origins = origins
         self.last = last
+        self.size = size
+        #: The bytes in flight that a smaller window could have avoided.
+        self.load_bytes = replica.window.flight_bytes + (size if len(commands) > 1 else 0)
         self.begun_s = begun_s
         #: True until `Driver.propose` returns.
         self.is_new = True
@@ -142,6 +153,7 @@ class _Batch:
             return  # `time_out_commands` came first
         replica = self.replica
         replica.inflight -= 1
+        replica.window.flight_bytes -= self.size
         if not replica.inflight:
             replica.machine.answering = False
         self.ended = True
@@ -165,6 +177,7 @@ class _Batch:
                 refused_batches.append(batch)
         if kind == "applied":
             took_s = replica.clock.now_s() - self.begun_s
+            replica.window.note_commit(self.load_bytes, took_s)
             placeholder = replica.shedder.placeholder
             count += replica.machine.extra_commands + placeholder.count
             replica.answer(self.waiters, outcome.results[0])
@@ -217,6 +230,7 @@ class Replica:
         chain: links the batches, if the machine asks for that.
         holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
         shedder: withdraws the queued commands that should no longer begin.
+        window: bounds the bytes in flight during an overload.
         reader: answers GETs under the lease.
         stale: answers READONLY reads.
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
@@ -293,6 +307,7 @@ class Replica:
         self._rewriting_after = b""
         self._offer = Offer()
         self.shedder = Shedder(self, lambda: self.on_dirty(self))
+        self.window = CommitWindow()
         self._has_time = has_time
         self._budget = ReadBudget(has_time, lambda: self.on_dirty(self))
         self.holds: Holds = machine.make_holds(has_time, self._on_unlock) or cast(Holds, NoHolds())
@@ -434,6 +449,11 @@ class Replica:
             self.chain.rewriting is not None
             and self.clock.now_s() > self._rewriting_since_s + POLL_PERIOD_S
         )
+
+    @property
+    def is_overloaded(self) -> bool:
+        """Return whether this leader refuses the commands that have waited too long."""
+        return self.clock.now_s() < self.shedder.overloaded_s + OVERLOAD_INTERVAL_S
 
     @property
     def rewriting_s(self) -> float:
@@ -619,9 +639,9 @@ class Replica:
         """Propose the queued commands, and request a read index for the waiting reads.
 
         Call this at the end of a turn of the event loop. While a batch is in flight, the next one
-        collects commands until that batch ends, at most for `SHARD_GATHER_S`. So more commands
-        share the cost of a batch, and long round trips are still pipelined. Nothing is proposed
-        while a batch of an earlier term is in flight, because that batch may be refused.
+        collects commands until that batch ends, usually at most for `SHARD_GATHER_S`. So more
+        commands share the cost of a batch, and long round trips are still pipelined. Nothing is
+        proposed while a batch of an earlier term is in flight, because that batch may be refused.
 
         Args:
             proposes: if False, the commands stay in the queue, and only reads are handled.
@@ -655,10 +675,11 @@ class Replica:
             if self.inflight and (
                 self.inflight >= SHARD_BATCHES_MAX
                 or now_s < self._proposed_s + SHARD_GATHER_S
+                or now_s < self._proposed_s + (now_s - self._batches[0].begun_s) * _GATHER_PART
                 or self.core.term != self._proposed_term
                 or (
-                    shedder.detector.allowance
-                    and shedder.is_saturated(map(_WAITERS, self._batches))
+                    shedder.detector.is_overloaded
+                    and self.window.flight_bytes >= self.window.limit_bytes
                 )
             ):
                 return True
@@ -690,8 +711,8 @@ class Replica:
     ) -> tuple[int, bytes]:
         """Return how many of the queued commands form the next batch, and its log entry."""
         commands = self._commands[:SHARD_BATCH_COMMANDS_MAX]
-        if self.shedder.detector.allowance:
-            del commands[self.shedder.batch_count(len(commands)) :]
+        if self.shedder.detector.is_overloaded:
+            del commands[self.window.batch_count(commands) :]
         count, payload = len(commands), encode(time_ms, commands)
         while len(payload) > BATCH_BYTES and count > 1:
             count //= 2  # large values made the entry too long
@@ -752,7 +773,8 @@ class Replica:
         last = self.sequence - len(self._commands)
         self._proposed_s = now_s
         self._proposed_term = self.core.term
-        batch = _Batch(self, commands, waiters, origins, last, now_s)
+        batch = _Batch(self, commands, waiters, origins, last, len(payload), now_s)
+        self.window.flight_bytes += batch.size
         self._batches.append(batch)
         if is_linked:
             self.chain.propose(payload, batch.done)
@@ -882,10 +904,12 @@ class Replica:
         if self.machine.no_op is None:
             return
         sample = Sample(now_s, self.sequence, self.settled - shedder.placeholder.count)
-        shedder.detector.note(sample, now_s - arrivals.of(self.settled + 1, now_s))
-        if shedder.detector.allowance:
+        wait_s = now_s - arrivals.of(self.settled + 1, now_s) - self.window.latency_s
+        shedder.detector.note(sample, wait_s, self.window.flight_bytes > SHARD_LIGHT_BYTES)
+        if shedder.detector.is_overloaded:
             proposed = self.sequence - len(self._commands)
             if (late_count := arrivals.last_by(now_s - OVERLOAD_TARGET_S) - proposed) > 0:
+                shedder.overloaded_s = now_s
                 shedder.refuse_late(
                     late_count, lambda it: holds.count > 0 and holds.has_commands_of(it)
                 )

@@ -11,7 +11,7 @@ means that this attempt has executed nothing. docs/formats/wire.md describes the
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple
 
 from ringleader.runtime.base import released
@@ -23,10 +23,17 @@ NONCE: Final = struct.Struct("<Q")
 #: A request id: the session's number and nonce, the request's number, the watermark, the generation
 #: of the shard by which the request was routed, and whether an earlier attempt may have applied.
 REQUEST_ID: Final = struct.Struct("<QQQQh?")
+#: What may follow an id from feature level 10 on: the number of the request that must have been
+#: executed before this one, or 0, and whether the request must not wait for a lock.
+ID_SUFFIX: Final = struct.Struct("<Q?")
 
 NO_SESSION: Final = ReplyError("TRYAGAIN the shard has ended its session with this node")
 SPLIT: Final = ReplyError("TRYAGAIN the shard was split before it executed this command")
 GIVEN_UP: Final = ReplyError("TRYAGAIN the node no longer waits for this request")
+SKIPPED: Final = ReplyError(
+    "TRYAGAIN an earlier command of this connection got no answer: this one was not executed"
+)
+MEETS_LOCK: Final = ReplyError("TRYAGAIN a command of this shared request needs a locked slot")
 #: The answer to a repeated request whose reply was too large for its record.
 EXECUTED: Final = ReplyError(f"{released.EXECUTED}, but its reply was lost with the shard's leader")
 
@@ -34,19 +41,28 @@ EXECUTED: Final = ReplyError(f"{released.EXECUTED}, but its reply was lost with 
 class RequestRules(NamedTuple):
     """Tells the router which commands of a service get a request id, and which may share one.
 
-    In the databases from 1 on, all writes get one.
+    A write gets one if it is forwarded, or in a database from 1 on.
 
     Attributes:
-        once: the commands that get one in database 0 too.
+        once: the commands that get one on the leader of a shard of database 0 too.
         may_share: returns whether a write has a short reply, and needs no request of its own.
+        may_record: the reads that get one among writes, each with whether it may share it.
         pack: encodes the commands of a shared request.
     """
 
     once: Collection[Any]
     may_share: Callable[[Any, list[bytes]], bool]
+    may_record: Mapping[Any, bool]
     pack: Callable[[list[list[bytes]]], bytes]
 
 
 def is_repeat(id: bytes) -> bool:
     """Return whether an earlier attempt of the request with this id may have taken effect."""
-    return id[-1:] == b"\x01"
+    return id[REQUEST_ID.size - 1 : REQUEST_ID.size] == b"\x01"
+
+
+def suffix_of(id: bytes) -> tuple[int, bool]:
+    """Return the fields of `ID_SUFFIX`, or their defaults if the id has none."""
+    if len(id) != REQUEST_ID.size + ID_SUFFIX.size:
+        return 0, False
+    return ID_SUFFIX.unpack_from(id, REQUEST_ID.size)

@@ -77,14 +77,16 @@ class Origin:
     Attributes:
         readonly: whether any replica that lags by at most `lag_max_s` may answer its reads.
         databases: has the bit `1 << number` set for each database that the connection has selected.
-        held: its commands that wait for the end of the turn, or for its request in flight
+        held: its commands that wait for the end of the turn, or for its requests in flight
             (`requests.py`). It is None if later commands need not wait.
+        series: for each shard, its requests in flight.
         number: names the connection in forwarded commands. It is 0 until the first of them.
         is_closed: whether the client has gone, so that nobody waits for replies.
-        has_given_up: whether the client has left because it waited too long. Its commands that have
-            not begun are then dropped.
+        has_given_up: whether the client has left because it waited too long, or was closed in place
+            of an error. Its commands that have not begun are then dropped.
         is_refusable: whether an overloaded shard may refuse its commands. That holds for a client
             unless a part of its pipeline has been executed, which it would send again.
+        has_reserve: whether its user may fill the last part of a memory limit.
         proxies: the origins under which its latest shared request or its prepares travel.
         is_paused: whether it has a shared GET in flight, or a READONLY read that is queued on a
             replica that is recent enough. No further command may begin until that read is answered,
@@ -100,6 +102,7 @@ class Origin:
     __slots__ = (
         "databases",
         "has_given_up",
+        "has_reserve",
         "held",
         "is_closed",
         "is_paused",
@@ -112,13 +115,15 @@ class Origin:
         "proxies",
         "readonly",
         "remote",
+        "series",
     )
 
     def __init__(self, lag_max_s: float) -> None:
         self.readonly = False
         self.databases = self.number = 0
         self.held: list[HeldCommand] | None = None
-        self.is_closed = self.has_given_up = self.is_refusable = False
+        self.series: dict[int, Any] = {}
+        self.is_closed = self.has_given_up = self.is_refusable = self.has_reserve = False
         self.proxies: Sequence[Origin] = ()
         self.is_paused = False
         self.lag_max_s = lag_max_s
@@ -168,6 +173,10 @@ class CommandRouter(Protocol):
 
     def busy_s(self, number: int) -> float:
         """Return when a shard's leader last said that its replies are late, but will come."""
+
+    def has_stalled(self, database: int, within_s: float) -> bool:
+        """Return whether a shard of a database has lately been overloaded, held by a script, or
+        without a leader."""
 
     def abandon(self, origin: Origin) -> None:
         """Drop the commands of a client that has given up, unless they have begun."""

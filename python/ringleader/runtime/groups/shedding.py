@@ -13,6 +13,7 @@ all others keep their sequence numbers. docs/internals/requests.md gives the rea
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Hashable, Iterable
 from itertools import islice
 from typing import Any, Final, Protocol, final
@@ -73,6 +74,7 @@ class Shedder:
     """Chooses the commands to withdraw from one replica's queue.
 
     Attributes:
+        overloaded_s: when commands last waited too long in the queue of an overloaded shard.
         gone: the connections that have given up, and may still have commands here.
         has_news: whether some of those are new since the last `drop_abandoned`.
         failed: the waiters of the withdrawn commands, with their errors. The replica answers them
@@ -82,6 +84,7 @@ class Shedder:
     def __init__(self, queue: CommandQueue, on_withdrawn: Callable[[], None]) -> None:
         self._queue, self._on_withdrawn = queue, on_withdrawn
         self.detector = OverloadDetector()
+        self.overloaded_s = -math.inf
         self.placeholder = Placeholder()
         self.gone: dict[Hashable, None] = {}
         self.has_news = False
@@ -139,18 +142,6 @@ class Shedder:
                 for at, waiter in commands:
                     self._withdraw(at, waiter, OVERLOADED)
 
-    def is_saturated(self, batches: Iterable[list[ReplyWaiter]]) -> bool:
-        """Return whether an overloaded shard has proposed enough, given the waiters in flight. A
-        queue behind a slow disk or link would otherwise form in the log, where none is refused."""
-        count = sum(len(waiters) - waiters.count(self.placeholder) for waiters in batches)
-        return count >= self.detector.allowance
-
-    def batch_count(self, most: int) -> int:
-        """Return how many queued commands the next batch of an overloaded shard may take."""
-        queued = islice(self._queue.unbegun(), most)
-        places = (at for at, (_, waiter, _) in queued if waiter is not self.placeholder)
-        return next(islice(places, self.detector.allowance // 2 + 1, None), most)
-
     def _withdraw(self, at: int, waiter: ReplyWaiter, error: ReplyError) -> None:
         self._queue.withdraw(at, self.placeholder)
         if not self.failed:
@@ -165,5 +156,5 @@ def _without_id(args: list[bytes]) -> list[bytes]:
 def _is_refusable(waiter: Any, origin: Any) -> bool:
     """Return whether a connection may be refused from this local or forwarded command on."""
     if origin is not None:
-        return bool(origin.is_refusable)
+        return origin.is_refusable and not origin.held
     return type(connection_of(waiter, None)) is tuple and waiter.is_refusable

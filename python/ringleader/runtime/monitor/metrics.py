@@ -74,6 +74,7 @@ _CLIENTS_HELP = {
     "failed_authentications": "Wrong passwords of clients.",
     "failed": "Connections of clients that a bug in ringleader has ended.",
     "unanswered": "Connections closed because the cluster did not answer a command.",
+    "dropped_commands": "Commands that were received and not executed, without an error reply.",
 }
 #: The help texts of the gauges of databases, by the end of their names.
 _DATABASE_GAUGES = {

@@ -20,7 +20,7 @@ _CLOSE_WAIT: Final = 8
 def waited_s(transport: asyncio.BaseTransport) -> float:
     """Return the time from a client's last data to its close, or 0 if it is open or not known.
 
-    Nothing may have been written to the connection, or its last packet could be an acknowledgement.
+    Nothing may have been written since that close, or the last packet could be an acknowledgement.
     """
     if sys.platform != "linux" or (sock := transport.get_extra_info("socket")) is None:
         return 0.0

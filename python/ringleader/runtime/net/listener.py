@@ -19,15 +19,14 @@ from functools import partial
 from typing import Any
 
 from ringleader.limits import (
-    ACCEPT_RETRY_SECONDS,
     CLIENT_KEEPALIVE_SECONDS,
     TLS_HANDSHAKE_GRACE_SECONDS,
     TLS_HANDSHAKES_MAX,
     TLS_HANDSHAKES_TURN,
     TLS_HELLO_RETRY_SECONDS,
 )
+from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import original_tls_errors
-from ringleader.runtime.net.sockets import listen_addresses, listening_sockets
 
 #: A TLS handshake record: its type, header size and maximum size.
 _HANDSHAKE = 22
@@ -62,7 +61,8 @@ class TlsListener:
         failed: Callable[[object, Exception], None] = lambda address, error: None,
         accept: Callable[..., Awaitable[object]] | None = None,
     ) -> None:
-        self.sockets: list[socket.socket] = []
+        self._acceptor = Acceptor(self._take, self._wants_more)
+        self.sockets = self._acceptor.sockets
         self._factory = factory
         self._context = context
         self._seconds = seconds
@@ -86,25 +86,18 @@ class TlsListener:
         Raises:
             OSError: an address is not available. No socket stays open.
         """
-        for listener in listening_sockets(await listen_addresses(host), port, backlog):
-            listener.setblocking(False)
-            self.sockets.append(listener)
-            self._loop.add_reader(listener, self._accept, listener)
+        await self._acceptor.listen(host, port, backlog)
 
-    def _accept(self, listener: socket.socket) -> None:
-        """Accept one connection if there is room, and wait for its TLS client hello."""
-        try:
-            sock, address = listener.accept()
-        except (BlockingIOError, InterruptedError, ConnectionError):  # gone already
-            return
-        except OSError:  # out of descriptors: the connection stays in the backlog
-            self._loop.remove_reader(listener)
-            self._loop.call_later(ACCEPT_RETRY_SECONDS, self._accept_again, listener)
-            return
+    def _wants_more(self) -> bool:
+        """Return whether the next turn could begin another handshake. Otherwise a connection had
+        better wait in the kernel, where it counts against no limit."""
+        return len(self._silent) + len(self._ready) < TLS_HANDSHAKES_TURN
+
+    def _take(self, sock: socket.socket, address: object) -> None:
+        """Keep an accepted connection if there is room, and wait for its TLS client hello."""
         if not self._admits(self.unfinished_count) and not self._make_room():
             sock.close()
             return
-        sock.setblocking(False)
         self._silent[sock] = address
         self._loop.add_reader(sock, self._peek, sock)
         self._loop.call_later(self._seconds, self._drop, sock)
@@ -180,10 +173,6 @@ class TlsListener:
             self._fresh.discard(sock)
             sock.close()
 
-    def _accept_again(self, listener: socket.socket) -> None:
-        if listener in self.sockets:
-            self._loop.add_reader(listener, self._accept, listener)
-
     async def _shake_hands(self, sock: socket.socket, address: object) -> None:
         """Run the TLS handshake of an accepted socket, and report a failure to `failed`."""
         self._fresh.discard(sock)
@@ -202,10 +191,7 @@ class TlsListener:
 
     def stop_accepting(self) -> None:
         """Close the listening sockets, but let the handshakes go on."""
-        for listener in self.sockets:
-            self._loop.remove_reader(listener)
-            listener.close()
-        self.sockets.clear()
+        self._acceptor.close()
 
     def close(self) -> None:
         """Stop accepting, and cancel unfinished handshakes. Established connections stay open."""

@@ -246,6 +246,7 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
             a lock, so do the later ones with the same number. Older versions ignore this field.
         is_refusable: an overloaded leader may refuse the command, with the later ones of its
             connection. Older versions ignore this field too.
+        has_reserve: the client's user may fill the last part of a memory limit.
     """
 
     id: _Natural
@@ -256,6 +257,7 @@ class PeerRequest(msgspec.Struct, array_like=True, gc=False):
     epoch: _Natural = 0
     connection: _Natural = 0
     is_refusable: bool = False
+    has_reserve: bool = False
 
 
 class PeerResponse(msgspec.Struct, array_like=True, gc=False):

@@ -4,7 +4,8 @@ The leader sends `SHARD.BUSY shard leader` to all nodes at each poll. The timeou
 for that shard then begin again. If the leader fails, the notices end, and the commands have their
 whole timeout to find the next one.
 
-A node also gets these notices while its responses wait for a slow link.
+An overloaded leader sends them too, and a node gets them while its responses wait for a slow link.
+So they also tell a node whether a client may have left because of the shard (`Router.has_stalled`).
 """
 
 from __future__ import annotations

@@ -94,6 +94,7 @@ class Forwarder:
         request = PeerRequest(
             0, number, "write", args, self._left_ms(pending), epoch, origin.number, is_refusable
         )
+        request.has_reserve = origin.has_reserve
         if not pending.command.is_write:
             request.mode = "ordered" if in_flight else "read"
             if not in_flight:

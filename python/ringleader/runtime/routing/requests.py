@@ -1,13 +1,19 @@
 """Gives writes a request id, and repeats them when their leader is lost. Each takes effect once.
 
-A connection's commands are *held* from its first such write until the end of the turn. Then:
+A connection's commands are *held* from its first such write until the end of the turn. Then a few
+writes with short replies share one request with those of other connections. Anything else is cut
+into pieces (`pieces.py`), which become a *series* of requests for each shard.
 
-    one write                       becomes a request
-    only writes with short replies  become one request, shared by connections in databases 1 to 15
-    anything else                   goes on without an id, and may end as -UNCERTAIN
+1. Each request of a series names the one before it, and the shard executes it only after that one.
+   So nothing begins behind a refused request, and no repeat takes effect after a later command.
+2. Later commands join an *open* series at once. Otherwise they are held until it has ended.
+3. A failure closes the series. Once all attempts are answered, the first request without a reply
+   decides what becomes of all. They leave their session together, so that the watermark cannot
+   pass a request that was not executed while a later one may still arrive.
+4. A request keeps its id and its shard until the outcome is known.
 
-While a request is in flight, its connection's later commands are held. So a repeat never takes
-effect after a later command. A request keeps its id and its shard until the outcome is known.
+A series has only one request below feature level 10, and on the shard's own leader. A longer
+pipeline then goes on without ids, and may end as -UNCERTAIN. So does one that meets a full store.
 docs/internals/requests.md gives the reasons, and `groups/request_ids.py` the commands with ids.
 """
 
@@ -19,6 +25,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any, Final, Protocol, TypeAlias, final
 
+from ringleader._internal import features
 from ringleader.limits import (
     REQUEST_SHARED_BYTES_MAX,
     REQUEST_SHARED_COMMANDS_MAX,
@@ -30,9 +37,16 @@ from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import Reply, ReplyError
 from ringleader.runtime.groups import request_ids
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
-from ringleader.runtime.groups.request_ids import NONCE, REQUEST_ID, RequestRules
+from ringleader.runtime.groups.request_ids import (
+    ID_SUFFIX,
+    NONCE,
+    REQUEST_ID,
+    SKIPPED,
+    RequestRules,
+)
 from ringleader.runtime.groups.routing import CallbackWaiter, HeldCommand, Origin, ReplyWaiter
 from ringleader.runtime.groups.shedding import ABANDONED
+from ringleader.runtime.routing import pieces
 from ringleader.runtime.routing.pending import (
     UNCERTAIN,
     USERS_CHANGED,
@@ -41,9 +55,6 @@ from ringleader.runtime.routing.pending import (
 )
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 
-SKIPPED: Final = ReplyError(
-    "TRYAGAIN an earlier command of this connection got no answer: this one was not executed"
-)
 #: A session that was idle for this long is replaced, before its shard can end it.
 _RENEW_S: Final = SESSION_IDLE_MS / 2000
 
@@ -61,6 +72,9 @@ class RequestRouter(PendingRouter, Protocol):
 
     def generation_of(self, number: int) -> int:
         """Return the generation by which a shard's commands are routed."""
+
+    def needs_id(self, command: Any, number: int) -> bool:
+        """Return whether a write gets a request id."""
 
     def prolonged(self, deadline_s: float, numbers: Iterable[int]) -> float:
         """Return the deadline of a command for these shards, allowing for their long scripts."""
@@ -114,6 +128,20 @@ class _Session:
         """Return the lowest number of a request that this node may still send."""
         return next(iter(self.unsettled), self.last + 1)
 
+    @property
+    def room(self) -> int:
+        """Return how many requests of series can get an id at once. They leave half of the records
+        to other connections."""
+        if self.number is None or self.waiting:
+            return 0
+        return max(0, self.watermark + SESSION_RESULTS_MAX // 2 - self.last)
+
+    def admit(self, request: _Request | Reservation) -> None:
+        """Give a request the next number."""
+        request.session = self
+        self.last = request.number = self.last + 1
+        self.unsettled[request.number] = None
+
     def id_of(self, request: _Request | Reservation) -> bytes:
         """Return the id for an attempt of a request, with the present watermark."""
         (nonce,) = NONCE.unpack(self.nonce)
@@ -159,17 +187,45 @@ class Reservation:
 
 
 @final
+class _Series:
+    """The requests of one connection for one shard, or one request that connections share.
+
+    Attributes:
+        requests: those whose replies are not delivered, oldest first.
+        unanswered_count: how many of them wait for a session, or for the outcome of an attempt.
+        is_open: whether further requests may join.
+        shard_count: the number of shards by which its commands were routed.
+    """
+
+    __slots__ = ("is_open", "requests", "shard_count", "unanswered_count")
+
+    def __init__(self, shard_count: int, is_open: bool = False) -> None:
+        self.requests: deque[_Request] = deque()
+        self.unanswered_count = 0
+        self.is_open = is_open
+        self.shard_count = shard_count
+
+    @property
+    def has_write(self) -> bool:
+        """Return whether any of the commands in flight is a write."""
+        return any(any(map(pieces.is_write, it.members[0][1])) for it in self.requests)
+
+
+@final
 class _Request:
     """Tracks the commands that have one id, from their first attempt until their outcome.
 
     Attributes:
         name, body: the arguments before and after the id.
         origin: orders the request after earlier commands. A shared request has its own.
+        after: the number of the request before it in its series, or 0.
+        reply: the outcome of its last attempt. Only a list has the replies of its commands.
         is_unknown: whether an attempt may have taken effect.
         on_overdue: if this is not None, the request is repeated until its outcome is known.
     """
 
     __slots__ = (
+        "after",
         "body",
         "generation",
         "is_unknown",
@@ -178,33 +234,48 @@ class _Request:
         "number",
         "on_overdue",
         "origin",
+        "reply",
+        "series",
         "session",
         "shard",
         "since_s",
         "waiters",
     )
 
+    series: _Series
     session: _Session
 
-    def __init__(
-        self, members: list[_Member], name: bytes, body: Args, waiters: list[ReplyWaiter]
-    ) -> None:
+    def __init__(self, members: list[_Member], pack: Callable[[list[Args]], bytes]) -> None:
+        commands: list[Args] = []
+        self.waiters: list[ReplyWaiter] = []
+        for _, held in members:
+            for command, args, _, waiter, _ in held:
+                if command is None:
+                    commands += args
+                    self.waiters += waiter
+                else:
+                    commands.append(args)
+                    self.waiters.append(waiter)
+        if len(commands) == 1:
+            self.name, self.body = request_ids.ONCE, commands[0]
+        else:
+            self.name, self.body = request_ids.ONCE_ALL, [pack(commands)]
         self.members = members
-        self.name = name
-        self.body = body
-        self.waiters = waiters
         self.origin = members[0][0] if len(members) == 1 else _proxy_for(members)
         self.shard: int = members[0][1][0][2]
-        self.number = self.generation = 0
+        self.number = self.generation = self.after = 0
         self.since_s = 0.0
+        self.reply: Reply = None
         self.is_unknown = False
-        self.on_overdue = waiters[0].on_overdue if type(waiters[0]) is PatientWaiter else None
+        first = self.waiters[0]
+        self.on_overdue = first.on_overdue if type(first) is PatientWaiter else None
 
 
 def _proxy_for(members: list[_Member]) -> Origin:
     """Return the origin of a shared request. It gives up as soon as one of its members does."""
     proxy = Origin(0.0)
     proxies, proxy.is_refusable = (proxy,), True
+    proxy.has_reserve = members[0][0].has_reserve
     for origin, _ in members:
         origin.proxies = proxies
         if not origin.is_refusable:
@@ -240,20 +311,20 @@ class Requests:
     ) -> None:
         self._router, self._rules, self.wake = router, rules, wake
         self.repeats = 0
-        #: The connections that hold commands, and have no request in flight.
-        self._due: list[Origin] = []
+        #: The connections whose held commands may be able to leave.
+        self._due: dict[Origin, None] = {}
         self._sessions: dict[int, _Session] = {}
 
     # --- from held commands to requests ---------------------------------------------------------
 
     def hold(self, origin: Origin, held: HeldCommand) -> None:
-        """Keep a command until the end of the turn, or of the connection's request in flight."""
+        """Keep a command until the end of the turn, or of the connection's requests in flight."""
         if origin.held is not None:
             origin.held.append(held)
-            return
-        origin.held = [held]
-        self._due.append(origin)
-        if len(self._due) == 1:
+        else:
+            origin.held = [held]
+        was_due, self._due[origin] = bool(self._due), None
+        if not was_due:
             self.wake()
 
     #: Is true if commands wait only for the next `flush`. Every turn asks, so the property runs no
@@ -264,47 +335,64 @@ class Requests:
         """Send the commands of this turn. Call this before the replicas propose their batches."""
         if not self._due:
             return
-        due, self._due = self._due, []
-        shard_count, may_share = self._router.shard_count, self._rules.may_share
-        shared: dict[int, list[_Member]] = defaultdict(list)
-        # In database 0, one connection's locked slot would hold back the others in its request.
-        lockless = self._router.shard_of_database.values()
+        due, self._due = self._due, {}
+        router, may_share = self._router, self._rules.may_share
+        shard_count = router.shard_count
+        shared: dict[tuple[int, bool], list[_Member]] = defaultdict(list)
         left = REQUESTS_TURN_COMMANDS
         for origin in due:
             held = origin.held
-            assert held, "a connection is due only while it holds commands"
+            if not held or (origin.series and not self._is_open(origin)):
+                continue
             origin.held = []
             if held[0][4] != shard_count:
-                held = [part for each in held for part in self._router.divide(each)]
-            if len(held) == 1 and (command := held[0][0]) is not None:
-                is_shared = may_share(command, held[0][1]) and type(held[0][3]) is not PatientWaiter
-                is_request = command.is_write
+                held = [part for each in held for part in router.divide(each)]
+            if not held:  # the split has failed them all
+                self._release(origin)
+                continue
+            command, args, number, waiter, _ = held[0]
+            if len(held) == 1 and command is not None:
+                is_run = may_share(command, args) and type(waiter) is not PatientWaiter
             else:
-                is_shared = is_request = self._is_run(held)
-            if is_shared and (number := held[0][2]) in lockless and self._is_idle(origin, number):
-                shared[number].append((origin, held))
-            elif is_request:
-                self._begin([(origin, held)])
-            else:
-                origin.held[:0] = held[left:]
-                del held[left:]
-                left -= len(held)
-                self._send_plain(origin, held)
+                is_run = pieces.is_run(held, self._rules)
+            if is_run and self._may_share(origin, command, number):
+                shared[number, origin.has_reserve].append((origin, held))
+                continue
+            if len(held) > max(left, 1):
+                origin.held[:0] = held[max(left, 1) :]
+                del held[max(left, 1) :]
+                self._due[origin] = None
+            left -= len(held)
+            self._send(origin, held)
         for members in shared.values():
-            self._begin(members)
+            self._share(members)
         if self._due:
             self.wake()
 
-    def _is_run(self, held: list[HeldCommand]) -> bool:
-        """Return whether a connection's commands can all be part of one shared request."""
-        count = 0
-        for command, args, number, _, _ in held:
-            count += len(args) if command is None else 1
-            if count > REQUEST_SHARED_COMMANDS_MAX or number != held[0][2]:
-                return False
-            if command is not None and not self._rules.may_share(command, args):
-                return False
-        return count > 0
+    @property
+    def _has_series(self) -> bool:
+        """Return whether all nodes know `ID_SUFFIX`."""
+        return self._router.relay.level.active >= features.REQUEST_SERIES
+
+    def _is_open(self, origin: Origin) -> bool:
+        """Return whether a connection's commands may follow its requests in flight."""
+        count = self._router.shard_count
+        return all(it.is_open and it.shard_count == count for it in origin.series.values())
+
+    def _may_share(self, origin: Origin, command: Any, number: int) -> bool:
+        """Return whether a connection's run of writes may share a request with others."""
+        router = self._router
+        if origin.series or not router.needs_id(command, number):
+            return False
+        # One connection's locked slot must not hold back the others.
+        return (self._has_series or not self._may_have_locks(number)) and self._is_idle(
+            origin, number
+        )
+
+    def _may_have_locks(self, number: int) -> bool:
+        """Return whether transactions across shards may lock the slots of a shard."""
+        router = self._router
+        return router.shard_count > 1 and number not in router.shard_of_database.values()
 
     def _is_idle(self, origin: Origin, number: int) -> bool:
         """Return whether a connection has no earlier command that a request could overtake."""
@@ -317,8 +405,109 @@ class Requests:
         replica = self._router.local_replicas[number]
         return replica is None or not replica.has_unanswered(after)
 
+    def _share(self, members: list[_Member]) -> None:
+        """Make one request of these connections' commands, or several if it would be too large."""
+        count = 0
+        for at, (_, held) in enumerate(members):
+            for command, args, _, _, _ in held:
+                count += len(args) if command is None else 1
+            if count > REQUEST_SHARED_COMMANDS_MAX:
+                for start in range(0, len(members), at):
+                    self._share(members[start : start + at])
+                return
+        request = _Request(members, self._rules.pack)
+        if request.name == request_ids.ONCE_ALL and len(request.body[0]) > REQUEST_SHARED_BYTES_MAX:
+            for member in members:
+                self._send(*member)
+            return
+        is_open = len(members) == 1 and self._may_be_long(request.shard)
+        self._join(_Series(self._router.shard_count, is_open), request)
+        self.reserve(request)
+
+    def _may_be_long(self, number: int) -> bool:
+        """Return whether a series for a shard may have several requests."""
+        replica = self._router.local_replicas[number]
+        return self._has_series and not (replica is not None and replica.leads)
+
+    def _send(self, origin: Origin, held: list[HeldCommand]) -> None:
+        """Send commands of one connection that come before those which it still holds."""
+        by_shard: dict[int, list[HeldCommand]] = defaultdict(list)
+        for each in held:
+            by_shard[each[2]].append(each)
+        plain: list[HeldCommand] = []
+        requests: list[_Request] = []
+        for own in by_shard.values():
+            if own[0][2] not in origin.series:
+                count = self._plain_count(origin, own, len(by_shard) == 1)
+                plain += own[:count]
+                del own[:count]
+            if own:
+                requests += self._extend(origin, own)
+        # Only now is anything sent, because a refusal may come at once.
+        if plain:
+            self._send_plain(origin, plain)
+        for request in requests:
+            if request.number:
+                self._router.submit(self._attempt(request))
+            else:
+                self.reserve(request)
+        if not origin.series:
+            self._release(origin)
+
+    def _plain_count(self, origin: Origin, held: list[HeldCommand], is_only_shard: bool) -> int:
+        """Return how many of a connection's first commands for a shard get no id."""
+        number, needs_id = held[0][2], self._router.needs_id
+        if type(held[0][3]) is PatientWaiter:
+            return 0
+        if not any(pieces.is_write(it) and needs_id(it[0], number) for it in held):
+            return len(held)
+        if not self._may_be_long(number):
+            is_one = is_only_shard and all(map(pieces.is_write, held))
+            is_one = is_one and len(pieces.cut(held, self._rules, origin.readonly)) == 1
+            return 0 if is_one else len(held)
+        first_write = next(at for at, each in enumerate(held) if pieces.is_write(each))
+        reads = pieces.cut(held[:first_write], self._rules, origin.readonly)
+        return 0 if sum(map(len, reads)) == first_write else first_write
+
+    def _extend(self, origin: Origin, held: list[HeldCommand]) -> list[_Request]:
+        """Add a connection's commands to its series for their shard, and return the new requests.
+        The commands that cannot join are held again, and close the series."""
+        number, series = held[0][2], origin.series.get(held[0][2])
+        cuts = pieces.cut(held, self._rules, origin.readonly)
+        session = self._session_of(number)
+        if series is None:
+            is_open = self._may_be_long(number) and type(held[0][3]) is not PatientWaiter
+            series = _Series(self._router.shard_count, is_open)
+            del cuts[max(1, session.room) :]
+        elif series.requests[-1].session is not session or not series.requests[-1].number:
+            cuts.clear()
+        elif series.has_write or any(map(pieces.is_write, held)):
+            del cuts[session.room :]
+        else:
+            cuts.clear()  # or a busy connection's reads would be recorded for ever
+        if rest := held[sum(map(len, cuts)) :]:
+            series.is_open = False
+            origin.held = rest + (origin.held or [])
+        requests = [_Request([(origin, it)], self._rules.pack) for it in cuts]
+        for request in requests:
+            if session.room:
+                request.after = series.requests[-1].number if series.requests else 0
+                session.admit(request)
+            self._join(series, request)
+        return requests
+
+    def _join(self, series: _Series, request: _Request) -> None:
+        """Make a new request the last of a series."""
+        request.since_s = self._router.clock.now_s()
+        request.generation = self._router.generation_of(request.shard)
+        request.series = series
+        series.requests.append(request)
+        series.unanswered_count += 1
+        for origin, _ in request.members:
+            origin.series[request.shard] = series
+
     def _send_plain(self, origin: Origin, held: list[HeldCommand]) -> None:
-        """Send a connection's commands without an id, in order, and release the connection."""
+        """Send a connection's commands without an id, in order."""
         router = self._router
         now_s = router.clock.now_s()
         for command, args, number, waiter, _ in held:
@@ -328,51 +517,13 @@ class Requests:
                 for write, own in zip(args, waiter, strict=True):
                     found = router.commands.find(write[0])
                     router.submit(PendingCommand(router, origin, found, write, number, own, now_s))
-        self._release(origin)
 
     def _release(self, origin: Origin) -> None:
         """Let a connection's later commands go on. The caller must see to a `flush`."""
         if origin.held:
-            self._due.append(origin)
-        else:
+            self._due[origin] = None
+        elif not origin.series:
             origin.held = None
-
-    def _begin(self, members: list[_Member]) -> None:
-        """Make one request of these connections' commands, or several if it would be too large."""
-        commands: list[Args] = []
-        waiters: list[ReplyWaiter] = []
-        for at, (_, held) in enumerate(members):
-            count = len(commands)
-            for command, args, _, waiter, _ in held:
-                if command is None:
-                    commands += args
-                    waiters += waiter
-                else:
-                    commands.append(args)
-                    waiters.append(waiter)
-            if len(commands) > REQUEST_SHARED_COMMANDS_MAX:
-                del commands[count:], waiters[count:]
-                for start in range(0, len(members), at):
-                    self._begin(members[start : start + at])
-                return
-        if len(commands) == 1:
-            request = _Request(members, request_ids.ONCE, commands[0], waiters)
-        elif len(packed := self._rules.pack(commands)) <= REQUEST_SHARED_BYTES_MAX:
-            request = _Request(members, request_ids.ONCE_ALL, [packed], waiters)
-        else:
-            self._begin_apart(members)
-            return
-        request.since_s = self._router.clock.now_s()
-        request.generation = self._router.generation_of(request.shard)
-        self.reserve(request)
-
-    def _begin_apart(self, members: list[_Member]) -> None:
-        """Send the commands of a shared request separately. Only a lone write gets an id."""
-        for origin, held in members:
-            if len(held) == 1 and held[0][0] is not None:
-                self._begin([(origin, held)])
-            else:
-                self._send_plain(origin, held)
 
     # --- sessions -------------------------------------------------------------------------------
 
@@ -390,16 +541,18 @@ class Requests:
     def reserve(self, request: _Request | Reservation) -> None:
         """Give a request that has not taken effect an id of its shard's session, at once or when
         the session has room. Then send it, or tell the owner of a reservation."""
-        now_s = self._router.clock.now_s()
-        session = self._sessions.get(request.shard)
-        if session is None or now_s - session.used_s > _RENEW_S:
-            session = self._sessions[request.shard] = _Session(
-                now_s, self._router.random_bytes(NONCE.size)
-            )
-        session.used_s = now_s
-        request.session = session
+        session = request.session = self._session_of(request.shard)
         session.waiting.append(request)
         self._send_waiting(session)
+
+    def _session_of(self, shard: int) -> _Session:
+        """Return the session for a shard's next request, which may not be open yet."""
+        now_s = self._router.clock.now_s()
+        session = self._sessions.get(shard)
+        if session is None or now_s - session.used_s > _RENEW_S:
+            session = self._sessions[shard] = _Session(now_s, self._router.random_bytes(NONCE.size))
+        session.used_s = now_s
+        return session
 
     def _send_waiting(self, session: _Session) -> None:
         """Send the requests that the session has room for, or open the session."""
@@ -417,8 +570,7 @@ class Requests:
         try:
             while waiting and session.last + 1 < session.watermark + SESSION_RESULTS_MAX:
                 request = waiting.popleft()
-                session.last = request.number = session.last + 1
-                session.unsettled[request.number] = None
+                session.admit(request)
                 if isinstance(request, _Request):
                     router.submit(self._attempt(request))
                 else:
@@ -483,34 +635,49 @@ class Requests:
     def _attempt(self, request: _Request) -> PendingCommand:
         """Return the command that executes a request, or gets its recorded reply."""
         id = request.session.id_of(request)
+        is_shared = len(request.members) > 1 and not request.is_unknown
+        may_meet_lock = is_shared and self._has_series and self._may_have_locks(request.shard)
+        if request.after or may_meet_lock:
+            id += ID_SUFFIX.pack(request.after, may_meet_lock)
         answered = CallbackWaiter(partial(self._answered, request))
         return self._pending(request.origin, [request.name, id, *request.body], request, answered)
 
     def _answered(self, request: _Request, reply: Reply) -> None:
-        """Handle the outcome of one attempt: answer the clients, or try again."""
-        is_done = type(reply) is list and len(reply) == len(request.waiters)
-        if not is_done and self._repeats(request, reply):
-            return
-        session = request.session
-        del session.unsettled[request.number]
-        if is_done:
-            self._finish(request, reply)
-        else:
-            self._refused(request, reply if type(reply) is ReplyError else UNCERTAIN)
+        """Handle the outcome of one attempt, and deliver the replies that are next in order."""
+        series, session = request.series, request.session
+        if type(reply) is not list or len(reply) != len(request.waiters):
+            if reply == request_ids.EXECUTED:
+                reply = [reply] * len(request.waiters)
+            else:
+                series.is_open = False
+                self._router.uncertain -= reply is UNCERTAIN  # `_refused` counts what stays so
+                reply = reply if type(reply) is ReplyError else UNCERTAIN
+                request.is_unknown |= reply is UNCERTAIN
+        request.reply = reply
+        series.unanswered_count -= 1
+        requests = series.requests
+        while requests and type(requests[0].reply) is list:
+            done = requests.popleft()
+            del session.unsettled[done.number]
+            self._finish(done, done.reply)
+        if requests and not series.unanswered_count:
+            first = requests[0]
+            first.is_unknown = any(it.is_unknown or type(it.reply) is list for it in requests)
+            if not self._repeats(first, first.reply):
+                for each in requests:
+                    del session.unsettled[each.number]
+                self._refused(first, first.reply)
         if session.waiting:
             self._send_waiting(session)
 
-    def _repeats(self, request: _Request, reply: Reply) -> bool:
-        """Send a request again if its outcome is unknown and can be found out. Return whether."""
+    def _repeats(self, request: _Request, error: ReplyError) -> bool:
+        """Send a request and those behind it again, if its outcome is unknown and can be found out.
+        Return whether."""
         router = self._router
-        if reply is UNCERTAIN:
-            router.uncertain -= 1  # `_refused` counts the commands that stay uncertain
-            request.is_unknown = True
-        elif (
+        if error is not UNCERTAIN and (
             not request.is_unknown
-            or type(reply) is not ReplyError
-            or reply in (request_ids.NO_SESSION, request_ids.SPLIT, request_ids.GIVEN_UP)
-            or refusal_kind(reply) not in (RefusalKind.NOT_APPLIED, RefusalKind.NO_SPACE)
+            or error in (request_ids.NO_SESSION, request_ids.SPLIT, request_ids.GIVEN_UP)
+            or refusal_kind(error) not in (RefusalKind.NOT_APPLIED, RefusalKind.NO_SPACE)
         ):
             return False
         now_s = router.clock.now_s()
@@ -522,52 +689,74 @@ class Requests:
             on_overdue, request.on_overdue, request.since_s = request.on_overdue, ignore, now_s
             on_overdue()
             self._retire(request.session, request.shard)
-        self.repeats += 1
         if request.origin.has_given_up:
             request.origin = Origin(0.0)  # only a repeat finds out what has happened
-        router.park(self._attempt(request))
+        for each in request.series.requests:
+            if type(each.reply) is not list:
+                self.repeats += 1
+                request.series.unanswered_count += 1
+                router.park(self._attempt(each))
         return True
 
     def _refused(self, request: _Request, error: ReplyError) -> None:
-        """Handle the error that ends the attempts with a request's present id."""
+        """Handle the error that ends the attempts with the present ids of a request, and of those
+        behind it in its series."""
         if error == request_ids.NO_SESSION and self._sessions.get(request.shard) is request.session:
             del self._sessions[request.shard]
+        requests = request.series.requests
+        requests.popleft()
+        while requests:  # these are of the same connection, and share the fate of the first
+            later = requests.popleft()
+            request.members[0][1].extend(later.members[0][1])
+            request.waiters += later.waiters
         if error == request_ids.SPLIT:  # the shard has no record, and refuses all further attempts
-            for origin, held in request.members:
-                self._reroute(origin, held)
-            self.wake()
-        elif error == request_ids.EXECUTED:
-            self._finish(request, [error] * len(request.waiters))
+            self._hold_again(request)
         elif request.is_unknown or error is UNCERTAIN:
             self._router.uncertain += len(request.waiters)
             self._fail(request, UNCERTAIN)
         elif error == request_ids.NO_SESSION:
-            self.reserve(request)
-        elif error == ABANDONED and len(request.members) > 1:
-            for member in request.members:  # those that still wait go on
-                self._begin([member])
+            self._hold_again(request)
+        elif len(request.members) > 1 and error in (ABANDONED, request_ids.MEETS_LOCK):
+            self._send_apart(request, self._send)  # the others go on
         elif refusal_kind(error) is not RefusalKind.NO_SPACE:
             self._fail(request, error)
         elif len(request.waiters) == 1:
             self._finish(request, [error])
         else:  # some of its commands may need no space
-            self._begin_apart(request.members)
-            self.wake()
+            self._send_apart(request, self._send_to_full)
 
-    def _reroute(self, origin: Origin, held: list[HeldCommand]) -> None:
-        """Send a connection's commands again after a split. A lone write gets a new id, even if
-        later commands are held behind it by now."""
-        divide = self._router.divide
-        parts = [part for each in held for part in divide(each)]
-        if len(parts) == 1 and parts[0][0] is not None:
-            self._begin([(origin, parts)])
+    def _hold_again(self, request: _Request) -> None:
+        """Put the commands of a request that was not executed before those that are held."""
+        self._end_series(request)
+        for origin, held in request.members:
+            origin.held = held + (origin.held or [])
+            self._release(origin)
+        self.wake()
+
+    def _send_apart(
+        self, request: _Request, send: Callable[[Origin, list[HeldCommand]], None]
+    ) -> None:
+        """Send the commands of a request that was not executed again, for each connection."""
+        if request.series.shard_count != self._router.shard_count:
+            self._hold_again(request)
+            return
+        self._end_series(request)
+        for member in request.members:
+            send(*member)
+        self.wake()
+
+    def _send_to_full(self, origin: Origin, held: list[HeldCommand]) -> None:
+        """Let a full shard judge each command by itself. Only a lone write gets an id."""
+        if len(held) == 1 and held[0][0] is not None:
+            self._send(origin, held)
         else:
-            origin.held = parts + [part for each in origin.held or () for part in divide(each)]
+            self._send_plain(origin, held)
             self._release(origin)
 
     def _fail(self, request: _Request, error: ReplyError) -> None:
         """Answer the commands of a request with an error, and refuse those held behind it. In
         database 0, the connection stays open, and its commands for other shards go on."""
+        count = len(request.waiters)
         closes = error is USERS_CHANGED or request.shard in self._router.shard_of_database.values()
         for origin, _ in request.members:
             held, origin.held = origin.held or [], []
@@ -577,21 +766,26 @@ class Requests:
                     request.waiters += waiter if command is None else [waiter]
                 else:
                     origin.held.append(each)
-        count = sum(
-            len(args) if command is None else 1
-            for _, held in request.members
-            for command, args, _, _, _ in held
-        )
+        request.series.requests.clear()
         self._finish(request, [error] * count + [SKIPPED] * (len(request.waiters) - count))
 
-    def _finish(self, request: _Request, replies: list[Reply]) -> None:
-        """Release the connections of a request, and deliver the replies to its commands."""
+    def _end_series(self, request: _Request) -> None:
+        """Forget the series of a request, which has nothing in flight any more."""
+        request.series.requests.clear()
         shard = request.shard
         is_local = shard in request.origin.pending
         for origin, _ in request.members:
+            del origin.series[shard]
             if is_local and shard not in origin.pending:
                 origin.pending[shard] = 0  # as if the connection itself had queued it
-            self._release(origin)
+
+    def _finish(self, request: _Request, replies: list[Reply]) -> None:
+        """Deliver the replies to a request's commands. The last of a series first releases its
+        connections."""
+        if not request.series.requests:
+            self._end_series(request)
+            for origin, _ in request.members:
+                self._release(origin)
         try:
             for waiter, reply in zip(request.waiters, replies, strict=True):
                 waiter.resolve(reply)

@@ -8,7 +8,7 @@ leader is lost before it answers, the outcome depends on the command:
     a read                          retried; but refused if other commands of its connection were in
                                     flight with it
     a write with a request id       repeated until its deadline (`requests.py`), then -UNCERTAIN
-    a write that may have run       -UNCERTAIN: never a false OK, never a false failure
+    any other write                 -UNCERTAIN: never a false OK, never a false failure
 
 `forwarding.py` sends a command to another node, where `serving.py` executes it. The requests of one
 turn share a frame. A pipeline of writes travels as one request (`pipelines.py`). Those of its
@@ -29,7 +29,6 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import partial
-from operator import itemgetter
 from typing import Any
 
 from ringleader._internal import features
@@ -91,7 +90,6 @@ FULL = ReplyError("OOM command not allowed when used memory > 'memory_bytes_max'
 _EARLIER = 2**62
 #: A shorter gap between two ticks is no stall, because an idle node sleeps until its next poll.
 _SLEEP_MS_MAX = 1500 * POLL_PERIOD_S
-_name_of = itemgetter(0)
 
 
 class Router:
@@ -165,10 +163,8 @@ class Router:
         rules: Any = commands.REQUEST_RULES
         self.requests = Requests(self, rules, wake)
         self.shared_gets = SharedGets(self, wake)
-        #: The commands and the shards whose writes get a request id.
-        self._always_once = rules.once if rules else ()
-        self._once: Container[RoutedCommand] = self._always_once
-        self._once_names: frozenset[bytes] = frozenset()
+        #: The commands and the shards whose writes get a request id even if this node leads.
+        self._once: Container[RoutedCommand] = rules.once if rules else ()
         self._once_shards: set[int] = set()
         self._has_rules = rules is not None
         self._attachments = Attachments()
@@ -176,8 +172,10 @@ class Router:
         self.is_full = False
         #: The reply to writes that add data, for each shard that lacks memory or disk space.
         self.space_errors: dict[int, ReplyError] = {}
-        #: The shards among these that refuse only pushes.
+        #: The shards among these that have only their reserve left, and whether any user has the
+        #: right to it. If none has, only pushes are refused there.
         self.nearly_full: set[int] = set()
+        self.is_reserved = False
         #: Describes this node's own problem, if any. It is appended to CLUSTERDOWN errors.
         self.error_suffix = ""
         #: A removed node gets no new connection to another node, so no command waits for one.
@@ -228,15 +226,6 @@ class Router:
             self._parked.setdefault(number, [])
         if self._splits.draining:
             self._finish_splits()
-
-    def give_ids(self, shard: int) -> None:
-        """Give all writes of a shard request ids, as in a database, until the next `use_map`."""
-        self._once_shards.add(shard)
-
-    def give_ids_to(self, writes: Mapping[bytes, RoutedCommand]) -> None:
-        """Choose, by name, the writes that get request ids beside those of the service's rules."""
-        self._once = {*self._always_once, *writes.values()}
-        self._once_names = frozenset(writes)
 
     def add(self, replica: Replica) -> None:
         """Route the commands of a shard to this local replica from now on, whenever it leads."""
@@ -329,11 +318,7 @@ class Router:
         Returns:
             The reply, or `PENDING`. After `PENDING`, `waiter.resolve(reply)` is called later, once.
         """
-        if origin.held is not None or (
-            (number in self._once_shards or command in self._once)
-            and command.is_write
-            and self.relay.level.active >= features.REQUEST_IDS
-        ):
+        if origin.held is not None or (command.is_write and self.needs_id(command, number)):
             if origin.readonly and not command.is_write:
                 origin.is_paused = (
                     True  # or the read could wait for its replica behind later writes
@@ -349,7 +334,7 @@ class Router:
             ):
                 if command.is_write:
                     if (self.is_full or self.space_errors) and (
-                        refusal := self.no_space_error(number, command, args)
+                        refusal := self.no_space_error(number, command, args, origin.has_reserve)
                     ):
                         return refusal
                     sequence = replica.enqueue(args, waiter, origin)
@@ -379,6 +364,17 @@ class Router:
         else:
             self.submit(pending)
         return PENDING
+
+    def needs_id(self, command: RoutedCommand | None, number: int) -> bool:
+        """Return whether a write, or with None a pipeline of short ones, gets a request id.
+
+        The leader's own clients in database 0 save that cost, because they fail with their node.
+        """
+        replica = self.local_replicas[number]
+        is_direct = replica is not None and replica.core.role_number == LEADER
+        if is_direct and number not in self._once_shards and command not in self._once:
+            return False
+        return self._has_rules and self.relay.level.active >= features.REQUEST_IDS
 
     def execute_until_known(
         self,
@@ -411,9 +407,7 @@ class Router:
         After True, each write's reply goes to its entry in `waiters` later. After False, nothing
         was done, and the caller must call `execute` for each write.
         """
-        has_ids = number in self._once_shards and self.relay.level.active >= features.REQUEST_IDS
-        has_ids = has_ids or not self._once_names.isdisjoint(map(_name_of, commands))
-        if origin.held is None and not has_ids:
+        if origin.held is None and not self.needs_id(None, number):
             return self.submit_writes(origin, commands, number, waiters)
         self.requests.hold(origin, (None, commands, number, waiters, self.shard_count))
         return True
@@ -485,7 +479,9 @@ class Router:
                 self.park(pending)
                 return
             if command.is_write:
-                if refusal := self.no_space_error(number, command, pending.args):
+                if refusal := self.no_space_error(
+                    number, command, pending.args, origin.has_reserve
+                ):
                     pending.waiter.resolve(refusal)
                 elif sequence := replica.enqueue(pending.args, pending, origin):
                     origin.pending[number] = sequence
@@ -542,6 +538,14 @@ class Router:
     def give_up_waiting(self) -> None:
         """Answer each command that has arrived by now with an error, if it is due to be sent."""
         self._given_up_s = self.clock.now_s() + self.timeout_s
+
+    def has_stalled(self, database: int, within_s: float) -> bool:
+        """See `CommandRouter.has_stalled`."""
+        own = self.shard_of_database.get(database)
+        numbers = self.slot_shards if own is None else [own]
+        since_s = self.clock.now_s() - within_s
+        was_unserved = any(self._unserved_s.get(number, since_s) > since_s for number in numbers)
+        return was_unserved or self.busy_notices.last_s(numbers) > since_s
 
     def abandon(self, origin: Origin) -> None:
         """See `CommandRouter.abandon`."""
@@ -748,11 +752,16 @@ class Router:
         else:
             self.relay.serve(request, respond)
 
-    def no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
+    def no_space_error(
+        self, number: int, command: RoutedCommand, args: Args, has_reserve: bool = False
+    ) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""
         refusal = FULL if self.is_full else self.space_errors.get(number)
         if number in self.nearly_full and not self.is_full:
-            return refusal if self.commands.is_push(command, args) else None
+            if has_reserve:
+                return None
+            if not self.is_reserved:
+                return refusal if self.commands.is_push(command, args) else None
         return refusal if refusal and self.commands.may_grow(command, args) else None
 
     # --- status ---------------------------------------------------------------------------------

@@ -13,11 +13,11 @@ from ringleader.runtime.base.streams import StringStream
 from ringleader.runtime.groups.attachments import FORMS, Attachments
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
-from ringleader.runtime.groups.routing import PENDING, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.codec import PeerRequest, PeerResponse
 from ringleader.runtime.routing import pipelines
-from ringleader.runtime.routing.pipelines import ServedPipeline
+from ringleader.runtime.routing.pipelines import PipelineWaiter, ServedPipeline
 from ringleader.runtime.routing.relay import NO_SHARD, StreamRelay
 
 #: The bits of a request's epoch from this one on hold the generation of its shard.
@@ -63,7 +63,9 @@ class ServingRouter(Protocol):
     relay: StreamRelay
     space_errors: dict[int, ReplyError]
 
-    def no_space_error(self, number: int, command: RoutedCommand, args: Args) -> ReplyError | None:
+    def no_space_error(
+        self, number: int, command: RoutedCommand, args: Args, has_reserve: bool
+    ) -> ReplyError | None:
         """Return the error for a command that adds data while memory or disk is full, or None."""
 
 
@@ -149,12 +151,14 @@ class RequestServer:
             for args, waiter in zip(writes, waiters, strict=True):
                 self._enqueue(replica, args, waiter)
 
-    def _enqueue(self, replica: Replica, args: Args, waiter: ReplyWaiter) -> None:
+    def _enqueue(self, replica: Replica, args: Args, waiter: RemoteWaiter | PipelineWaiter) -> None:
         """Queue another node's command for the log, or answer that there is no room for it."""
         router = self._router
-        if (router.is_full or router.space_errors) and (
-            refusal := router.no_space_error(replica.number, router.commands.find(args[0]), args)
-        ):
+        refusal = None
+        if router.is_full or router.space_errors:
+            command, has_reserve = router.commands.find(args[0]), waiter.request.has_reserve
+            refusal = router.no_space_error(replica.number, command, args, has_reserve)
+        if refusal:
             waiter.resolve(refusal)
         elif not replica.enqueue(args, waiter):
             waiter.resolve(BUSY)

@@ -1,25 +1,25 @@
-"""Reports the shards of this node that are overloaded, or held by a script."""
+"""Reports what is overloaded on this node, and the shards that a script holds."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from ringleader.limits import HELD_REPORT_S, OVERLOAD_REPORT_S
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, gauges
 from ringleader.runtime.routing.router import Router
-from ringleader.services.store.redis.accept_queue import AcceptQueue
+from ringleader.services.store.redis.turn_queue import TurnQueue
 
 _PORT: Final = "the client port"
 
 
-def overloaded(router: Router, ports: Iterable[AcceptQueue] = ()) -> list[str]:
-    """Return the titles of the shards and ports that are overloaded, or were a moment ago."""
+def overloaded(router: Router, clients: TurnQueue | None = None) -> list[str]:
+    """Return the titles of the shards and the port that are overloaded, or were a moment ago."""
     since_s = router.clock.now_s() - OVERLOAD_REPORT_S
     replicas = filter(None, router.local_replicas)
-    titles = [it.title for it in replicas if it.shedder.detector.overloaded_s > since_s]
-    if any(it.detector.overloaded_s > since_s for it in ports):
+    titles = [it.title for it in replicas if it.shedder.overloaded_s > since_s]
+    if clients is not None and clients.overloaded_s > since_s:
         titles.append(_PORT)
     return titles
 
@@ -33,8 +33,8 @@ def held_s(router: Router) -> dict[str, float]:
 def _overload_warning(title: str) -> str:
     if title == _PORT:
         return (
-            f"{title} is overloaded, and new connections wait or are closed; send fewer "
-            "commands, or spread the clients over nodes"
+            f"{title} is overloaded, and new connections wait; send fewer commands, or "
+            "spread the clients over nodes"
         )
     return f"{title} is overloaded, and refuses commands; send fewer, or spread them over shards"
 

@@ -6,14 +6,18 @@ of published messages, which closes the subscribers that a broken link or a full
 Nobody knows which events an earlier leader has still sent. So a new leader first declares them
 lost, which closes all subscribers of its database's events. It does so once it has applied the
 earlier entries. A client that subscribes again, and then reads, thus misses no change.
+
+The keys that have expired since the last leader are removed in that same moment, and no read can
+make up for their events. So the new leader keeps its first events until its subscribers are back.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import final
 
+from ringleader.limits import KEYSPACE_RETURN_S, PUBSUB_PEER_BYTES_MAX
 from ringleader.runtime.base.event_flags import classes_in
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
@@ -24,11 +28,42 @@ from ringleader.services.store.redis.pubsub import PubSub
 
 
 @final
+class _Outbox:
+    """Passes batches of events on in order, but only after `release`.
+
+    It releases them by itself before they are too many for the links to take at once.
+    """
+
+    def __init__(self, publish: Callable[[bytes], object]) -> None:
+        self._publish = publish
+        self._batches: list[bytes] | None = []
+        self._bytes = 0
+
+    def send(self, batch: bytes) -> None:
+        """Publish a batch, or keep it."""
+        if self._batches is None:
+            self._publish(batch)
+            return
+        self._batches.append(batch)
+        self._bytes += len(batch)
+        if self._bytes > PUBSUB_PEER_BYTES_MAX // 2:
+            self.release()
+
+    def release(self) -> None:
+        """Publish the batches that were kept, and all later ones at once."""
+        batches, self._batches = self._batches, None
+        for batch in batches or ():
+            self._publish(batch)
+
+
+@final
 class Notifier:
     """Connects the stores of a node's replicas to its pub/sub, while events are turned on."""
 
-    def __init__(self, pubsub: PubSub) -> None:
-        self._pubsub = pubsub
+    def __init__(
+        self, pubsub: PubSub, call_later: Callable[[float, Callable[[], None]], object]
+    ) -> None:
+        self._pubsub, self._call_later = pubsub, call_later
         self._letters = ""
         self._database_of: dict[int, int] = {}
         #: For each shard, the last term in which this node has published, and its collector.
@@ -67,12 +102,18 @@ class Notifier:
             return led[1]
         if not _has_taken_over(replica):
             return None
-        if _store_of(replica).now:  # otherwise the shard has never executed a command
+        is_used = bool(_store_of(replica).now)  # otherwise the shard has never executed a command
+        if is_used:
             self._pubsub.lose(f"{replica.title} has a new leader", [self._channel(replica)])
-        return self._begin_term(replica)
+        return self._begin_term(replica, is_used)
 
-    def _begin_term(self, replica: Replica) -> Events:
-        events = Events(self._letters, partial(self._pubsub.publish_batch, self._channel(replica)))
+    def _begin_term(self, replica: Replica, awaits_subscribers: bool = False) -> Events:
+        outbox = _Outbox(partial(self._pubsub.publish_batch, self._channel(replica)))
+        if awaits_subscribers:
+            self._call_later(KEYSPACE_RETURN_S, outbox.release)
+        else:
+            outbox.release()
+        events = Events(self._letters, outbox.send)
         self._led[replica.number] = replica.term, events
         return events
 

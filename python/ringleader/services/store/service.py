@@ -41,7 +41,6 @@ from ringleader.services.store.redis import links
 from ringleader.services.store.redis.cluster_info import Backups, NodeView, Topology
 from ringleader.services.store.redis.cut_off import CutOffClients
 from ringleader.services.store.redis.peering import Peering
-from ringleader.services.store.redis.policy import COLLECTION_WRITES
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisServer
 from ringleader.services.store.redis.state import NodeHooks
@@ -204,7 +203,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
                 ),
             ),
         )
-        self._notifier = Notifier(self.server.state.pubsub)
+        self._notifier = Notifier(self.server.state.pubsub, runtime.loop.call_later)
         self._peering = Peering(self.server.state, self.server.connections, runtime.peers)
         self._cut_off_clients = CutOffClients(
             runtime.reachability.is_cut_off,
@@ -254,10 +253,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         state = self.server.state
         state.stable_shards = stable_shards(map, self.name)
         state.policy.use(map)
+        self.runtime.router.is_reserved = any(it.has_reserve for it in map.users.values())
         self._notifier.use_map(map, self.runtime.shards)
-        self.runtime.router.give_ids_to(COLLECTION_WRITES if state.policy.has_one_shard else {})
-        if state.policy.hides_failover:
-            self.runtime.router.give_ids(0)
         own = [n for n, it in map.databases.items() if map.own_policy(it.number).redeliver]
         state.redeliver_in(frozenset([0, *own] if map.policy.redeliver else own))
         self.dc = self.runtime.config.node(self.name).dc
@@ -328,9 +325,14 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.redirects.poll()
         self.databases.check()
         self._poll_deliveries()
-        if not any(it.is_busy for it in runtime.shards):  # a long script slows accepting too
-            self.server.refuse_late_connections()
+        self._watch_load()
         self.runtime.router.scheduler.add(sweeping())
+
+    def _watch_load(self) -> None:
+        """Tell the Redis server whether it is overloaded now, and whether it was a moment ago."""
+        server, router = self.server, self.runtime.router
+        server.has_overloaded_shard = any(it.is_overloaded for it in self.runtime.shards)
+        server.state.is_overloaded = bool(load.overloaded(router, server.waiting))
 
     def _poll_deliveries(self) -> None:
         """Look for failures, and return the elements that no node has confirmed."""
@@ -362,7 +364,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def status(self) -> LocalNodeStatus:
         """Return the counters of Redis clients and transactions, for the node's status."""
         state = self.server.state
-        overloaded = load.overloaded(self.runtime.router, self.server.accept_queues)
+        overloaded = load.overloaded(self.runtime.router, self.server.waiting)
         held_s = load.held_s(self.runtime.router)
         return LocalNodeStatus(
             overloaded=overloaded,

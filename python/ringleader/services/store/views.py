@@ -186,6 +186,7 @@ def clients(state: ServerState[Any]) -> dict[str, Any]:
         "failed_authentications": state.failed_authentications,
         "failed": state.failed_connections,
         "unanswered": state.unanswered_connections,
+        "dropped_commands": state.dropped_commands,
         "refused": {
             "too many clients": state.rejected_connections,
             "too slow to read": state.evicted_connections,

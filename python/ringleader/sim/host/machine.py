@@ -188,9 +188,6 @@ class SimHost(Host):
                 socket.pipe.held_until_us = self.network.clock.now_us + late_us
                 socket.abort()
 
-    def backlog_of(self, listener: object) -> None:
-        """Return None, because a simulated connection is accepted at once."""
-
     def progress_of(self, transport: asyncio.Transport) -> SocketProgress:
         """Begin to count the acknowledged bytes of a connection."""
         assert isinstance(transport, Socket)
@@ -262,6 +259,10 @@ class SimHost(Host):
             raise sockets.error(errno.EADDRINUSE if host == self.address else errno.EADDRNOTAVAIL)
         self.ports[port] = factory
         return _Listener(self, port)
+
+    async def listen_for_clients(self, factory: Any, host: str, port: int, wants_more: Any) -> Any:
+        """Open a port. A simulated connection is accepted at once."""
+        return await self.listen(factory, host, port)
 
     async def connect(
         self,

@@ -86,9 +86,7 @@ class Shard:
         """Let the two replicas change roles."""
         self.store, self.follower = self.follower, self.store
         self.store.answering, self.follower.answering = True, False
-        self.store.trial = Trial(
-            self.store, PythonSandbox(runner).run, lambda command, args: self.refusal
-        )
+        self.store.trial = Trial(self.store, PythonSandbox(runner).run, lambda *write: self.refusal)
 
     def batch(self, *lines: str | list[bytes]) -> list[Any]:
         logged = list(map(parsed, lines))

@@ -181,12 +181,16 @@ class FakeRouter:
         #: The databases from which this node is cut off.
         self.cut_off: set[int] = set()
         self.unpolled_s = 0.0
+        self.is_stalled = False
 
     def busy_s(self, number: int) -> float:
         return float("-inf")
 
     def known_leader(self, number: int) -> str | None:
         return self.name
+
+    def has_stalled(self, database: int, within_s: float) -> bool:
+        return self.is_stalled
 
     def abandon(self, origin: Origin) -> None:
         origin.has_given_up = True
@@ -219,7 +223,9 @@ class FakeRouter:
     def execute_until_known(self, *arguments: Any) -> Reply:
         return self.execute(*arguments[:-1])
 
-    def no_space_error(self, command: DataCommand, args: list[bytes]) -> ReplyError | None:
+    def no_space_error(
+        self, command: DataCommand, args: list[bytes], has_reserve: bool
+    ) -> ReplyError | None:
         return None
 
     def make_dirty(self) -> None:

@@ -9,6 +9,7 @@ from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader import limits
+from ringleader.runtime.groups.shedding import OVERLOADED
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 
 
@@ -43,23 +44,26 @@ def test_a_pipeline_of_slow_commands_keeps_the_queue_short() -> None:
     assert 0.2 < max(widths) * 0.002 < 0.3
 
 
+@pytest.mark.parametrize("trouble", ["none", "node", "shard"])
 @pytest.mark.parametrize(
-    ("waited_s", "stalled_s", "unread_s", "gives_up"),
-    [(0, 0, 0, False), (2, 0, 0, True), (2, 2, 0, False), (2, 0, 2, False)],
-    ids=["closes at once", "times out", "the node has stalled", "the socket was not read"],
+    ("waited_s", "stalled_s", "unread_s", "has_waited"),
+    [(0.5, 0, 0, False), (1, 0, 0, True), (2, 2, 0, False), (2, 0, 2, False)],
+    ids=["closes soon", "times out", "the node has stalled", "the socket was not read"],
 )
-def test_only_a_client_that_has_waited_gives_up(
-    waited_s: float, stalled_s: float, unread_s: float, gives_up: bool
+def test_only_a_client_that_has_waited_for_an_overload_or_a_stall_gives_up(
+    waited_s: float, stalled_s: float, unread_s: float, has_waited: bool, trouble: str
 ) -> None:
+    gives_up = has_waited and trouble != "none"
     talk = Timed()
     talk.session.receive(encoded("SET", "a", 1, "EX", 9) * 100)
+    talk.state.is_overloaded, talk.router.is_stalled = trouble == "node", trouble == "shard"
     assert talk.session.is_full
     assert not talk.session.must_pause()  # or its end would not be seen
     talk.now_s, talk.router.unpolled_s = 1000 + waited_s, stalled_s
     talk.session.client_left(1000 + unread_s)
     talk.session.end()
     assert talk.session.origin.has_given_up == gives_up
-    assert talk.session.state.given_up_connections == gives_up
+    assert talk.session.state.dropped_commands == (100 - 32) * gives_up
     assert len(talk.commit()) == (32 if gives_up else 100)
 
 
@@ -71,6 +75,7 @@ def test_a_half_closed_pipeline_goes_on_while_it_is_answered(
     silent_s: float, has_unread: bool, gives_up: bool
 ) -> None:
     router, now_s = FakeRouter(deferred=True), 1000.0
+    router.is_stalled = True
     server = RedisServer(ClientSettings(), router, router)
     server.loop = FakeLoop()  # type: ignore[assignment]
     server.state.clock_s = lambda: now_s
@@ -88,11 +93,53 @@ def test_a_half_closed_pipeline_goes_on_while_it_is_answered(
     assert session.origin.has_given_up == gives_up
 
 
+def connected(router: FakeRouter) -> tuple[RedisServer, RedisConnection]:
+    server = RedisServer(ClientSettings(), router, router)
+    server.loop = FakeLoop()  # type: ignore[assignment]
+    connection = RedisConnection(server)
+    connection.connection_made(FakeTransport(connection))
+    return server, connection
+
+
+def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not() -> None:
+    router = FakeRouter(deferred=True, shard_count=1)
+    server, connection = connected(router)
+    connection.data_received((encoded("RPUSH", "q", 1, 2) + encoded("LLEN", "q")) * 100)
+    assert router.begun_count == 32
+    connection.connection_lost(ConnectionResetError())
+    while router.is_dirty:
+        assert server.connections
+        router.commit()
+        server.flush()
+    assert router.stores[0].read([b"LLEN", b"q"]) == 200
+    assert (router.begun_count, server.connections, server.state.dropped_commands) == (116, {}, 0)
+
+
+def test_nothing_begins_behind_a_refusal_that_closes_the_connection() -> None:
+    talk = Timed()
+    talk.state.policy.hides_failover = True
+    talk.session.receive(encoded("INCR", "a"))
+    ((_, waiter),) = next(filter(None, talk.router.queues))
+    waiter.resolve(OVERLOADED)
+    talk.session.receive(encoded("INCR", "a"))
+    assert (talk.router.begun_count, talk.session.is_finished) == (1, True)
+    assert (talk.session.origin.has_given_up, talk.state.dropped_commands) == (True, 1)
+
+
+def test_a_refusal_that_the_client_has_muted_is_counted() -> None:
+    talk = Timed()
+    talk.session.receive(encoded("CLIENT", "REPLY", "OFF") + encoded("INCR", "a") * 2)
+    (_, first), (_, second) = next(filter(None, talk.router.queues))
+    first.resolve(1)
+    second.resolve(OVERLOADED)
+    assert talk.state.dropped_commands == 1
+
+
 def test_a_client_can_give_up_while_it_waits_for_its_turn() -> None:
     talk = Timed()
     talk.session.hold(encoded("INCR", "a"))
     assert not talk.session.must_pause()
-    talk.now_s += 2
+    talk.now_s, talk.state.is_overloaded = talk.now_s + 2, True
     talk.session.client_left(0)
     assert (talk.commit(), talk.router.begun_count) == ([], 0)
 

@@ -167,7 +167,7 @@ def test_a_stopped_script_changes_nothing(
 
 def test_without_room_only_scripts_that_add_no_data_take_effect(talk: Talk) -> None:
     talk.line("RPUSH q a b")
-    talk.router.no_space_error = lambda command, args: OOM if command.denyoom else None  # type: ignore[method-assign]
+    talk.router.no_space_error = lambda command, *_: OOM if command.denyoom else None  # type: ignore[method-assign]
     push = "redis.call('lpop', 'q') redis.pcall('rpush', 'q', ARGV[1]) return 1"
     assert talk.ask("EVAL", push, 0, "longer") == OOM.text
     assert in_multi(talk, ("LPOP", "q"), ("EVAL", push, 0, "x" * 99)) == OOM.text
@@ -182,7 +182,7 @@ def test_only_a_script_that_takes_a_job_gets_the_room_for_workers(talk: Talk) ->
     take = "redis.call('zpopmin', ARGV[1]) return redis.call('lpush', 'active', ('x'):rep(999))"
     assert [talk.ask("EVAL", add, 0, job) for job in "ab"] == [1, 1]
     refused = "push"
-    talk.router.no_space_error = lambda command, args: OOM if refused in command.flags else None
+    talk.router.no_space_error = lambda command, *_: OOM if refused in command.flags else None
     assert talk.ask("EVAL", add, 0, "c") == talk.ask("EVAL", take, 0, "empty") == OOM.text
     assert talk.ask("EVAL", take, 0, "waiting") == talk.ask("EVAL", INCR, 1, "n") == 1
     assert talk.ask("EVAL", register, 0) == 1

@@ -31,7 +31,7 @@ from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support import waiting
 from support.resp import encoded
 
-from ringleader.limits import TLS_HANDSHAKES_TURN
+from ringleader.limits import CLIENT_GIVE_UP_SECONDS, TLS_HANDSHAKES_TURN
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.password import admin_password
 from ringleader.runtime.net.handshake import TlsContext
@@ -341,10 +341,7 @@ class TestLimits:
                     async with wire(server) as client:
                         await client.send(encoded("SET", f"k{number}", "x" * 300_000))
                         await until(lambda: router.begun_count > number)  # noqa: B023
-                        raw = client.writer.get_extra_info("socket")
-                        linger = struct.pack("ii", 1, 0)  # closing it resets the connection
-                        raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
-                        client.writer.transport.abort()
+                        [*server.connections.values()][-1].abort()
                 await until(lambda: not server.connections)
                 await until(lambda: server.state.held_bytes > 2**20)
                 assert not server.connections
@@ -778,8 +775,9 @@ class TestEnds:
                     linger = struct.pack("ii", 1, 0)  # closing it resets the connection
                     raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
                     client.writer.transport.abort()
-                await until(lambda: not server.connections)
+                await until(lambda: all(it.is_flushed for it in server.connections.values()))
                 router.commit()
+                await until(lambda: not server.connections)
                 assert not server.state.sessions
 
         run(main())
@@ -826,13 +824,42 @@ def client_hello(context: ssl.SSLContext) -> bytes:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows when a client has left")
-def test_a_client_that_gives_up_before_it_is_accepted_is_counted(run: Callable[[Any], Any]) -> None:
+@pytest.mark.parametrize("is_overloaded", [False, True])
+def test_only_an_overloaded_node_drops_a_client_that_left_before_it_was_accepted(
+    run: Callable[[Any], Any], is_overloaded: bool
+) -> None:
     async def main() -> None:
-        async with serving() as server:
+        router = FakeRouter()
+        async with serving(router) as server:
+            server.state.is_overloaded = is_overloaded
             with socket.create_connection(("127.0.0.1", server.port)) as client:
-                client.sendall(encoded("SET", "a", 1))
-                time.sleep(0.15)  # the server's loop stands still meanwhile
-            await until(lambda: server.state.given_up_connections == 1, seconds=20)
+                client.sendall(encoded("INCR", "a") * 3)
+                time.sleep(CLIENT_GIVE_UP_SECONDS + 0.05)  # the server's loop stands still
+            await until(lambda: server.state.connections_count and not server.connections)
+            assert server.state.dropped_commands == 3 * is_overloaded
+            async with wire(server) as client:
+                await client.send(encoded("INCR", "a"))
+                assert await client.line() == (b":1\r\n" if is_overloaded else b":4\r\n")
+
+    run(main())
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "at_once"), [("", 20), ("overloaded shard", 1), ("many logins", 1)]
+)
+def test_a_turn_accepts_many_clients_unless_that_does_harm(
+    run: Callable[[Any], Any], obstacle: str, at_once: int
+) -> None:
+    async def main() -> None:
+        async with serving(unauthenticated_max=1 if obstacle == "many logins" else 100) as server:
+            server.has_overloaded_shard = obstacle == "overloaded shard"
+            with contextlib.ExitStack() as clients:
+                for _ in range(20):
+                    clients.enter_context(socket.create_connection(("127.0.0.1", server.port)))
+                while not server.connections:
+                    await asyncio.sleep(0)
+                assert len(server.connections) == at_once
+                await until(lambda: len(server.connections) == 20)
 
     run(main())
 
@@ -995,7 +1022,7 @@ class TestTls:
 
         run(main())
 
-    def test_a_client_that_leaves_during_its_handshake_is_counted_but_not_logged(
+    def test_a_client_that_leaves_during_its_handshake_is_not_logged(
         self, run: Callable[[Any], Any], tmp_path: Path, caplog: pytest.LogCaptureFixture
     ) -> None:
         """The clients of an overloaded node do that by the hundreds."""
@@ -1007,7 +1034,7 @@ class TestTls:
                 await client.send(client_hello(trusting))
                 assert await client.reader.read(100)
                 client.writer.write_eof()
-                await until(lambda: server.state.given_up_connections == 1, seconds=20)
+                await until(lambda: not server._listeners[0].unfinished_count, seconds=20)
             asyncio.get_running_loop().call_exception_handler({"message": "another error"})
 
         run(main())

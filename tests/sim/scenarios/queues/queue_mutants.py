@@ -247,8 +247,8 @@ MUTANTS = {
         "self._set_state(state)\n"
         "            for it in self.records._table._sessions.values(): it.results.clear()", FAULTS,
         Splitting),
-    "rerouted-request-loses-its-id": Mutant(
-        "17", Requests._reroute, "if len(parts) == 1 and", "if False and", FAULTS, Splitting),
+    "request-runs-before-its-predecessor": Mutant(
+        "13 15", Records.begin, "after not in session.results", "False", FAULTS),
     "later-commands-pass-a-request": Mutant(
         "13", Requests.hold, "if origin.held is not None:",
         "if origin.held == []:\n            origin = Origin(0.0)\n"
@@ -303,7 +303,7 @@ MUTANTS = {
     "leader-is-not-told-of-a-timeout": Mutant(
         "23", Router.abandon, "self.relay.level.active", "0", "none", RetryScenario),
     "overload-is-not-refused": Mutant(
-        "23", Replica._watch_load, "if shedder.detector.allowance:", "if False:", "none", Peak),
+        "23", Replica._watch_load, "if shedder.detector.is_overloaded:", "if False:", "none", Peak),
     "snapshot-lacks-the-deliveries": Mutant(
         "6 13 14 16 17", Store.state, "if self.deliveries:", "if False:", FAULTS, Unconfirmed),
 }

@@ -126,18 +126,18 @@ groups:
           summary: "{{ $labels.instance }} is running out of disk space."
 
       - alert: RingleaderMemoryLow
-        expr: ringleader_data_bytes / (ringleader_data_limit_bytes > 0) > 0.8
-        for: 5m
+        expr: ringleader_data_bytes / (ringleader_data_limit_bytes > 0) > 0.7
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has data above 80 % of memory_bytes_max, at which it refuses writes."
+          summary: "{{ $labels.instance }} has data above 70 % of memory_bytes_max. From 90 %, its queues refuse jobs."
 
       - alert: RingleaderDatabaseMemoryLow
-        expr: ringleader_database_bytes / (ringleader_database_limit_bytes > 0) > 0.8
-        for: 5m
+        expr: ringleader_database_bytes / (ringleader_database_limit_bytes > 0) > 0.7
+        for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Database {{ $labels.database }} is above 80 % of its memory limit."
+          summary: "Database {{ $labels.database }} is above 70 % of its memory limit. From 90 %, its queues refuse jobs."
 
       - alert: RingleaderProcessMemoryLow
         expr: ringleader_memory_bytes / (ringleader_memory_limit_bytes > 0) > 0.9

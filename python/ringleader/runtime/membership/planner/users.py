@@ -12,10 +12,9 @@ from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.planner.requests import DeleteUsers, SetUser
 from ringleader.runtime.membership.planner.validate import AdminRequestRefused
 
-NEEDS_LEVEL = (
-    f"users need feature level {features.USERS}: upgrade all nodes, and then run "
-    "`ringleader cluster upgrade --finish`"
-)
+_UPGRADE = "upgrade all nodes, and then run `ringleader cluster upgrade --finish`"
+NEEDS_LEVEL = f"users need feature level {features.USERS}: {_UPGRADE}"
+_RESERVE_NEEDS_LEVEL = f"the right `reserve` needs feature level {features.RESERVE}: {_UPGRADE}"
 
 
 def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap, list[str]]:
@@ -37,6 +36,8 @@ def decided(map: ClusterMap, request: SetUser | DeleteUsers) -> tuple[ClusterMap
         user = users.edited(map.users.get(request.name) or _new(map, request), request.rules)
     except SettingError as error:
         raise AdminRequestRefused(str(error)) from None
+    if user.has_reserve and map.head.level < features.RESERVE:
+        raise AdminRequestRefused(_RESERVE_NEEDS_LEVEL)
     return _with_users(map, map.users | {request.name: user}), []
 
 

@@ -17,6 +17,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
@@ -60,7 +61,7 @@ class LockListener:
         self.clients_max = clients_max
         self.cell: Cell | None = None
         self.refused: Counter[str] = Counter()
-        self._listener: asyncio.Server | TlsListener | None = None
+        self._listener: Acceptor | TlsListener | None = None
 
     @property
     def is_open(self) -> bool:
@@ -74,8 +75,8 @@ class LockListener:
             OSError: the address is not available.
         """
         if context is None:
-            self._listener = await self._host.listen(
-                lambda: _Connection(self), host, port, backlog=CLIENT_BACKLOG_MAX
+            self._listener = await self._host.listen_for_clients(
+                lambda: _Connection(self), host, port, self._wants_more
             )
         else:
             listener = TlsListener(
@@ -87,6 +88,11 @@ class LockListener:
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
             self._listener = listener
+
+    def _wants_more(self) -> bool:
+        """Return whether further connections would not displace those that have yet to log in."""
+        waiting_count = len(self.cell.shared.unauthenticated) if self.cell else 0
+        return waiting_count < CELL_UNAUTHENTICATED_MAX // 2
 
     def _note_handshake(self, address: object, error: Exception) -> None:
         if reason := describe_client_failure(error):

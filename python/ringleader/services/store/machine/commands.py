@@ -73,8 +73,8 @@ class DataCommand:
             larger, and so is refused when no memory is left; "internal" if it is not for clients;
             "compound" if it holds other commands, so that `run` gets the store and not its keys;
             "noscript" if scripts may not call it; "push" if it is refused before memory is full;
-            "once" or "pop" if it has a request id in database 0 too, and "pop" if its element is
-            recorded whatever its size;
+            "once" or "pop" if it has a request id even on a leader in database 0, and "pop" if its
+            element is recorded whatever its size;
             "random" if it needs the seed of `seeded`; "value" for a write whose reply may hold a
             stored value; "level3", "level5" and so on for the feature level that it needs.
         first_key, last_key, step: the positions of its keys, as in COMMAND INFO. A `last_key` of
@@ -393,6 +393,7 @@ def may_share(command: DataCommand, args: list[bytes]) -> bool:
 REQUEST_RULES: Final = RequestRules(
     frozenset(it for it in _ALL.values() if not it.flags.isdisjoint(("once", "pop"))),
     may_share,
+    {it: "fast" in it.flags for it in COMMANDS.values() if it.first_key and not it.is_write},
     partial(encode_batch, 0),
 )
 

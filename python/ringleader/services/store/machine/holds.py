@@ -34,7 +34,7 @@ from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.groups.connections import connection_of
 from ringleader.runtime.groups.holds import Queued
-from ringleader.runtime.groups.request_ids import ONCE, ONCE_ALL
+from ringleader.runtime.groups.request_ids import MEETS_LOCK, ONCE, ONCE_ALL, suffix_of
 from ringleader.runtime.groups.routing import Origin, ReplyWaiter
 from ringleader.services.store.machine import two_phase
 from ringleader.services.store.machine.commands import find
@@ -304,11 +304,13 @@ class SlotHolds:
         return True
 
     def _hold(self, held: _Held) -> None:
-        """Keep a command behind the others of its connection, unless too many are held."""
+        """Keep a command behind the others of its connection, unless too many are held. A shared
+        request is refused, so that its other connections need not wait."""
         args, waiter, origin = held.queued
-        if self.count - len(self._new) > SHARD_HELD_COMMANDS_MAX:
+        is_shared = args[0] == ONCE_ALL and len(args) > 1 and suffix_of(args[1])[1]
+        if is_shared or self.count - len(self._new) > SHARD_HELD_COMMANDS_MAX:
             self.count -= 1
-            self.failed.append((waiter, TOO_MANY_HELD))
+            self.failed.append((waiter, MEETS_LOCK if is_shared else TOO_MANY_HELD))
             self._is_released = True  # to drop its reservation
             return
         if (request := getattr(waiter, "request", None)) is not None:

@@ -42,10 +42,13 @@ from ringleader.runtime.base.streams import (
 from ringleader.runtime.groups.request_ids import (
     EXECUTED,
     GIVEN_UP,
+    ID_SUFFIX,
     NO_SESSION,
     NONCE,
     REQUEST_ID,
+    SKIPPED,
     SPLIT,
+    suffix_of,
 )
 from ringleader.runtime.groups.sessions import Session, SessionRow, SessionTable
 from ringleader.services.store.machine.snapshot_reader import ARRAY, MAP, NUMBER, Reader, invalid
@@ -55,6 +58,7 @@ DONE: Final = b""
 #: The items in the replies to a pop of one element: the reply, a key, the element and a score.
 _POP_ITEMS: Final = 4
 _BAD_ID: Final = ReplyError("ERR invalid request id")
+_ID_SIZES: Final = (REQUEST_ID.size, REQUEST_ID.size + ID_SUFFIX.size)
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -95,9 +99,9 @@ class Records:
     def begin(self, id: bytes, now_ms: int, generation: int) -> Reply:
         """Return None if the request with this id is to be executed now. Otherwise return its
         recorded replies, or the error that refuses it."""
-        if len(id) != REQUEST_ID.size:
+        if len(id) not in _ID_SIZES:
             return _BAD_ID
-        opened, nonce, number, watermark, routed_by, _ = REQUEST_ID.unpack(id)
+        opened, nonce, number, watermark, routed_by, _ = REQUEST_ID.unpack_from(id)
         if now_ms != self._expired_ms:
             self._expired_ms = now_ms
             self._table.expire(now_ms)
@@ -113,13 +117,17 @@ class Records:
                 return EXECUTED
         if not session.may_apply(number):
             return GIVEN_UP
+        if len(id) > REQUEST_ID.size:
+            after = suffix_of(id)[0]
+            if after >= session.watermark and after not in session.results:
+                return SKIPPED
         return None if routed_by == generation else SPLIT
 
     def _session_of(self, id: bytes) -> tuple[Session[bytes] | None, int]:
         """Return the session of a request without noting a use, and the request's number."""
-        if len(id) != REQUEST_ID.size:
+        if len(id) not in _ID_SIZES:
             return None, 0
-        opened, nonce, number, _, _, _ = REQUEST_ID.unpack(id)
+        opened, nonce, number, _, _, _ = REQUEST_ID.unpack_from(id)
         return self._table.peek((opened, nonce)), number
 
     def has(self, id: bytes) -> bool:
@@ -134,7 +142,7 @@ class Records:
 
     def keep(self, id: bytes, now_ms: int, record: bytes) -> None:
         """Store the record of the request that `begin` or `awaits` has just let pass."""
-        opened, nonce, number, _, _, _ = REQUEST_ID.unpack(id)
+        opened, nonce, number, _, _, _ = REQUEST_ID.unpack_from(id)
         session = self._table.find((opened, nonce), now_ms)
         assert session is not None
         session.results[number] = record

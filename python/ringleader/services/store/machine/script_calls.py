@@ -63,8 +63,9 @@ if TYPE_CHECKING:
 Run: TypeAlias = Generator[Steps | None, Reply, Reply]
 #: Starts a script, given its SHA1, text, keys and other arguments (`lua.sandbox.Sandbox.run`).
 Runner: TypeAlias = Callable[[bytes, bytes, list[bytes], list[bytes], "ScriptCalls"], Run]
-#: Returns the error for a write for which there is no room, or None.
-Refusal: TypeAlias = Callable[[DataCommand, list[bytes]], ReplyError | None]
+#: Returns the error for a write for which there is no room, or None. It is also told whether the
+#: user has the right `reserve`.
+Refusal: TypeAlias = Callable[[DataCommand, list[bytes], bool], ReplyError | None]
 #: Returns how many subscriptions in the cluster match a channel, which is the reply of PUBLISH.
 Receivers: TypeAlias = Callable[[bytes], int]
 #: Returns whether database 0 has one shard, and records that use of it (`StorePolicy.rely`).
@@ -151,6 +152,7 @@ class ScriptCalls:
     __slots__ = (
         "_begin_call",
         "_bytes",
+        "_has_reserve",
         "_has_stored",
         "_has_taken",
         "_is_read_only",
@@ -187,7 +189,7 @@ class ScriptCalls:
         self._begin_call = begin or store.begin
         self._store = store
         self._refusal_of = refusal_of
-        self._is_read_only = False
+        self._is_read_only = self._has_reserve = False
         #: Whether one of `_STORING` was called, and whether one of `_TAKING` has found an element.
         self._has_stored = self._has_taken = False
         self._rights: rights.Rights | None = None
@@ -221,6 +223,7 @@ class ScriptCalls:
             mode, _, encoded = args[1].partition(scripts.RIGHTS)
             self._rights = rights.decoded(encoded) if encoded else None
             self._is_read_only = scripts.READ_ONLY in mode
+            self._has_reserve = scripts.RESERVE in mode
             self._slots = set(map(hashing.redis_slot, keys)) if scripts.SHARDED in mode else None
         self._size_max = self._store.keys.size + SCRIPT_BYTES_MAX
         script = runner(args[-3], text, keys, args[3 + len(keys) : -3], self)
@@ -233,7 +236,8 @@ class ScriptCalls:
         except StopIteration as end:
             self._check_outcome(end.value)
             if self.refusal is not None and self._has_taken:
-                self.refusal = self._refusal_of(_SET, [])  # a worker has the room of other writes
+                # A worker has the room of other writes.
+                self.refusal = self._refusal_of(_SET, [], self._has_reserve)
             return scripts.with_messages(end.value, self._messages)
         except Exception:  # the errors of `begin` pass through too
             # The script frees its memory in steps, and then raises this stop, which no client sees.
@@ -332,7 +336,9 @@ class ScriptCalls:
                 # those, and must be able to start while their queue is full.
                 self._has_stored |= command in _STORING
                 is_push = command is _ZADD and self._has_stored
-                self.refusal = self._refusal_of(_RPUSH if is_push else command, args)
+                self.refusal = self._refusal_of(
+                    _RPUSH if is_push else command, args, self._has_reserve
+                )
         return self._begin_call(args)
 
     def _check_slots(self, declared: set[int], command: DataCommand, args: list[bytes]) -> None:

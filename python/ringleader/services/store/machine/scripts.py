@@ -67,6 +67,8 @@ ONE_SHARD: Final = "Give its keys one {hash tag}, or use a database from 1 to 15
 #: The letters of a mode: the script may not write, and it may use only the slots of its keys.
 READ_ONLY: Final = b"r"
 SHARDED: Final = b"s"
+#: From feature level 10 on, this letter says that the user has the right `reserve`.
+RESERVE: Final = b"m"
 #: From feature level 6 on, this and the rights of a restricted user may follow the letters.
 RIGHTS: Final = b" "
 NOT_RUN: Final = "TRYAGAIN the shard's leader was not ready for scripts: this one was not executed"
@@ -86,10 +88,17 @@ def run_args(
     is_read_only: bool = False,
     is_sharded: bool = False,
     rights: bytes = b"",
+    has_reserve: bool = False,
 ) -> list[bytes]:
     """Return the SCRIPT.RUN that runs a script. `is_sharded` applies the rules of database 0."""
-    mode = READ_ONLY * is_read_only + SHARDED * is_sharded + (rights and RIGHTS + rights)
+    mode = READ_ONLY * is_read_only + SHARDED * is_sharded + RESERVE * has_reserve
+    mode += rights and RIGHTS + rights
     return [RUN, mode, b"%d" % len(keys), *keys, *argv, sha, text, ATTACHED]
+
+
+def has_reserve(args: list[bytes]) -> bool:
+    """Return whether the user of a SCRIPT.RUN has the right `reserve`."""
+    return RESERVE in args[1].partition(RIGHTS)[0]
 
 
 def declared_keys(args: list[bytes]) -> list[bytes]:

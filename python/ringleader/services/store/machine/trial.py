@@ -113,7 +113,7 @@ class Trial:
         self,
         store: Store,
         runner: Runner,
-        refusal: Refusal = lambda command, args: None,
+        refusal: Refusal = lambda command, args, has_reserve: None,
         clock_s: Callable[[], float] = lambda: 0.0,
         on_denied: OnDenied | None = None,
         supervisor: Supervisor | None = None,
@@ -355,18 +355,24 @@ class Trial:
         if not is_unchanged(copy.keys, watches):
             return exec_args(watches, [])
         logged, room = [], TRANSACTION_BYTES_MAX
+        # Only a script tells whether the user has the reserve, and that may come last.
+        has_reserve, refusals = False, dict[bool, ReplyError | None]()
         for inside in commands:
             if inside[0] == scripts.RUN:
-                text = texts[inside[-3]]
+                text, has_reserve = texts[inside[-3]], scripts.has_reserve(inside)
                 done = yield from self._script(copy, inside, text, _Savepoint(copy), room, pieces)
                 room -= sum(map(len, done))
                 logged.append(done)
             else:
                 if (command := find(inside[0])) and command.is_write:
-                    self._refusal = self._refusal or self._refusal_of(command, inside)
+                    for each in (False, True):
+                        refusals[each] = refusals.get(each) or self._refusal_of(
+                            command, inside, each
+                        )
                     yield from _running(copy, [inside])
                 logged.append(inside)
             yield
+        self._refusal = self._refusal or refusals.get(has_reserve)
         return exec_args(watches, logged)
 
 

@@ -39,10 +39,12 @@ cdef class RedisConnection:
     cdef object _deferred
     cdef bint _is_paused
     cdef bint _has_left
+    cdef bint _has_given_up
     cdef double _read_since_s
     cdef double _served_s
     cdef bint _last_get_waited
     cdef bint _waits
+    cdef bint _has_waited
     cdef double _since_s
     cdef double _partial_s
     cdef int64_t _partial_count
@@ -56,6 +58,7 @@ cdef class RedisConnection:
     cpdef write_replies(self)
     cdef _resume(self)
     cdef _update_transport(self, RedisSession session)
+    cdef _wait_for_turn(self, RedisSession session)
     cdef _close(self, transport)
     cdef _toggle_reading(self, transport)
     cdef _evict(self, RedisSession session, waiting_bytes)

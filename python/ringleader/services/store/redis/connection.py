@@ -86,7 +86,9 @@ class RedisConnection:
     __slots__ = (
         "_closer",
         "_deferred",
+        "_has_given_up",
         "_has_left",
+        "_has_waited",
         "_is_paused",
         "_last_get_waited",
         "_partial_count",
@@ -112,6 +114,8 @@ class RedisConnection:
         self._server = server
         self._transport: asyncio.Transport | None = None
         self._is_paused = self._has_left = False
+        #: True if the client gave up while it waited for an overloaded node to accept it.
+        self._has_given_up = False
         #: When reading was last resumed. Before that, the client's end could not be seen.
         self._read_since_s = 0.0
         #: When replies were last written while a part of their pipeline still waited to begin.
@@ -125,8 +129,8 @@ class RedisConnection:
         #: True if the last GET had no immediate reply, as when it was forwarded. The next one is
         #: not deferred then, because that would only delay it.
         self._last_get_waited = False
-        #: True if the connection is queued for the next turn.
-        self._waits = False
+        #: True if the connection is queued for the next turn, and if it has ever been.
+        self._waits = self._has_waited = False
         #: When the client was accepted, or last seen authenticated.
         self._since_s = 0.0
         #: When the incomplete command was first seen, and how many commands came before it.
@@ -148,16 +152,13 @@ class RedisConnection:
         server = self._server
         state = server.state
         state.connections_count += 1
-        if server.settings.tls is None and departure.waited_s(sock) >= CLIENT_GIVE_UP_SECONDS:
-            state.given_up_connections += 1
-            sock.abort()  # it has sent its commands again by now
-            return
         if server.is_draining or not server.has_room():
             state.rejected_connections += 1
             sock.write(_STOPPING if server.is_draining else _FULL)
             sock.close()
             return
         self._transport = sock
+        self._has_given_up = self._departed_s() >= CLIENT_GIVE_UP_SECONDS
         self._since_s = server.loop.time()
         sock.set_write_buffer_limits(high=CLIENT_OUTPUT_PAUSE_BYTES)
         peer, local = sock.get_extra_info("peername"), sock.get_extra_info("sockname")
@@ -177,6 +178,11 @@ class RedisConnection:
             return
         self._receive_deferred(None)
         self._stats.bytes_in += len(data)
+        if self._has_given_up:
+            session.hold(data)
+            session.give_up()
+            self.abort()
+            return
         turn = self._turn
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
         is_timed = untimed_bytes < 0 or not session.is_authenticated
@@ -250,23 +256,44 @@ class RedisConnection:
     def _note_left(self, session: RedisSession) -> None:
         """Tell the session that its client has gone, if it is known since when, and only once."""
         if not self._is_paused and self._deferred is None and not self._has_left:
-            session.client_left(self._read_since_s)
+            session.client_left(self._read_since_s, self._departed_s())
         self._has_left = True
 
+    def _departed_s(self) -> float:
+        """Return, during an overload, how long the kernel saw the client wait before it closed."""
+        is_known = self._transport is not None and self._server.settings.tls is None
+        return (
+            departure.waited_s(self._transport) if is_known and self._state.is_overloaded else 0.0
+        )
+
     def connection_lost(self, exc: Exception | None) -> None:
-        """Close the session, and remove the connection from the server."""
-        session, self.session = self.session, None
+        """Let the session finish the commands that it has received, and then close it."""
         self._transport = self._closer = None
-        if session is not None:
-            if session.receipts is not None:
-                session.receipts.transport_closed(exc)
-            self._note_left(session)
-            session.close()
-            state = self._state
-            state.closed_commands_count += session.taken_count
-            del state.sessions[session.id]
-            del self._server.connections[session.id]
-            self._server.on_closed(session.unanswered_bytes)
+        session = self.session
+        if session is None:
+            return
+        if session.receipts is not None:
+            session.receipts.transport_closed(exc)
+            session.receipts.end()
+        self._note_left(session)
+        self._receive_deferred(None)
+        session.lose_socket()
+        self._resume()
+
+    def _go_on_alone(self, session: RedisSession) -> None:
+        """Continue a session whose socket is lost, or remove it if it has nothing left to do."""
+        session.take()
+        self._stalled_s = self._server.loop.time()
+        if not session.is_finished:
+            self._wait_for_turn(session)
+            return
+        self.session = None
+        session.close()
+        state = self._state
+        state.closed_commands_count += session.taken_count
+        del state.sessions[session.id]
+        del self._server.connections[session.id]
+        self._server.on_closed(session.unanswered_bytes)
 
     def pause_writing(self) -> None:
         """Stop the session's output and new commands, because the socket's buffer is full."""
@@ -330,7 +357,10 @@ class RedisConnection:
         """Write the session's replies to the socket. Then pause reading, resume it or close the
         socket, as the session's state demands."""
         transport, closer = self._transport, self._closer
-        if transport is None or (closer is not None and closer.withholds()):
+        if transport is None:
+            self._go_on_alone(session)
+            return
+        if closer is not None and closer.withholds():
             return
         if data := session.take():
             if session.receipts is not None:
@@ -344,9 +374,7 @@ class RedisConnection:
                 self._served_s = self._state.clock_s()
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
-        if session.can_resume() and not self._waits:
-            self._waits = True
-            self._server.wait_for_turn(self, session)
+        self._wait_for_turn(session)
         if session.closing:
             if session.is_finished and not (closer is not None and closer.lingers()):
                 if session.receipts is not None:
@@ -357,6 +385,12 @@ class RedisConnection:
             return
         if session.must_pause() != self._is_paused:
             self._toggle_reading(transport)
+
+    def _wait_for_turn(self, session: RedisSession) -> None:
+        """Queue the connection for the next turn if it has work that waits only for time."""
+        if not self._waits and session.can_resume():
+            self._server.waiting.add(self, session, not self._has_waited)
+            self._waits = self._has_waited = True
 
     def _close(self, transport: asyncio.Transport) -> None:
         """Close the socket after its last reply. TLS must still read the client's answer."""
@@ -432,6 +466,8 @@ class RedisConnection:
             self.session.close()
         if self._transport is not None:
             self._transport.abort()
+        elif self.session is not None:
+            self._server.loop.call_soon(self.write_replies)  # which removes it
 
     def end(self) -> None:
         """Stop reading, answer the received commands, then close."""
@@ -470,9 +506,13 @@ class RedisConnection:
     def check(self, now_s: float) -> None:
         """Close the connection if a timeout has passed."""
         session, transport = self.session, self._transport
-        if session is None or transport is None:
+        if session is None:
             return
         settings = self._server.settings
+        if transport is None:
+            if now_s - self._stalled_s > settings.stalled_s_max:  # as in a WAIT without a timeout
+                self.abort()
+            return
         if session.is_authenticated:
             self._since_s = now_s  # after RESET, it gets the full time to authenticate again
         elif now_s - self._since_s > settings.handshake_s_max:

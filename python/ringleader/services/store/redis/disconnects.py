@@ -11,7 +11,8 @@ from typing import Final, final
 from ringleader.runtime.base import released
 from ringleader.runtime.base.replies import Reply, ReplyError
 
-_CODES: Final = ("UNCERTAIN ", "CLUSTERDOWN ", "TRYAGAIN ")
+_UNEXECUTED: Final = ("CLUSTERDOWN ", "TRYAGAIN ")
+_CODES: Final = ("UNCERTAIN ", *_UNEXECUTED)
 
 
 @final
@@ -22,6 +23,11 @@ class Disconnect:
 
     def __init__(self, text: str) -> None:
         self.text = text
+
+
+def is_unexecuted(reply: Reply) -> bool:
+    """Return whether a reply says that the cluster could not execute its command in time."""
+    return type(reply) in (ReplyError, Disconnect) and reply.text.startswith(_UNEXECUTED)
 
 
 def or_disconnect(reply: Reply) -> Reply:

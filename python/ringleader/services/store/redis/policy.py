@@ -8,25 +8,13 @@ split. The command does not wait for that record. If a failure loses it, the nex
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Final, final
+from typing import final
 
 from ringleader._internal import features
 from ringleader.runtime.config.slots import slot_of
 from ringleader.runtime.membership.map.cluster_map import ClusterMap, Policy
 from ringleader.runtime.membership.planner.requests import AdminReply, SetPolicy
-from ringleader.services.store.machine.categories import CATEGORIES
-from ringleader.services.store.machine.commands import COMMANDS
 from ringleader.services.store.redis.cluster_info import ClusterInfo
-
-_COLLECTIONS: Final = frozenset(("hash", "list", "set", "sortedset", "stream"))
-#: Queues add their jobs with these, and their producers exit on UNCERTAIN. So they get request ids
-#: while database 0 has one shard. The writes of strings stay on the cheaper way.
-COLLECTION_WRITES: Final = {
-    spelling: command
-    for name, command in COMMANDS.items()
-    if command.is_write and not _COLLECTIONS.isdisjoint(CATEGORIES[name.decode().lower()])
-    for spelling in (name, name.lower())
-}
 
 
 @final
@@ -36,8 +24,8 @@ class StorePolicy:
     Attributes:
         settings: the policy of that map.
         has_one_shard: whether programs may rely on the only shard of database 0.
-        hides_failover: whether database 0 handles a failed leader as the others do. All its writes
-            then have request ids, and a connection closes in place of an error such as UNCERTAIN.
+        hides_failover: whether a connection to database 0 closes in place of an error such as
+            UNCERTAIN, as in the other databases.
     """
 
     def __init__(self, cluster: ClusterInfo) -> None:

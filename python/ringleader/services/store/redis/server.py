@@ -2,8 +2,8 @@
 
 The event loop may deliver a connection's bytes many times in one turn. The session executes them
 while the turn has time for this client (`turn.py`). Then they are buffered, and the
-client queues for the next turn. `RedisServer.flush` writes the deferred replies of all connections
-together.
+client queues for the next turn (`turn_queue.py`). `RedisServer.flush` writes the deferred replies
+of all connections together.
 
 Reading pauses when too much of a client's input waits for its turn, or for earlier replies. A
 connection is closed if its unread replies wait too long, if a command or the password
@@ -35,7 +35,6 @@ from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
     CLIENT_PARTIAL_SECONDS,
     CLIENT_PREAUTH_READ_BYTES,
-    CLIENT_SHORT_BYTES,
     CLIENT_STALLED_SECONDS,
     CLIENT_SWEEP_SECONDS,
     CLIENT_TLS_SECONDS,
@@ -47,16 +46,14 @@ from ringleader.limits import (
     CLOSE_IDLE_S,
     CLOSE_POLL_S,
     CLOSE_WAIT_S_MAX,
-    OVERLOAD_TARGET_S,
 )
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
-from ringleader.runtime.net.backlog import Backlog
+from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
 from ringleader.runtime.net.native_tls import native_accept
 from ringleader.runtime.users import Users
-from ringleader.services.store.redis.accept_queue import AcceptQueue
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.commands.acl import follow_users
 from ringleader.services.store.redis.commands.table import TABLE
@@ -66,6 +63,7 @@ from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import NO_NODE, NodeHooks, ServerState
 from ringleader.services.store.redis.turn import TurnBudget
+from ringleader.services.store.redis.turn_queue import TurnQueue
 
 #: Traffic triggers checks of client memory. For monitoring, every Nth sweep does so too.
 _SWEEPS_PER_MEMORY_CHECK: Final = 5
@@ -194,6 +192,8 @@ class RedisServer:
     Attributes:
         state: the settings and counters that the connections share.
         connections: the open connections, by the ids of their sessions.
+        waiting: the connections that have work left for the next turn.
+        has_overloaded_shard: whether a shard that this node leads refuses commands now.
     """
 
     def __init__(
@@ -237,11 +237,8 @@ class RedisServer:
         self.connections: dict[int, RedisConnection] = {}
         self.writes = WriteBatch(self._call_soon, self.state.turn)
         self.is_draining = False
-        #: The queues for the next turn: unauthenticated clients, those with little input, the rest.
-        self._unauthenticated: deque[RedisConnection] = deque()
-        self._short: deque[RedisConnection] = deque()
-        self._long: deque[RedisConnection] = deque()
-        self._is_resume_scheduled = False
+        self.waiting = TurnQueue(self.state.turn, self._call_soon, router.clock.now_s)
+        self.has_overloaded_shard = False
         #: How many more clients that leave are closed at once, and those that wait for a turn.
         self._ends_left = CLIENTS_CLOSED_PER_TURN
         self._leaving: deque[RedisConnection] = deque()
@@ -259,8 +256,7 @@ class RedisServer:
         self._sweeps_count = 0
         #: The connections with replies for the next `flush`.
         self.woken: list[RedisConnection] = []
-        self._listeners: list[asyncio.Server | TlsListener] = []
-        self.accept_queues: dict[AcceptQueue, Backlog] = {}
+        self._listeners: list[Acceptor | TlsListener] = []
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
 
@@ -295,62 +291,50 @@ class RedisServer:
     async def _listen(self, port: int) -> int:
         """Listen on a port, with TLS if that is configured, and return the port's number."""
         host, tls = self.settings.host, self.settings.tls
-        listener: asyncio.Server | TlsListener
-        queue = AcceptQueue()
+        listener: Acceptor | TlsListener
         if tls is None:
-            listener = await self._host.listen(
-                partial(self._accepted, queue), host, port, backlog=CLIENT_BACKLOG_MAX
+            listener = await self._host.listen_for_clients(
+                self._accepted, host, port, self._wants_more
             )
         else:
             listener = TlsListener(
                 self._accepted,
                 tls,
                 seconds=CLIENT_TLS_SECONDS,
-                admits=partial(self._admits, queue),
+                admits=self._admits,
                 failed=self._on_failed_handshake,
                 accept=self._accept_tls,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
         self._listeners.append(listener)
-        if backlog := self._host.backlog_of(listener):
-            self.accept_queues[queue] = backlog
         for each in listener.sockets:
             keep_alive(each)
         return int(listener.sockets[0].getsockname()[1])
 
-    def _admits(self, queue: AcceptQueue, handshakes_count: int) -> bool:
+    def _wants_more(self) -> bool:
+        """Return whether to accept further connections in this turn. In an overload, the new ones
+        would make all replies late. And a burst must not displace those that have yet to log in."""
+        is_crowded = len(self.state.unauthenticated) >= self.settings.unauthenticated_max // 2
+        return self.waiting.has_room() and not (self.has_overloaded_shard or is_crowded)
+
+    def _admits(self, handshakes_count: int) -> bool:
         """Return whether another TLS handshake may begin. Unfinished ones count as clients."""
-        queue.accepted_count += 1
         state = self.state
         is_full = len(state.sessions) + handshakes_count >= state.clients_max
-        if (
-            handshakes_count < self.settings.unauthenticated_max
-            and (not is_full or state.unauthenticated)  # one of them will be closed
-            and not self._is_saturated()
-        ):
+        has_room = not is_full or state.unauthenticated  # one of them will be closed
+        if has_room and handshakes_count < self.settings.unauthenticated_max:
             return True
         state.connections_count += 1
         state.rejected_connections += 1
         return False
 
     def _on_failed_handshake(self, address: object, error: Exception) -> None:
-        """Count a client that has left during its TLS handshake, or that cannot complete one."""
+        """Count a client that cannot complete a TLS handshake, unless it has merely left."""
         if reason := describe_client_failure(error):
             self.state.misfits.note_handshake(address, reason)
-        else:
-            self.state.given_up_connections += 1
 
-    def refuse_late_connections(self) -> None:
-        """Close the connections that an overload keeps waiting. Call this ten times a second."""
-        state = self.state
-        for queue, backlog in self.accept_queues.items():
-            now_s = state.router.clock.now_s()
-            state.rejected_connections += queue.poll(backlog, now_s, state.given_up_connections)
-
-    def _accepted(self, queue: AcceptQueue | None = None) -> asyncio.BaseProtocol:
+    def _accepted(self) -> asyncio.BaseProtocol:
         """Return the protocol object for a new client's socket."""
-        if queue is not None:
-            queue.accepted_count += 1
         connection = RedisConnection(self)
         if self.state.users.needs_login and self._accept_tls is None:
             return _PreAuthReader(connection, self._preauth_buffer)
@@ -373,8 +357,6 @@ class RedisServer:
 
         At a limit, close the oldest unauthenticated client to make room.
         """
-        if self._is_saturated():
-            return False
         state = self.state
         is_full = len(state.sessions) >= state.clients_max
         if not is_full and len(state.unauthenticated) < self.settings.unauthenticated_max:
@@ -385,46 +367,8 @@ class RedisServer:
             return True
         return not is_full
 
-    def _is_saturated(self) -> bool:
-        """Return whether a port refuses connections, and its clients already wait long for their
-        turns. With more of them, none would be answered in time."""
-        if not any(queue.is_refusing for queue in self.accept_queues):
-            return False
-        late_s = self.state.clock_s() - OVERLOAD_TARGET_S
-        firsts = [waiting[0].session for waiting in (self._short, self._long) if waiting]
-        return any(session is not None and session.last_s < late_s for session in firsts)
-
     def _call_soon(self, call: Callable[[], None]) -> None:
         self.loop.call_soon(call)
-
-    def wait_for_turn(self, connection: RedisConnection, session: RedisSession) -> None:
-        """Queue a client that has work left, to continue in the next iteration of the event
-        loop."""
-        if not session.is_authenticated:
-            self._unauthenticated.append(connection)
-        elif session.buffered_bytes <= CLIENT_SHORT_BYTES:
-            self._short.append(connection)
-        else:
-            self._long.append(connection)
-        if not self._is_resume_scheduled:
-            self._is_resume_scheduled = True
-            self.loop.call_soon(self._resume_queued)
-
-    def _resume_queued(self) -> None:
-        """Continue each client that has work left once, while this iteration of the event loop has
-        time. Clients with little input come first, and unauthenticated ones last.
-
-        At least one client of each of these three queues is continued.
-        """
-        begin = self.state.turn.begin
-        for waiting in (self._short, self._long, self._unauthenticated):
-            for number in range(len(waiting)):
-                if not begin(waiting is self._unauthenticated, is_late=True, is_due=number == 0):
-                    break
-                waiting.popleft().resume_in_turn()
-        self._is_resume_scheduled = bool(self._unauthenticated or self._short or self._long)
-        if self._is_resume_scheduled:
-            self.loop.call_soon(self._resume_queued)
 
     def postpones_end(self, connection: RedisConnection) -> bool:
         """Return whether a connection whose input has ended is closed in a later iteration of the

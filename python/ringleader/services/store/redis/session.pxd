@@ -70,6 +70,7 @@ cdef class RedisSession:
     cdef int64_t _queried_count
     cdef ReplySlot _spare
     cdef object _backlog
+    cdef bint _is_lost
     cdef bint _is_tracked
     cdef bint _has_asked_sentinel
     cdef bint _large

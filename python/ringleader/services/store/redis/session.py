@@ -20,8 +20,9 @@ Rules:
    the client reads no replies, because it may write a whole pipeline first.
 4. The commands in flight and their replies are bounded in bytes (`flow.py`). This bounds the
    memory for unread replies, here and on the nodes that answer.
-5. After `close()`, late replies are ignored. If the client has given up (`client_left`), its
-   commands that have not begun never do.
+5. After `close()`, late replies are ignored. The writes of a client that has merely left go on,
+   even if its socket is lost. If it has given up (`client_left`), or is closed in place of an
+   error, its commands that have not begun never do.
 6. Commands begin in steps. After a step or a slow command, the session checks whether its
    slice of the loop's turn is over (`turn.py`). A long reply leaves in pieces (`LongReply`).
 7. No command begins while the node may have missed a change of users (`runtime.user_sync`).
@@ -90,7 +91,7 @@ from ringleader.services.store.redis.databases import (
     table_of,
     uses_database,
 )
-from ringleader.services.store.redis.disconnects import Disconnect, or_disconnect
+from ringleader.services.store.redis.disconnects import Disconnect, is_unexecuted, or_disconnect
 from ringleader.services.store.redis.dispatch import (
     SHORT_WRITES,
     Entry,
@@ -213,6 +214,7 @@ class RedisSession:
         "_execute",
         "_has_asked_sentinel",
         "_held",
+        "_is_lost",
         "_is_tracked",
         "_large",
         "_leased_reader",
@@ -340,7 +342,7 @@ class RedisSession:
         #: True if one of the current commands may have a key that is too long.
         self._large = False
         self.closing = False
-        self._ending = False
+        self._ending = self._is_lost = False
         self.taken_count = 0
         self.blocker: BlockedCommand | None = None
 
@@ -352,6 +354,8 @@ class RedisSession:
         With `leases`, which starts empty, GETs at the start skip the router. Calls may share it if
         all their bytes arrived before the first call, and nothing else runs between the calls.
         """
+        if self.is_awake and self._pending:
+            self._answer()  # one of these replies may close the connection
         if self.closing:
             return
         parser = self._parser
@@ -603,22 +607,45 @@ class RedisSession:
         self.flow.backlog_bytes = 0
         self._parser.clear()
 
-    def client_left(self, read_since_s: float) -> None:
+    def client_left(self, read_since_s: float, known_s: float = 0.0) -> None:
         """Note that the client has closed its socket, which was read since `read_since_s`.
+        It has waited for at least `known_s`.
 
-        A client that has waited for a reply in vain will send its commands again, so those that
-        have not begun are dropped. One that sends and closes at once is served.
+        A client that has waited in vain for an overloaded node or a stalled shard will send its
+        commands again, so those that have not begun are dropped. Any other client is served.
         """
         if not (self.unanswered_count and self.replying) or self._ending:
             return
-        router = self.state.router
-        waited_s = self._clock_s() - max(self.last_s, read_since_s) - router.unpolled_s
-        if waited_s >= CLIENT_GIVE_UP_SECONDS:
-            self.finish()
-            router.abandon(self.origin)
-            if self.blocker is None:
-                self.state.given_up_connections += 1
-                self.state.blocking.redelivery.note_failure(self.database)
+        state, router = self.state, self.state.router
+        waited_s = self._clock_s() - max(self.last_s, read_since_s)
+        if max(known_s, waited_s - router.unpolled_s) < CLIENT_GIVE_UP_SECONDS:
+            return
+        if self.blocker is None:
+            state.blocking.redelivery.note_failure(self.database)
+        if state.is_overloaded or router.has_stalled(self.database, waited_s):
+            self.give_up()
+
+    def give_up(self) -> None:
+        """Drop and count the commands that have not begun, here and on their leaders."""
+        parser, count = self._parser, len(self._backlog)
+        uncounted_bytes = parser.count_buffered() - 2 * CLIENT_READ_AHEAD_BYTES  # for a short turn
+        while parser.more and parser.error is None and parser.count_buffered() > uncounted_bytes:
+            count += len(parser.take())
+        self.state.dropped_commands += count
+        self.finish()
+        self.state.router.abandon(self.origin)
+
+    def note_unsent(self, reply: Reply) -> None:
+        """Count a command as dropped if its reply, which the client will not get, says so."""
+        self.state.dropped_commands += is_unexecuted(reply)
+
+    def lose_socket(self) -> None:
+        """Go on with the received writes although no reply can be sent, and then close."""
+        self._is_lost = True
+        self.flow.is_output_blocked = False
+        self.state.pubsub.drop(self)
+        self.track_commands()
+        self.end()
 
     def end(self) -> None:
         """Note the end of the client's input: answer all received commands, and then close."""
@@ -632,6 +659,7 @@ class RedisSession:
     def authenticated(self, name: str, user: User) -> None:
         """Record that the client has given a user's password, and lift the parser's low limits."""
         self.user, self.rights = name, rights_of(name, user)
+        self.origin.has_reserve = user.has_reserve
         self.is_authenticated = self._parser.trusted = True
         self.state.unauthenticated.pop(self.id, None)
         self.update_is_plain()
@@ -640,6 +668,7 @@ class RedisSession:
         """Make the client the user "default", or require it to authenticate."""
         users = self.state.users
         self.user, self.rights = DEFAULT, rights_of(DEFAULT, users.all[DEFAULT])
+        self.origin.has_reserve = users.all[DEFAULT].has_reserve
         self.is_authenticated = self._parser.trusted = not (users.needs_login or self.is_protected)
         if not self.is_authenticated:
             self.state.unauthenticated.setdefault(self.id, self)
@@ -852,11 +881,12 @@ class RedisSession:
             if self.database or self.state.policy.hides_failover:
                 reply = or_disconnect(reply)
         if type(reply) is Disconnect:
-            self.state.count_unanswered(self.address, reply.text)
-            self.state.blocking.redelivery.note_failure(self.database)
-            self._drop_replies()
-            self.finish()
+            self._disconnect(reply)
             return False
+        if self._is_lost or self.origin.has_given_up:
+            self.note_unsent(reply)
+            if self._is_lost:
+                return True
         start = len(out)
         if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
             encode(reply, protocol, out)
@@ -880,6 +910,16 @@ class RedisSession:
             self.finish()
         self._out_bytes += sum(map(len, out[start:]))
         return False
+
+    def _disconnect(self, reply: Disconnect) -> None:
+        """Close the connection in place of a reply. The client will send the rest again."""
+        self.state.count_unanswered(self.address, reply.text)
+        self.state.blocking.redelivery.note_failure(self.database)
+        self.note_unsent(reply)
+        for slot in self._pending:  # a command behind a refused one does not begin either
+            self.note_unsent(reply if slot.reply is PENDING else slot.reply)
+        self._drop_replies()
+        self.give_up()
 
     # --- the hot loop ---------------------------------------------------------------------------
 
@@ -1090,6 +1130,8 @@ class RedisSession:
                 self.update_is_plain()
                 return NO_REPLY
         command, _, local = entry
+        if self._is_lost and self.transaction is None and command and not command.is_write:
+            return NO_REPLY
         if self.replying and not self.skips_next:
             return self._begin(command, local, args, waiter)
         skips_next, self.skips_next = self.skips_next, False
@@ -1100,6 +1142,8 @@ class RedisSession:
             return BLOCKED
         if reply is PENDING:
             self._await(muted)
+        else:
+            self.note_unsent(reply)
         self.update_is_plain()
         if reply is OK and [arg.upper() for arg in args] == [b"CLIENT", b"REPLY", b"ON"]:
             return reply

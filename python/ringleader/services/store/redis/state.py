@@ -115,6 +115,8 @@ class ServerState(Generic[S]):
         presence: what this node and the others know of each other's clients.
         pubsub: the subscriptions of all connections.
         sentinel: names the master for the clients of Redis Sentinel.
+        is_overloaded: whether the node has lately had more commands than it could begin.
+        dropped_commands: the received commands that were not executed, and got no error either.
         held_bytes: memory held for all clients, as of the last check.
         reply_pool: the bytes that connections may still reserve for replies in flight.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
@@ -200,8 +202,7 @@ class ServerState(Generic[S]):
         self.reply_pool = ReplyPool()
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
-        #: The clients that have left while they waited to be accepted, or for an answer.
-        self.given_up_connections = 0
+        self.is_overloaded = False
         self.reset_counts()
         # CLIENT LIST shows the ids of all nodes, and JavaScript reads integers of up to 53 bits.
         self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
@@ -262,3 +263,4 @@ class ServerState(Generic[S]):
         self.failed_connections = 0
         self.pubsub.evicted_count = self.pubsub.interrupted_count = 0
         self.unanswered_connections = 0
+        self.dropped_commands = 0

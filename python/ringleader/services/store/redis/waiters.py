@@ -19,6 +19,9 @@ class SlotOwner(Protocol):
     def unpause(self) -> None:
         """Let further commands begin, although the router has paused the connection."""
 
+    def note_unsent(self, reply: Reply) -> None:
+        """Note a reply that the client will not get."""
+
 
 @final
 class _Sentinel:
@@ -77,4 +80,5 @@ class MutedSlot:
 
     def resolve(self, reply: Reply) -> None:
         """Drop the reply, and mark the command as answered."""
+        self._waiter.session.note_unsent(reply)
         self._waiter.resolve(NO_REPLY)

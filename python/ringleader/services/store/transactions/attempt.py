@@ -236,7 +236,9 @@ class _Branch(Reservation):
         part = with_time(part, attempt.time_ms) if self.is_waiting else before_time(part)
         args = prepare_args(id, owner.age, attempt.packed, part)
         client = None if is_repeat or self.is_waiting else owner.origin
-        attempt.sender.send(self.shard, args, self._prepare_answered, is_repeat, client)
+        attempt.sender.send(
+            self.shard, args, self._prepare_answered, is_repeat, client, owner.origin.has_reserve
+        )
 
     def _prepare_answered(self, reply: Reply) -> None:
         """Handle the reply to a prepare. Only a recorded state counts as the shard's answer."""

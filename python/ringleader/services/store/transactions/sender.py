@@ -43,16 +43,18 @@ class Sender:
         done: Callable[[Reply], None],
         is_repeat: bool = False,
         client: Origin | None = None,
+        has_reserve: bool = False,
     ) -> None:
         """Send a command, and pass its reply or the router's error to `done`, perhaps at once.
 
         A repeat leaves at the router's next tick, so a command that is always refused cannot spin.
         Each command counts as a connection of its own, so that none waits behind another.
-        It is dropped if `client` gives up before it has begun.
+        It is dropped if `client` gives up before it has begun. `Origin` describes `has_reserve`.
         """
         router, waiter = self.router, CallbackWaiter(partial(self._answered, done))
         self.unanswered += 1
         origin = Origin(0.0)
+        origin.has_reserve = has_reserve
         if client is not None:
             origin.has_given_up = client.has_given_up
             client.proxies = (*client.proxies, origin)

@@ -59,8 +59,8 @@ INVARIANTS: Final = {
     21: "a node with a path to the others serves everything, and a broken link delays a command by "
     "at most two election timeouts",
     22: "no detour takes the data of a confined database out of its datacenters",
-    23: "if nothing fails, no command begins after its client has given up, and an overloaded "
-    "shard answers 70 % of its capacity in time",
+    23: "if nothing fails, no command begins after its client has given up on a shard that is "
+    "overloaded or held by a script, and an overloaded shard answers 70 % of its capacity in time",
 }
 #: The design allows a new voter to lack this many entries.
 BEHIND_MAX: Final = 16

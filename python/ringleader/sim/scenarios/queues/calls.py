@@ -59,6 +59,7 @@ class QueueCall(Call):
         after: the call that was sent before this one on the same connection, for the same queue.
         is_alone: no other call of its connection was unanswered when it was sent, or was sent at
             the same moment.
+        queued_count: how many commands the leaders on its node had queued when it was sent.
         may_lose: the store may lose an element that this call has popped.
         is_abandoned: its client has broken the connection, before or after the reply.
     """
@@ -67,6 +68,7 @@ class QueueCall(Call):
     queue: Queue
     after: QueueCall | None = None
     is_alone: bool = False
+    queued_count: int = 0
     may_lose: bool = False
     is_abandoned: bool = False
 

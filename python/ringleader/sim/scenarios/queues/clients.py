@@ -30,6 +30,11 @@ CLOSE_RATE: Final = 0.4
 TIMEOUT_US: Final = round(0.9e6 * COMMAND_TIMEOUT_S)
 
 
+def _queued_count(node: Computer) -> int:
+    """Return a number that stays the same while a node forwards all its commands."""
+    return sum(it.sequence for it in node.process.runtime.shards)
+
+
 class QueueConnection(Connection[QueueCall]):
     """A client's connection, which serves one queue."""
 
@@ -51,6 +56,7 @@ class QueueConnection(Connection[QueueCall]):
                 after.is_alone = False
             after = QueueCall(name, self.node.id, now_us, kind, self.queue, after)
             after.is_alone = len(kinds) == 1 and not self._waiting
+            after.queued_count = _queued_count(self.node)
             calls.append(after)
         self.write((call, call.commands(timeout_s)) for call in calls[-len(kinds) :])
 
@@ -102,6 +108,8 @@ class QueueClients(Clients):
         """Check that a node which gives up a call had a reason not to repeat its request."""
         kinds = (Kind.READ,) if call.queue.database else (Kind.READ, Kind.PUSH)
         has_id = call.is_alone and call.kind not in kinds
+        if call.queued_count == _queued_count(self.site.nodes[call.node]):
+            has_id = call.kind is not Kind.READ
         is_early = self.site.clock.now_us < call.invoked_us + TIMEOUT_US
         is_member = call.node in self.site.checker.map.nodes
         reachability = self.site.nodes[call.node].process.runtime.reachability

@@ -49,6 +49,7 @@ def follow_users(state: ServerState[RedisSession], revoked: Collection[str]) -> 
         if name in revoked or (user := state.users.get(name)) is None:
             _close(session)
             continue
+        session.origin.has_reserve = user.has_reserve
         if name not in current:
             current[name] = rights_of(name, user)
         if (rights := current[name]) is not session.rights:
@@ -154,7 +155,7 @@ def getuser(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Re
         return None
     flags = [b"on" if user.is_on else b"off", *[b"nopass"] * user.is_open]
     return {
-        b"flags": flags + [b"console"] * user.has_console,
+        b"flags": flags + [b"console"] * user.has_console + [b"reserve"] * user.has_reserve,
         b"passwords": [each.encode() for each in user.hashes],
         b"commands": " ".join(users.command_rules(user)).encode(),
         b"keys": " ".join(user.keys).encode(),

@@ -83,7 +83,8 @@ def _run_args(session: RedisSession, args: list[bytes], keys: list[bytes]) -> li
         raise CommandError(NOSCRIPT)
     argv = args[3 + len(keys) :]
     rights = session.rights.encoded if session.rights else b""
-    return scripts.run_args(sha, text, keys, argv, is_read_only, not session.database, rights)
+    is_sharded, has_reserve = not session.database, session.origin.has_reserve
+    return scripts.run_args(sha, text, keys, argv, is_read_only, is_sharded, rights, has_reserve)
 
 
 def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[bytes]]:
@@ -94,6 +95,7 @@ def queued(session: RedisSession, args: list[bytes]) -> tuple[DataCommand, list[
     try:
         return _RUN, _run_args(session, args, _keys(args))
     except CommandError as error:
+        session.state.misfits.note_error(args, error.reply, session.address)
         return INTERNAL[scripts.DONE], scripts.done_args([], error.reply)
 
 

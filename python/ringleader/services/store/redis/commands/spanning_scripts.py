@@ -140,7 +140,7 @@ class _Attempt:
         empty.keys.now = self.time_ms or state.router.clock.wall_ms()
         calls = ScriptCalls(
             empty,
-            lambda command, args: None,
+            lambda command, args, has_reserve: None,
             self._calling,
             state.users.denials.add,
             receivers=state.presence.receivers,

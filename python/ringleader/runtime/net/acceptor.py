@@ -1,0 +1,99 @@
+"""Accepts the connections of a port, several in each iteration of the event loop.
+
+uvloop's own server accepts only one. A node that is busy with its clients then has so few
+iterations that it keeps out those which connect for each request, although it could serve them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable
+from typing import final
+
+from ringleader.limits import ACCEPT_RETRY_SECONDS, CLIENTS_CLOSED_PER_TURN
+from ringleader.runtime.net.sockets import listen_addresses, listening_sockets
+
+
+@final
+class Acceptor:
+    """Listens on a port, and hands over each accepted socket.
+
+    Args:
+        take: is called with each socket, which does not block, and with its peer's address.
+        wants_more: returns whether to accept another connection in this iteration of the loop.
+
+    Attributes:
+        sockets: the listening sockets.
+    """
+
+    def __init__(
+        self, take: Callable[[socket.socket, object], None], wants_more: Callable[[], bool]
+    ) -> None:
+        self.sockets: list[socket.socket] = []
+        self._take, self._wants_more = take, wants_more
+        self._loop = asyncio.get_running_loop()
+
+    async def listen(self, host: str, port: int, backlog: int) -> None:
+        """Start to accept connections on this port, on all addresses of `host`.
+
+        Raises:
+            OSError: an address is not available. No socket stays open.
+        """
+        self.sockets += listening_sockets(await listen_addresses(host), port, backlog)
+        for listener in self.sockets:
+            listener.setblocking(False)
+            self._watch(listener)
+
+    def close(self) -> None:
+        """Close the listening sockets. The accepted connections stay open."""
+        for listener in self.sockets:
+            self._loop.remove_reader(listener)
+            listener.close()
+        self.sockets.clear()
+
+    def _watch(self, listener: socket.socket) -> None:
+        if listener in self.sockets:
+            self._loop.add_reader(listener, self._accept, listener)
+
+    def _accept(self, listener: socket.socket) -> None:
+        for _ in range(CLIENTS_CLOSED_PER_TURN):
+            try:
+                sock, address = listener.accept()
+            except (BlockingIOError, InterruptedError, ConnectionError):  # gone already
+                return
+            except OSError:  # out of descriptors: the connection stays in the backlog
+                self._loop.remove_reader(listener)
+                self._loop.call_later(ACCEPT_RETRY_SECONDS, self._watch, listener)
+                return
+            sock.setblocking(False)
+            self._take(sock, address)
+            if not self._wants_more():
+                return
+
+
+def connecting(
+    factory: Callable[[], asyncio.BaseProtocol],
+) -> Callable[[socket.socket, object], None]:
+    """Return the function that connects each accepted socket to a new protocol, without TLS."""
+    loop = asyncio.get_running_loop()
+    tasks: dict[asyncio.Task[object], socket.socket] = {}
+
+    def take(sock: socket.socket, address: object) -> None:
+        with contextlib.suppress(OSError):  # some systems refuse it after a reset
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        task: asyncio.Task[object] = loop.create_task(loop.connect_accepted_socket(factory, sock))
+        tasks[task] = sock
+        task.add_done_callback(end)
+
+    def end(task: asyncio.Task[object]) -> None:
+        sock = tasks.pop(task)
+        if task.cancelled():
+            sock.close()
+        elif (error := task.exception()) is not None:
+            sock.close()
+            if not isinstance(error, OSError):
+                raise error
+
+    return take

@@ -1,0 +1,101 @@
+"""Queues the clients that have work left for a later turn, and says whether more should connect.
+
+Plain commands use up a node's CPU before its shards' queues grow. Clients then open more
+connections, and if the node accepted them all, it would answer nobody in time. So it accepts freely
+only while the *newcomers* get their first turns soon. A batch job on old connections keeps nobody
+out, because clients with little input come first.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable
+from typing import Protocol, final
+
+from ringleader.limits import (
+    CLIENT_SHORT_BYTES,
+    CLIENTS_CLOSED_PER_TURN,
+    OVERLOAD_INTERVAL_S,
+    OVERLOAD_TARGET_S,
+)
+from ringleader.services.store.redis.session import RedisSession
+from ringleader.services.store.redis.turn import TurnBudget
+
+
+class Resumable(Protocol):
+    """The part of a `RedisConnection` that waits here."""
+
+    def resume_in_turn(self) -> None:
+        """Continue the client's commands and replies."""
+
+
+@final
+class TurnQueue:
+    """Continues each waiting client once, in the order of their arrival.
+
+    Attributes:
+        overloaded_s: when connections last had to wait, as they had for a whole interval before.
+    """
+
+    def __init__(
+        self,
+        turn: TurnBudget,
+        call_soon: Callable[[Callable[[], None]], None],
+        now_s: Callable[[], float],
+    ) -> None:
+        self._turn, self._call_soon, self._now_s = turn, call_soon, now_s
+        self.overloaded_s = -math.inf
+        #: Clients with little input, the others, and the unauthenticated ones.
+        self._short: deque[Resumable] = deque()
+        self._long: deque[Resumable] = deque()
+        self._unauthenticated: deque[Resumable] = deque()
+        self._is_scheduled = False
+        #: The clients that wait here for the first time, and since when.
+        self._newcomers: dict[Resumable, float] = {}
+        #: Whether the last of those has waited too long.
+        self._is_late = False
+        #: The first and the last moment of the latest period without room for newcomers.
+        self._crowded_since_s = self._crowded_s = -math.inf
+
+    def add(self, connection: Resumable, session: RedisSession, is_newcomer: bool) -> None:
+        """Queue a client, to continue in the next iteration of the event loop."""
+        if not session.is_authenticated:
+            self._unauthenticated.append(connection)
+        elif session.buffered_bytes <= CLIENT_SHORT_BYTES:
+            self._short.append(connection)
+        else:
+            self._long.append(connection)
+        if is_newcomer:
+            self._newcomers[connection] = self._now_s()
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._call_soon(self._resume)
+
+    def _resume(self) -> None:
+        """Continue clients while this iteration of the event loop has time. Clients with little
+        input come first, and unauthenticated ones last. At least one of each kind is continued."""
+        begin = self._turn.begin
+        for waiting in (self._short, self._long, self._unauthenticated):
+            for number in range(len(waiting)):
+                if not begin(waiting is self._unauthenticated, is_late=True, is_due=number == 0):
+                    break
+                connection = waiting.popleft()
+                if (since_s := self._newcomers.pop(connection, None)) is not None:
+                    self._is_late = self._now_s() - since_s > OVERLOAD_TARGET_S
+                connection.resume_in_turn()
+        self._is_scheduled = bool(self._short or self._long or self._unauthenticated)
+        if self._is_scheduled:
+            self._call_soon(self._resume)
+
+    def has_room(self) -> bool:
+        """Return whether to accept another connection in this turn. Call this after each one."""
+        if len(self._newcomers) < (1 if self._is_late else CLIENTS_CLOSED_PER_TURN):
+            return True
+        now_s = self._now_s()
+        if now_s - self._crowded_s > OVERLOAD_TARGET_S:
+            self._crowded_since_s = now_s
+        elif now_s - self._crowded_since_s >= OVERLOAD_INTERVAL_S:
+            self.overloaded_s = now_s
+        self._crowded_s = now_s
+        return False
