@@ -24,12 +24,15 @@ from bench.overload.figures import (
     cells,
     print_timeline,
     summed_up,
+    worst,
 )
 from bench.overload.systems import PEERS, WRITES
 
-#: The load before and after the peak, and during it, as parts of the capacity.
+#: The load before and after a peak, and during it, as parts of the capacity.
 USUAL, PEAK = 0.4, 2.5
 PEAK_SECONDS = 5
+#: What one peak leaves behind may ruin the next.
+PEAKS = 3
 #: The capacity is the best rate of these numbers of clients, each of which waits for its answers.
 CAPACITY_CLIENTS, CAPACITY_SECONDS = (32, 256), 3.0
 
@@ -44,7 +47,10 @@ def capacity_of(clients: Clients) -> float:
 
 
 def measure(load: str, system: str, cores: set[int], options: argparse.Namespace) -> Result:
-    """Start a system, measure its capacity, and send it one peak from clients on these cores."""
+    """Start a system, measure its capacity, and send it peaks from clients on these cores.
+
+    Returns the figures of the worst peak.
+    """
     with tempfile.TemporaryDirectory() as folder:
         if system in PEERS:
             running = systems.peer(Path(folder), system, load)
@@ -54,18 +60,20 @@ def measure(load: str, system: str, cores: set[int], options: argparse.Namespace
             clients = Clients(target, cores, RETRIES[options.retries])
             if not (capacity := capacity_of(clients)):
                 sys.exit(f"{system} has answered no request.")
-            phases = (USUAL, BEFORE_SECONDS), (PEAK, options.seconds), (USUAL, AFTER_SECONDS)
+            peak = [(PEAK, options.seconds), (USUAL, AFTER_SECONDS)]
+            phases = [(USUAL, BEFORE_SECONDS), *peak * options.peaks]
             attempts = clients.send([(part * capacity, seconds) for part, seconds in phases])
     if options.timeline:
         print_timeline(attempts)
-    return summed_up(attempts, capacity, options.seconds)
+    return worst([summed_up(attempts, capacity, options.seconds, n) for n in range(options.peaks)])
 
 
 def parsed_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser("python -m bench.overload", description=__doc__.split("\n")[0])
     for name, known in {"load": ["scripts", *WRITES], "system": ["ringleader", *PEERS]}.items():
         parser.add_argument(f"--{name}", nargs="+", choices=known, default=known)
-    parser.add_argument("--seconds", type=int, default=PEAK_SECONDS, help="of the peak")
+    parser.add_argument("--seconds", type=int, default=PEAK_SECONDS, help="of each peak")
+    parser.add_argument("--peaks", type=int, default=PEAKS, help="in a row, in each round")
     parser.add_argument("--rounds", type=int, default=1, help="each with new servers")
     parser.add_argument("--retries", choices=RETRIES, default="few", help="of the clients")
     for flag, meaning in {
@@ -76,8 +84,8 @@ def parsed_options() -> argparse.Namespace:
     }.items():
         parser.add_argument(f"--{flag}", action="store_true", help=meaning)
     options = parser.parse_args()
-    if min(options.seconds, options.rounds) < 1:
-        parser.error("--seconds and --rounds must be at least 1.")
+    if min(options.seconds, options.peaks, options.rounds) < 1:
+        parser.error("--seconds, --peaks and --rounds must be at least 1.")
     if (options.load, options.system) == (["scripts"], ["etcd"]):
         parser.error("etcd runs no scripts.")
     return options

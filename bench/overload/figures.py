@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from bench.overload.clients import ANSWERED, OUTCOMES
 
-#: How long requests arrive before the peak, and after it.
+#: How long requests arrive before the first peak, and after each.
 BEFORE_SECONDS, AFTER_SECONDS = 2, 15
 #: Service is normal while this part of each second's requests succeeds at the first attempt.
 NORMAL = 0.99
@@ -27,9 +27,10 @@ class Result(NamedTuple):
     normal_after_s: int
 
 
-def summed_up(attempts: NDArray[Any], capacity: float, peak_seconds: int) -> Result:
-    """Return the figures of one run."""
-    peak = slice(BEFORE_SECONDS, BEFORE_SECONDS + peak_seconds)
+def summed_up(attempts: NDArray[Any], capacity: float, peak_seconds: int, number: int) -> Result:
+    """Return the figures of one peak of a run. The first has the number 0."""
+    start = BEFORE_SECONDS + number * (peak_seconds + AFTER_SECONDS)
+    peak = slice(start, start + peak_seconds)
     end = peak.stop + AFTER_SECONDS
 
     def per_second(times_s: NDArray[Any]) -> NDArray[Any]:
@@ -43,6 +44,12 @@ def summed_up(attempts: NDArray[Any], capacity: float, peak_seconds: int) -> Res
     normal_after_s = int(abnormal.max(initial=-1)) + 1
     sent_part, answered_part = (it[peak].mean() / capacity for it in (sent, answered))
     return Result(capacity, sent_part, answered_part, normal_after_s)
+
+
+def worst(peaks: list[Result]) -> Result:
+    """Return the worst value of each figure among the peaks of one round."""
+    capacities, sent, answered, normal_after_s = zip(*peaks, strict=True)
+    return Result(capacities[0], min(sent), min(answered), max(normal_after_s))
 
 
 def print_timeline(attempts: NDArray[Any]) -> None:
