@@ -83,6 +83,6 @@ def test_service_is_normal_after_the_last_second_with_retries(
     rows = [(second, second + 0.1, 0, ANSWERED) for second in range(22) for _ in range(8)]
     rows += [(second, second + 0.5, 0, failed) for second in range(2, 7) for _ in range(17)]
     rows += [(last_bad_s + 0.5, last_bad_s + 0.6, 0, failed), (last_bad_s + 0.5, 30, 1, ANSWERED)]
-    result = summed_up(np.array(rows, ATTEMPT), capacity=10, peak_seconds=5)
+    result = summed_up(np.array(rows, ATTEMPT), capacity=10, peak_seconds=5, number=0)
     assert (result.sent, result.answered) == pytest.approx((2.5, 0.8), abs=0.03)
     assert result.normal_after_s == normal_after_s

@@ -27,6 +27,12 @@ def check(port: int, lines: str, *options: str) -> Result:
         return CliRunner().invoke(app, ["import", "--check", f"redis://127.0.0.1:{port}", *options])
 
 
+@pytest.mark.parametrize("database", [0, 1])
+def test_keys_in_database_0_need_the_mode_of_a_single_redis(port: int, database: int) -> None:
+    done = check(port, f"SELECT {database}; SET a 1", "--json")
+    assert (done.exit_code, "redis-mode standalone" in done.stdout) == (0, not database)
+
+
 def test_the_work_of_operators_and_of_the_check_is_no_misfit(port: int) -> None:
     lines = "ZUNION 1 a; LASTSAVE; LATENCY LATEST; CONFIG SET maxmemory-policy allkeys-lru"
     for _ in range(2):

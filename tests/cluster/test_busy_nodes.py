@@ -106,11 +106,11 @@ def test_a_pop_that_a_write_has_confirmed_outlasts_a_long_script(cluster: Cluste
     assert cluster.call(LEADER, "LLEN", "jobs", db=1) == 0
 
 
-def test_a_client_that_gave_up_before_it_was_accepted_is_not_served(cluster: Cluster) -> None:
+def test_a_node_that_has_only_paused_serves_the_clients_that_have_left(cluster: Cluster) -> None:
     cluster.pause(IDLE)
-    late = send_and_close(cluster, IDLE, encoded("INCRBY", "accepted", 100), 0.5)
+    late = send_and_close(cluster, IDLE, encoded("INCRBY", "accepted", 100), 1.0)
     prompt = send_and_close(cluster, IDLE, encoded("INCRBY", "accepted", 1), 0)
     cluster.resume(IDLE)
-    with late:
-        wait_for_end(prompt)
-    assert cluster.call(IDLE, "INCR", "accepted") == 2
+    wait_for_end(late)
+    wait_for_end(prompt)
+    assert cluster.call(IDLE, "INCR", "accepted") == 102

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
@@ -128,6 +129,23 @@ def test_events_channels_and_unions_outlast_a_leader(
             assert deletions.reply()[-1] == b"k1"
         assert cluster.call(other, "SPUBLISH", "room", "hi") == 1
         assert room.reply() == [b"smessage", b"room", b"hi"]
+
+
+def test_a_subscriber_that_returns_hears_the_expiries_of_a_failover(tmp_path: Path) -> None:
+    with Cluster(tmp_path, settings=SETTINGS) as cluster:
+        cluster.start()
+        cluster.healthy("eu-1")
+        leader = cluster.leader("k")
+        own = next(name for name in cluster.nodes if name != leader)
+        cluster.call(own, "CONFIG", "SET", "notify-keyspace-events", "Ex")
+        with listen(cluster, own, "SUBSCRIBE", "__keyevent@0__:expired") as expiries:
+            cluster.call(own, "SET", "timer", 1, "PX", 1500)
+            cluster.kill(leader)
+            with pytest.raises(ConnectionError):
+                expiries.reply()
+        time.sleep(0.2)
+        with listen(cluster, own, "SUBSCRIBE", "__keyevent@0__:expired") as expiries:
+            assert expiries.reply()[-1] == b"timer"
 
 
 @pytest.mark.ci

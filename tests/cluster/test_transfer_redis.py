@@ -138,6 +138,7 @@ def test_all_types_there_and_back(
     before = content(redis)
     result = transfer("import", port, cluster)
     assert (result["copied"], result["verified"]) == (len(before), len(before))
+    assert "redis-mode standalone" in str(result["warnings"])
     assert content(ours) == content(redis) == before
     assert do(ours, "PFCOUNT sparse", "PFCOUNT dense") == do(
         redis, "PFCOUNT sparse", "PFCOUNT dense"
@@ -152,6 +153,7 @@ def test_all_types_there_and_back(
         for side in (redis, ours)
     ]
     assert lags == [{b"late": 0, b"workers": 9}] * 2
+    assert "lately refused" not in str(cluster.healthy("eu-1"))
 
 
 def test_each_kind_of_difference_is_found_and_repaired(
@@ -274,7 +276,7 @@ def test_users_without_the_right_to_info(
     target = f"redis://ann:pw@127.0.0.1:{cluster.nodes['eu-1'].port}"
     result = transfer("import", f"redis://ann:pw@127.0.0.1:{port}", "--to", target)
     assert do(ours, "GET k", "ACL DELUSER ann") == [b"1", 1]
-    assert [it.startswith("The source does not ") for it in result["warnings"]] == [True] * 3
+    assert [it.startswith("The source does not ") for it in result["warnings"]].count(True) == 3
 
 
 def test_one_database_into_another(

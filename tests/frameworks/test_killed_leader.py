@@ -49,10 +49,10 @@ FRAMEWORKS = {"bullmq": (bullmq, True), "sidekiq": (sidekiq, False), "taskiq": (
 
 @contextmanager
 def running(
-    command: Command, port: int, directory: Path, db: int = 1
+    command: Command, port: int, directory: Path, db: int = 1, login: str = ""
 ) -> Iterator[subprocess.Popen[bytes]]:
     variables = {
-        "REDIS_URL": f"redis://127.0.0.1:{port}/{db}",
+        "REDIS_URL": f"redis://{login}127.0.0.1:{port}/{db}",
         "NODE_PATH": str(NODE_MODULES),
         "PYTHONPATH": str(PROGRAMS),
     }

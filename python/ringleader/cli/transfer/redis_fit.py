@@ -39,6 +39,18 @@ async def check(source: Endpoint, job: Job) -> None:
         await client.open()
         if not await examine(client, job) and not job.misfits:
             raise RefusedError(f"{client.name} {_NO_STATISTICS}")
+        if 0 in (client.server.databases or ()) and not source.database:
+            job.warnings.append(mode_warning(0))
+
+
+def mode_warning(database: int) -> str:
+    """Return the advice for the keys of a single Redis in a database that says it is a cluster."""
+    return (
+        f"The source is a single Redis, but database {database} of the store calls itself a Redis "
+        "Cluster. A program that asks, such as JuiceFS, then looks for other keys. "
+        "Run `ringleader cluster set redis-mode standalone`"
+        + ("." if database else ", which needs one shard, or import with --db 1.")
+    )
 
 
 async def examine(source: Client, job: Job) -> bool:

@@ -148,12 +148,7 @@ async def _compare_modes(target: Client, pairs: list[Pair], job: Job) -> None:
         await target.select(number)
         (about,) = await target.run([(b"HELLO", b"2")])
         if isinstance(about, list) and (b"mode", b"cluster") in pairwise(about):
-            job.warnings.append(
-                f"The source is a single Redis, but database {number} of the target calls itself a "
-                "Redis Cluster. A program that asks, such as JuiceFS, then looks for other keys. "
-                "Run `ringleader cluster set redis-mode standalone`"
-                + ("." if number else ", which needs one shard, or import with --db 1.")
-            )
+            job.warnings.append(redis_fit.mode_warning(number))
 
 
 async def _compare_clocks(sides: Sides, job: Job) -> None:

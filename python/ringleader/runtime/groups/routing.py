@@ -175,8 +175,8 @@ class CommandRouter(Protocol):
         """Return when a shard's leader last said that its replies are late, but will come."""
 
     def has_stalled(self, database: int, within_s: float) -> bool:
-        """Return whether a shard of a database has lately been overloaded, held by a script, or
-        without a leader."""
+        """Return whether a shard of a database has no leader, or has lately been overloaded or
+        held by a script."""
 
     def abandon(self, origin: Origin) -> None:
         """Drop the commands of a client that has given up, unless they have begun."""

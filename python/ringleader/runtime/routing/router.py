@@ -543,9 +543,9 @@ class Router:
         """See `CommandRouter.has_stalled`."""
         own = self.shard_of_database.get(database)
         numbers = self.slot_shards if own is None else [own]
-        since_s = self.clock.now_s() - within_s
-        was_unserved = any(self._unserved_s.get(number, since_s) > since_s for number in numbers)
-        return was_unserved or self.busy_notices.last_s(numbers) > since_s
+        if any(it in self._parked and not self.leaders.reachable_leader(it) for it in numbers):
+            return True
+        return self.busy_notices.last_s(numbers) > self.clock.now_s() - within_s
 
     def abandon(self, origin: Origin) -> None:
         """See `CommandRouter.abandon`."""

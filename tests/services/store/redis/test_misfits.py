@@ -8,7 +8,7 @@ import pytest
 from services.store.redis.conversation import Talk
 from services.store.redis.fake_router import FakeRouter
 
-from ringleader.limits import MISFIT_MODULE_NAMES_MAX, MISFIT_WARNING_S
+from ringleader.limits import LUA_TEXT_BYTES_MAX, MISFIT_MODULE_NAMES_MAX, MISFIT_WARNING_S
 from ringleader.runtime.membership.planner.requests import AdminReply
 
 
@@ -39,6 +39,27 @@ def test_a_refusal_is_counted_and_logged_once(lines: str, name: str | None) -> N
     assert [it["command"] for it in logged] == [name] * bool(name)
     assert "secret" not in str(logged)
     assert talk.state.errors_count == 3 or "EXEC" in lines
+
+
+@pytest.mark.parametrize("is_in_transaction", [False, True])
+@pytest.mark.parametrize(
+    ("text", "runs", "count"),
+    [
+        ("#!lua\nreturn 1", True, 0),
+        ("#!lua flags= \r\nreturn 1", True, 0),
+        ("#!lua flags=no-writes\nreturn 1", False, 1),
+        pytest.param(f"--{'x' * LUA_TEXT_BYTES_MAX}\nreturn 1", False, 1, id="too long"),
+        ("local function f(a, b, c, d, e, ...) end return 1", False, 1),
+        ("return return", False, 0),
+    ],
+)
+def test_a_script_that_only_redis_compiles_is_counted(
+    text: str, runs: bool, count: int, is_in_transaction: bool
+) -> None:
+    talk, script = Talk(), ("EVAL", text, 0)
+    for command in [("MULTI",), script, ("EXEC",)] if is_in_transaction else [script]:
+        reply = talk.ask(*command)
+    assert (reply in (1, [1]), talk.state.misfits.commands["eval"]) == (runs, count)
 
 
 def test_labels_are_bounded_and_the_warning_ends() -> None:

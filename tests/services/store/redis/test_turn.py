@@ -25,6 +25,7 @@ from ringleader.limits import (
 )
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
 from ringleader.services.store.redis.turn import TurnBudget
+from ringleader.services.store.redis.turn_queue import TurnQueue
 
 
 class Clock:
@@ -143,7 +144,8 @@ class Crowd:
         self.server = RedisServer(ClientSettings(**with_users(settings)), router, router)
         self.server.loop = self.loop  # type: ignore[assignment]
         clock = Clock(CLIENT_SLICE_SECONDS / 10)
-        self.server.state.turn = TurnBudget(self.loop.call_soon, clock)
+        self.server.state.turn = turn = TurnBudget(self.loop.call_soon, clock)
+        self.server.waiting = TurnQueue(turn, self.loop.call_soon, router.clock.now_s)
 
     def client(self) -> Client:
         return Client(self.server)

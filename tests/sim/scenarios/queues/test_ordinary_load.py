@@ -16,6 +16,8 @@ from ringleader.sim.scenarios.queues.clients import QUEUES
 from ringleader.sim.scenarios.queues.scenario import QueueScenario
 
 MS = SECOND // 1000
+#: By then, the new database has its preferred leader.
+SETTLE_US = 6 * SECOND
 _PATIENT = replace(profiles.profile("lan-3"), name="slow", election_ticks=60)
 #: For each deployment, its profile and the time of a sync once the clients have begun.
 DEPLOYMENTS = {
@@ -35,7 +37,7 @@ class Ordinary(QueueScenario):
         for node in self.site.running():
             node.disk.slow_us = sync_us
         for at_us in (*range(0, 4 * SECOND, 40 * MS), *range(2 * SECOND, 4 * SECOND, 40 * MS)):
-            self.clock.after(at_us, self._push)
+            self.clock.after(SETTLE_US + at_us, self._push)
 
     def _push(self, _: object) -> None:
         clients, random = self.clients, self.clients.random
@@ -64,7 +66,7 @@ def test_nothing_is_refused_or_dropped(monkeypatch: pytest.MonkeyPatch, deployme
     monkeypatch.setitem(profiles.PROFILES, "slow", profile)
     for seed in seeds([1], soak=20):
         consensus = "raft" if seed % 2 else "paxos"
-        settings = Settings(seed, "slow", "none", 7 * SECOND, consensus=consensus)
+        settings = Settings(seed, "slow", "none", SETTLE_US + 7 * SECOND, consensus=consensus)
         report = run(settings, scenario=partial(Ordinary, sync_us))
         assert not report.failure, report.failure.text
         assert report.coverage["operations checked"] > 150
