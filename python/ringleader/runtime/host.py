@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 import ssl
 import threading
 import time
@@ -151,9 +152,10 @@ class Host:
         host: str,
         port: int,
         wants_more: Callable[[], bool],
+        drops: Callable[[socket.socket], bool] = lambda sock: False,
     ) -> Acceptor:
-        """Listen on a port to which many may connect at once. `wants_more` is as in `Acceptor`."""
-        acceptor = Acceptor(connecting(factory), wants_more)
+        """Listen on a port to which many may connect at once. `acceptor.py` describes the hooks."""
+        acceptor = Acceptor(connecting(factory, drops), wants_more)
         await acceptor.listen(host, port, CLIENT_BACKLOG_MAX)
         return acceptor
 

@@ -41,24 +41,31 @@ def fullness(size: int, limit: int) -> int:
     return NEARLY_FULL if size < limit else FULL
 
 
-def _node_error(name: str, state: int) -> ReplyError:
+def _effect(is_reserved: bool) -> str:
+    """Return what a limit that is nearly reached does."""
+    if is_reserved:
+        return "only users with the right `reserve` can add data"
+    return "queues take no more elements"
+
+
+def _node_error(name: str, state: int, is_reserved: bool) -> ReplyError:
     if state == PROCESS_FULL:
         return ReplyError(f"OOM command not allowed on {name}: {PROCESS_IS_FULL}")
     if state == FULL:
         return ReplyError(f"{FULL_ERROR.text} on {name}")
     return ReplyError(
         f"OOM command not allowed: {name} has reached {_PERCENT} of its memory_bytes_max, so "
-        "queues take no more elements. Let workers empty their queues, or raise the limit"
+        f"{_effect(is_reserved)}. Let workers empty their queues, or raise the limit"
     )
 
 
-def _database_error(database: int, limit: int, state: int) -> ReplyError:
+def _database_error(database: int, limit: int, state: int, is_reserved: bool) -> ReplyError:
     head = f"OOM command not allowed: database {database} has reached"
     tail = f"or raise the limit with `ringleader cluster set --db {database} memory SIZE`"
     if state == FULL:
         return ReplyError(f"{head} its memory limit of {limit} bytes. Delete keys, {tail}")
     return ReplyError(
-        f"{head} {_PERCENT} of its memory limit of {limit} bytes, so queues take no more elements. "
+        f"{head} {_PERCENT} of its memory limit of {limit} bytes, so {_effect(is_reserved)}. "
         f"Let workers empty their queues, {tail}"
     )
 
@@ -184,7 +191,8 @@ class MemoryGuard:
     def _tell_router(self) -> None:
         """Give the router the error for each shard that refuses pushes, or all growth."""
         states = self._peer_states | ({self._peers.name: self.state} if self.state else {})
-        by_node = {name: _node_error(name, state) for name, state in states.items()}
+        is_reserved = self._router.is_reserved
+        by_node = {name: _node_error(name, state, is_reserved) for name, state in states.items()}
         errors, nearly_full = {}, set()
         for spec in self._shards if states or self._database_states else ():
             name = max(spec.replicas, key=lambda name: states.get(name, HAS_ROOM))
@@ -192,7 +200,9 @@ class MemoryGuard:
             if states.get(name, HAS_ROOM) > state:
                 errors[spec.number], state = by_node[name], states[name]
             elif state:
-                errors[spec.number] = _database_error(spec.database, spec.memory_bytes, state)
+                errors[spec.number] = _database_error(
+                    spec.database, spec.memory_bytes, state, is_reserved
+                )
             if state == NEARLY_FULL and spec.number not in self.disk_errors:
                 nearly_full.add(spec.number)
         router = self._router

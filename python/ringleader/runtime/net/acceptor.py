@@ -74,13 +74,17 @@ class Acceptor:
 
 
 def connecting(
-    factory: Callable[[], asyncio.BaseProtocol],
+    factory: Callable[[], asyncio.BaseProtocol], drops: Callable[[socket.socket], bool]
 ) -> Callable[[socket.socket, object], None]:
-    """Return the function that connects each accepted socket to a new protocol, without TLS."""
+    """Return the function that connects each accepted socket to a new protocol, without TLS.
+    It closes those for which `drops` is true, which costs far less."""
     loop = asyncio.get_running_loop()
     tasks: dict[asyncio.Task[object], socket.socket] = {}
 
     def take(sock: socket.socket, address: object) -> None:
+        if drops(sock):
+            sock.close()
+            return
         with contextlib.suppress(OSError):  # some systems refuse it after a reset
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         task: asyncio.Task[object] = loop.create_task(loop.connect_accepted_socket(factory, sock))

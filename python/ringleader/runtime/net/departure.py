@@ -6,7 +6,6 @@ if the client had closed at once. Only the kernel has seen the time between the 
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import struct
 import sys
@@ -17,12 +16,12 @@ _TCP_INFO: Final = struct.Struct("=B51xII")
 _CLOSE_WAIT: Final = 8
 
 
-def waited_s(transport: asyncio.BaseTransport) -> float:
+def waited_s(sock: socket.socket | None) -> float:
     """Return the time from a client's last data to its close, or 0 if it is open or not known.
 
     Nothing may have been written since that close, or the last packet could be an acknowledgement.
     """
-    if sys.platform != "linux" or (sock := transport.get_extra_info("socket")) is None:
+    if sys.platform != "linux" or sock is None:
         return 0.0
     try:
         info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)

@@ -260,7 +260,7 @@ class SimHost(Host):
         self.ports[port] = factory
         return _Listener(self, port)
 
-    async def listen_for_clients(self, factory: Any, host: str, port: int, wants_more: Any) -> Any:
+    async def listen_for_clients(self, factory: Any, host: str, port: int, *hooks: Any) -> Any:
         """Open a port. A simulated connection is accepted at once."""
         return await self.listen(factory, host, port)
 

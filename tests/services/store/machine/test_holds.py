@@ -11,6 +11,7 @@ import pytest
 from support.node_group import NAMES, Answer, NodeGroup
 from support.scale import seeds
 
+from ringleader._internal import features
 from ringleader.runtime.base.replies import OK
 from ringleader.runtime.base.scheduler import finish
 from ringleader.runtime.base.timers import Timers
@@ -20,7 +21,7 @@ from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.peers.codec import PeerRequest
 from ringleader.runtime.routing import parking, requests
 from ringleader.services.store.machine import holds, two_phase
-from ringleader.services.store.machine.commands import find
+from ringleader.services.store.machine.commands import REQUEST_RULES, find
 from ringleader.services.store.machine.holds import (
     BEHIND_LOCKED,
     LOCKED,
@@ -38,12 +39,18 @@ DIED = [[ABORTED, two_phase.LOCKED]]
 
 
 class Shard:
-    """Shard 0 of three, which "a" leads. A transaction's number is its age too."""
+    """Shard 0 of three, which "a" leads. A transaction's number is its age too.
 
-    def __init__(self, consensus: str = "raft") -> None:
-        self.group = NodeGroup((NAMES,) * 3, consensus, level=5)
+    Unless `forwards_ids`, a forwarded command reaches the leader as it would on that node itself.
+    """
+
+    def __init__(self, consensus: str = "raft", forwards_ids: bool = False) -> None:
+        level = features.REQUEST_SERIES if forwards_ids else 5
+        self.group = NodeGroup((NAMES,) * 3, consensus, level=level)
         for node in self.group.nodes.values():
             node.router.requests.wake = lambda: None
+            if not forwards_ids:
+                node.router.needs_id = lambda command, number: command in REQUEST_RULES.once
         self.leader = self.group.lead("a")
         (self.session,) = self.run("a", [OPEN, NONCE.pack(7)])
 
@@ -135,6 +142,17 @@ def test_a_request_waits_and_shares_its_wait_with_no_other_connection(node: str)
     assert (transaction, locked, free) == ([], [], [1])
     shard.commit(1)
     assert (transaction, locked) == ([[b"1", b"1"]], [2])
+
+
+def test_a_shared_request_that_meets_a_lock_holds_back_no_other_connection() -> None:
+    shard, origin = Shard(forwards_ids=True), Origin(0.0)
+    shard.lock(1, "x")
+    locked, free = shard.send("c", "INCR x", origin), shard.send("c", "INCR y")
+    shard.wait(2)
+    later = shard.run("c", "GETSET y 7", origin)
+    assert (locked, free, later) == ([], [1], [])
+    shard.commit(1)
+    assert (locked, later) == ([2], [b"1"])
 
 
 def test_a_held_request_does_not_use_up_its_session(monkeypatch: pytest.MonkeyPatch) -> None:

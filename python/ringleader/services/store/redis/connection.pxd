@@ -39,7 +39,6 @@ cdef class RedisConnection:
     cdef object _deferred
     cdef bint _is_paused
     cdef bint _has_left
-    cdef bint _has_given_up
     cdef double _read_since_s
     cdef double _served_s
     cdef bint _last_get_waited

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias, cast
 
 from ringleader.limits import (
-    CLIENT_GIVE_UP_SECONDS,
     CLIENT_OUTPUT_PAUSE_BYTES,
     CLIENT_PARTIAL_BYTES_PER_SECOND,
     CLIENT_ROUND_SECONDS_MAX,
@@ -86,7 +85,6 @@ class RedisConnection:
     __slots__ = (
         "_closer",
         "_deferred",
-        "_has_given_up",
         "_has_left",
         "_has_waited",
         "_is_paused",
@@ -114,8 +112,6 @@ class RedisConnection:
         self._server = server
         self._transport: asyncio.Transport | None = None
         self._is_paused = self._has_left = False
-        #: True if the client gave up while it waited for an overloaded node to accept it.
-        self._has_given_up = False
         #: When reading was last resumed. Before that, the client's end could not be seen.
         self._read_since_s = 0.0
         #: When replies were last written while a part of their pipeline still waited to begin.
@@ -158,7 +154,6 @@ class RedisConnection:
             sock.close()
             return
         self._transport = sock
-        self._has_given_up = self._departed_s() >= CLIENT_GIVE_UP_SECONDS
         self._since_s = server.loop.time()
         sock.set_write_buffer_limits(high=CLIENT_OUTPUT_PAUSE_BYTES)
         peer, local = sock.get_extra_info("peername"), sock.get_extra_info("sockname")
@@ -178,11 +173,6 @@ class RedisConnection:
             return
         self._receive_deferred(None)
         self._stats.bytes_in += len(data)
-        if self._has_given_up:
-            session.hold(data)
-            session.give_up()
-            self.abort()
-            return
         turn = self._turn
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
         is_timed = untimed_bytes < 0 or not session.is_authenticated
@@ -261,10 +251,9 @@ class RedisConnection:
 
     def _departed_s(self) -> float:
         """Return, during an overload, how long the kernel saw the client wait before it closed."""
-        is_known = self._transport is not None and self._server.settings.tls is None
-        return (
-            departure.waited_s(self._transport) if is_known and self._state.is_overloaded else 0.0
-        )
+        if self._transport is None or self._server.settings.tls or not self._state.is_overloaded:
+            return 0.0
+        return departure.waited_s(self._transport.get_extra_info("socket"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Let the session finish the commands that it has received, and then close it."""

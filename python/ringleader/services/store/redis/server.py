@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
@@ -31,10 +32,12 @@ from ringleader.errors import MisuseError
 from ringleader.limits import (
     CLIENT_BACKLOG_MAX,
     CLIENT_DRAIN_SECONDS,
+    CLIENT_GIVE_UP_SECONDS,
     CLIENT_HANDSHAKE_SECONDS,
     CLIENT_OUTPUT_BYTES_MAX,
     CLIENT_PARTIAL_SECONDS,
     CLIENT_PREAUTH_READ_BYTES,
+    CLIENT_READ_AHEAD_BYTES,
     CLIENT_STALLED_SECONDS,
     CLIENT_SWEEP_SECONDS,
     CLIENT_TLS_SECONDS,
@@ -49,6 +52,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.net import departure
 from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
@@ -59,7 +63,7 @@ from ringleader.services.store.redis.commands.acl import follow_users
 from ringleader.services.store.redis.commands.table import TABLE
 from ringleader.services.store.redis.connection import RedisConnection, WriteBatch
 from ringleader.services.store.redis.memory_limiter import ClientMemoryLimiter, pop_for_turn
-from ringleader.services.store.redis.requests import RequestLimits
+from ringleader.services.store.redis.requests import RequestLimits, RequestParser
 from ringleader.services.store.redis.session import RedisSession
 from ringleader.services.store.redis.state import NO_NODE, NodeHooks, ServerState
 from ringleader.services.store.redis.turn import TurnBudget
@@ -294,7 +298,7 @@ class RedisServer:
         listener: Acceptor | TlsListener
         if tls is None:
             listener = await self._host.listen_for_clients(
-                self._accepted, host, port, self._wants_more
+                self._accepted, host, port, self._wants_more, self._drops
             )
         else:
             listener = TlsListener(
@@ -316,6 +320,21 @@ class RedisServer:
         would make all replies late. And a burst must not displace those that have yet to log in."""
         is_crowded = len(self.state.unauthenticated) >= self.settings.unauthenticated_max // 2
         return self.waiting.has_room() and not (self.has_overloaded_shard or is_crowded)
+
+    def _drops(self, sock: socket.socket) -> bool:
+        """Return whether a client gave up before an overloaded node accepted it. Count its
+        commands then."""
+        state = self.state
+        if not state.is_overloaded or departure.waited_s(sock) < CLIENT_GIVE_UP_SECONDS:
+            return False
+        state.connections_count += 1
+        parser = RequestParser(state.limits)
+        with contextlib.suppress(OSError):
+            # The kernel keeps no more for a connection that is not accepted.
+            parser.hold(sock.recv(CLIENT_READ_AHEAD_BYTES // 8))
+        while parser.more and parser.error is None:
+            state.dropped_commands += len(parser.take())
+        return True
 
     def _admits(self, handshakes_count: int) -> bool:
         """Return whether another TLS handshake may begin. Unfinished ones count as clients."""

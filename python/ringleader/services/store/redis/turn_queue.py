@@ -4,6 +4,9 @@ Plain commands use up a node's CPU before its shards' queues grow. Clients then 
 connections, and if the node accepted them all, it would answer nobody in time. So it accepts freely
 only while the *newcomers* get their first turns soon. A batch job on old connections keeps nobody
 out, because clients with little input come first.
+
+The wait here must stay short. The kernel's queue may grow as long as its clients' timeout, and then
+only the connections that are already open get their replies in time.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from collections.abc import Callable
 from typing import Protocol, final
 
 from ringleader.limits import (
+    CLIENT_QUEUE_SECONDS,
     CLIENT_SHORT_BYTES,
     CLIENTS_CLOSED_PER_TURN,
     OVERLOAD_INTERVAL_S,
@@ -53,8 +57,8 @@ class TurnQueue:
         self._is_scheduled = False
         #: The clients that wait here for the first time, and since when.
         self._newcomers: dict[Resumable, float] = {}
-        #: Whether the last of those has waited too long.
-        self._is_late = False
+        #: If the last of those has waited too long, the time until which that counts.
+        self._late_until_s = -math.inf
         #: The first and the last moment of the latest period without room for newcomers.
         self._crowded_since_s = self._crowded_s = -math.inf
 
@@ -82,17 +86,23 @@ class TurnQueue:
                     break
                 connection = waiting.popleft()
                 if (since_s := self._newcomers.pop(connection, None)) is not None:
-                    self._is_late = self._now_s() - since_s > OVERLOAD_TARGET_S
+                    now_s = self._now_s()
+                    is_late = now_s - since_s > CLIENT_QUEUE_SECONDS
+                    self._late_until_s = now_s + OVERLOAD_INTERVAL_S * is_late
                 connection.resume_in_turn()
         self._is_scheduled = bool(self._short or self._long or self._unauthenticated)
         if self._is_scheduled:
             self._call_soon(self._resume)
+        else:
+            self._late_until_s = -math.inf
 
     def has_room(self) -> bool:
         """Return whether to accept another connection in this turn. Call this after each one."""
-        if len(self._newcomers) < (1 if self._is_late else CLIENTS_CLOSED_PER_TURN):
-            return True
         now_s = self._now_s()
+        oldest_s = next(iter(self._newcomers.values()), now_s)
+        is_late = now_s < self._late_until_s or now_s - oldest_s > CLIENT_QUEUE_SECONDS
+        if not is_late and len(self._newcomers) < CLIENTS_CLOSED_PER_TURN:
+            return True
         if now_s - self._crowded_s > OVERLOAD_TARGET_S:
             self._crowded_since_s = now_s
         elif now_s - self._crowded_since_s >= OVERLOAD_INTERVAL_S:
