@@ -14,7 +14,8 @@ from ringleader.sim.runner import Settings
 CUTS = [("lan-3", "one"), ("lan-5", "chain"), ("wan-3dc", "datacenters"), ("wan-3dc", "one")]
 
 
-@pytest.mark.ci
+@pytest.mark.soak
+@pytest.mark.ci("0-lan-3-one", "0-wan-3dc-datacenters")
 @pytest.mark.parametrize(("profile", "shape"), CUTS)
 @pytest.mark.parametrize("seed", seeds([0], soak=12))
 def test_nodes_serve_during_a_cut(seed: int, profile: str, shape: Any) -> None:

@@ -22,6 +22,8 @@ def test_a_takeover_does_not_wait_for_a_node_that_waits_for_a_leader() -> None:
     sound(settings(1197, faults="all,rollback"), LostMajority)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("2")
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=48))
 def test_the_survivors_take_over(seed: int) -> None:
     runs = (sound(settings(it), LostMajority) for it in range(seed, seed + 20, 2))

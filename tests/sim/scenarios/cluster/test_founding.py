@@ -14,7 +14,8 @@ from ringleader.sim.runner import SECOND
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario
 
 
-@pytest.mark.ci
+@pytest.mark.soak
+@pytest.mark.ci("1-False", "1-True")
 @pytest.mark.parametrize("is_from_environment", [False, True])
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
 def test_a_cluster_forms_although_directories_are_lost(

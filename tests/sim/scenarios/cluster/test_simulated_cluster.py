@@ -63,6 +63,7 @@ def sound(chosen: Settings, scenario: Subject = ClusterScenario) -> Report:
     return report
 
 
+@pytest.mark.soak
 def test_the_invariants_hold_and_everything_happens() -> None:
     total = Total()
     for seed in seeds(range(1, 13), soak=24):
@@ -141,7 +142,7 @@ def test_no_command_is_refused_for_a_move() -> None:
 
 @pytest.mark.soak
 @pytest.mark.daily(every=61)
-@pytest.mark.ci(every=7)
+@pytest.mark.ci(every=13)
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("step", MoveStep, ids=lambda step: step.name)
@@ -184,6 +185,8 @@ def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
     assert coverage["old orders repeated"]
 
 
+@pytest.mark.soak
+@pytest.mark.ci("step 6: swap-1")
 @pytest.mark.parametrize("seed", [1, 4])
 @pytest.mark.parametrize("step", ["step 4: catch up", "step 6: swap"])
 def test_a_map_without_a_majority_stops_no_command(step: str, seed: int) -> None:
@@ -217,6 +220,8 @@ def test_a_mistake_is_found(name: str) -> None:
     assert not TABLE.check(name)
 
 
+@pytest.mark.soak
+@pytest.mark.ci("lost-15", "old-13")
 @pytest.mark.parametrize(("lie", "number"), [("lost", 15), ("twice", 15), ("no", 15), ("old", 13)])
 def test_a_false_history_is_found(lie: str, number: int) -> None:
     cluster = ClusterScenario(settings(1, faults="none", duration_us=SECOND, nodes=3))
