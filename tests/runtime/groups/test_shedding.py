@@ -170,6 +170,7 @@ def test_an_overload_is_refused_early_and_ends(name: str) -> None:
     assert all(answers[:-80])  # none has waited for 0.8 s
     assert load.overloaded(group["a"].router) == ["shard 0"]
     internal, origin = group.ask(name, INCR, Origin(0.0)), client()
+    group[name].router.requests.wake = lambda: None  # a pipeline arrives within one turn
     pipeline = [group.ask(name, INCR, origin) for _ in range(5)]
     group.run(100, lambda: answers.append(group.ask(name, script(2))))
     group.run(90)

@@ -230,7 +230,7 @@ class Replica:
         chain: links the batches, if the machine asks for that.
         holds: keeps the commands that wait for a lock. They have no sequence number meanwhile.
         shedder: withdraws the queued commands that should no longer begin.
-        window: bounds the bytes in flight during an overload.
+        window: bounds the bytes in flight while commands are late.
         reader: answers GETs under the lease.
         stale: answers READONLY reads.
         frozen_until_s: nothing is proposed before this time, so that a backup finds the log still.
@@ -677,10 +677,7 @@ class Replica:
                 or now_s < self._proposed_s + SHARD_GATHER_S
                 or now_s < self._proposed_s + (now_s - self._batches[0].begun_s) * _GATHER_PART
                 or self.core.term != self._proposed_term
-                or (
-                    shedder.detector.is_overloaded
-                    and self.window.flight_bytes >= self.window.limit_bytes
-                )
+                or (self.window.is_enforced and self.window.flight_bytes >= self.window.limit_bytes)
             ):
                 return True
             if not is_chained:
@@ -711,7 +708,7 @@ class Replica:
     ) -> tuple[int, bytes]:
         """Return how many of the queued commands form the next batch, and its log entry."""
         commands = self._commands[:SHARD_BATCH_COMMANDS_MAX]
-        if self.shedder.detector.is_overloaded:
+        if self.window.is_enforced:
             del commands[self.window.batch_count(commands) :]
         count, payload = len(commands), encode(time_ms, commands)
         while len(payload) > BATCH_BYTES and count > 1:
@@ -906,6 +903,7 @@ class Replica:
         sample = Sample(now_s, self.sequence, self.settled - shedder.placeholder.count)
         wait_s = now_s - arrivals.of(self.settled + 1, now_s) - self.window.latency_s
         shedder.detector.note(sample, wait_s, self.window.flight_bytes > SHARD_LIGHT_BYTES)
+        self.window.is_enforced = wait_s > OVERLOAD_TARGET_S or shedder.detector.is_overloaded
         if shedder.detector.is_overloaded:
             proposed = self.sequence - len(self._commands)
             if (late_count := arrivals.last_by(now_s - OVERLOAD_TARGET_S) - proposed) > 0:
