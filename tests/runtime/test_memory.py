@@ -85,6 +85,20 @@ def test_a_node_announces_its_state_and_logs_a_busy_queue_once() -> None:
     assert len(leader.logged) == 4
 
 
+@pytest.mark.parametrize(
+    ("is_reserved", "refused"),
+    [(False, "pushes to lists"), (True, "new data from users without `reserve`")],
+)
+def test_the_log_says_what_a_nearly_full_node_refuses(is_reserved: bool, refused: str) -> None:
+    leader = Leader(LIMIT)
+    leader.group["a"].router.is_reserved = is_reserved
+    leader.ask("SET", "k", "x" * 91_000)
+    leader.poll()
+    leader.ask("DEL", "k")
+    leader.poll()
+    assert leader.logged == [f"refusing {refused}", f"no longer refusing {refused}"]
+
+
 def test_a_process_near_its_cgroups_limit_refuses_data_and_says_why() -> None:
     leader = Leader()
     leader.resident_bytes = 940 * 10**6

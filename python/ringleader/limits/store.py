@@ -79,7 +79,7 @@ CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
 #: Bytes of one reply, unless the configuration sets another limit. A reply that is larger by more
 #: than CLIENT_OUTPUT_PAUSE_BYTES is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
-#: From this part of a memory limit on, pushes to lists are refused.
+#: From this part of a memory limit on, the rest is a reserve for workers (`runtime.memory`).
 MEMORY_PUSHES_PART: Final = 0.9
 #: Within this many bytes of that part, a node measures its data in every turn of the event loop.
 MEMORY_NEAR_BYTES: Final = 2**26

@@ -220,6 +220,8 @@ class MemoryGuard:
             return
         self._logged[database] = state
         fields = {"database": database} if database else {}
+        is_reserved = self._router.is_reserved
+        refused = "new data from users without `reserve`" if is_reserved else "pushes to lists"
         if state == FULL:
             self._logger.warning("refusing writes", **fields, why=f"{subject} has reached {limit}")
         elif state == PROCESS_FULL:
@@ -231,9 +233,9 @@ class MemoryGuard:
             self._logger.info(below if database else f"the data is below {limit} again", **fields)
         elif state == NEARLY_FULL:
             why = f"{subject} has reached {_PERCENT} of {limit}"
-            self._logger.warning("refusing pushes to lists", **fields, why=why)
+            self._logger.warning(f"refusing {refused}", **fields, why=why)
         else:
-            self._logger.info("no longer refusing pushes to lists", **fields)
+            self._logger.info(f"no longer refusing {refused}", **fields)
 
     def _has_shrunk(self, database: int) -> bool:
         """Return whether the node or a database has twice the room at which pushes are refused."""
