@@ -1,4 +1,4 @@
-// BullMQ's producer and worker for test_full_queue.py. Each job fails once, and one job repeats.
+// BullMQ's producer and worker for test_full_queue.py. Some jobs fail once, and one job repeats.
 const fs = require("fs");
 const { Queue, Worker } = require("bullmq");
 
@@ -23,7 +23,8 @@ async function produce() {
 }
 
 async function note(job) {
-  if (job.attemptsMade === 0) throw new Error("the first attempt fails");
+  // BullMQ stores the stack of each failure, and those of all jobs would exceed the reserve.
+  if (job.data.number % 10 === 0 && job.attemptsMade === 0) throw new Error("the first attempt fails");
   log("ran", job.data.number);
 }
 
