@@ -77,6 +77,8 @@ def test_the_invariants_hold_if_a_directory_is_lost() -> None:
     reach(["directories lost"], map(sound, chosen))
 
 
+@pytest.mark.soak
+@pytest.mark.ci("1")
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
 def test_pipelines_keep_their_order_and_outcomes(
     seed: int, monkeypatch: pytest.MonkeyPatch

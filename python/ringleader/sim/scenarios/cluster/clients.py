@@ -213,9 +213,8 @@ class AppendClients:
         """Hand commands for the shard `number` to a node's router."""
         router = node.process.runtime.router
         if len(calls) > 1:
-            forwarded = router.forwarded
             if router.begin_writes(origin, [call.args for call in calls], number, calls):
-                where = "forwarded" if router.forwarded > forwarded else "at the leader"
+                where = "at the leader" if router.known_leader(number) == node.id else "forwarded"
                 self.site.checker.coverage[f"pipelines {where}"] += 1
                 return
         for call in calls:
