@@ -42,7 +42,7 @@ from ringleader.runtime.datadir.level import NEWEST, Level
 from ringleader.runtime.datadir.refetch import Refetch
 from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.host import Host
-from ringleader.runtime.net import listener as listener_module
+from ringleader.runtime.net import acceptor
 from ringleader.runtime.net.handshake import TlsContext
 from ringleader.runtime.peers import calls as calls_module
 from ringleader.runtime.peers import codec as c
@@ -242,7 +242,7 @@ class Cluster:
         sock = self.sockets[name].dup()  # the port stays reserved while the node is stopped
         with (
             patch.object(made.host, "listen", lambda f, *_: made.loop.create_server(f, sock=sock)),
-            patch.object(listener_module, "listening_sockets", return_value=[sock]),
+            patch.object(acceptor, "listening_sockets", return_value=[sock]),
         ):
             await made.start()
         self.nodes[name] = made
