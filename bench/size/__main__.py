@@ -209,7 +209,7 @@ def restarts(size: int) -> list[str]:
                 writer.write()
             connection.call("SADD", "{s}a", *members[:10_000])
             connection.call("SADD", "{s}b", *members[5_000:])
-            send(store, loads[1], 0.001)
+            connection.call(*loads[1][0])
             connection.call("BGREWRITEAOF")
             done = b"aof_rewrite_in_progress:0"
             wait_until(lambda: done in connection.call("INFO"), "it is saved", WAIT_SECONDS)

@@ -71,7 +71,7 @@ class CutOff(QueueScenario):
         start, coverage = process.start, self.checker.coverage
 
         def cut_off(push_back: Any, *args: Any) -> None:
-            if not coverage["cut off"]:
+            if not coverage["cut off"] and not self.site.is_healed:
                 coverage["cut off"] += 1
                 self.nemesis.isolate(node.id, 4 * SECOND)
                 node.host.break_connections(0)
