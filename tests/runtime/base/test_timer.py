@@ -12,6 +12,13 @@ from ringleader.runtime.base.clock import NodeClock
 from ringleader.runtime.base.timer import NodeTimer
 
 
+@pytest.fixture(autouse=True)
+def _periods(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The expected ticks follow from these periods, whatever those of the product are."""
+    for name, seconds in ("POLL_PERIOD_S", 0.1), ("IDLE_POLL_PERIOD_S", 0.5), ("IDLE_AFTER_S", 1.0):
+        monkeypatch.setattr(f"ringleader.runtime.base.timer.{name}", seconds)
+
+
 class Node:
     """A timer on a simulated event loop. Its node needs a tick every `ticks`."""
 

@@ -112,8 +112,11 @@ class QueueClients(Clients):
             has_id = call.kind is not Kind.READ
         is_early = self.site.clock.now_us < call.invoked_us + TIMEOUT_US
         is_member = call.node in self.site.checker.map.nodes
-        reachability = self.site.nodes[call.node].process.runtime.reachability
-        may_stay = is_member and not reachability.is_cut_off(call.queue.database)
+        process, database = self.site.nodes[call.node].process, call.queue.database
+        was_cut_off = process.cut_off_us.get(database, -1) >= call.invoked_us
+        may_stay = is_member and not (
+            was_cut_off or process.runtime.reachability.is_cut_off(database)
+        )
         if has_id and is_early and may_stay and not self.has_expired_sessions:
             self.site.checker.violate(17, f"{call} is given up before its timeout")
 

@@ -81,6 +81,15 @@ class QueueProcess(RedisProcess):
     ) -> None:
         super().__init__(computer, scripts or QueueScripts())
         self.histories = histories
+        #: When the node was last cut off from each database.
+        self.cut_off_us: dict[int, int] = {}
+
+    def poll(self) -> None:
+        """Also note a cut-off. The node then closes connections, once their replies have come."""
+        super().poll()
+        for database in self.runtime.router.shard_of_database.keys() | {0}:
+            if self.runtime.reachability.is_cut_off(database):
+                self.cut_off_us[database] = self.site.clock.now_us
 
 
 class DraftProcess(QueueProcess):
