@@ -212,11 +212,10 @@ class AppendClients:
     def _route(self, node: Computer, origin: Origin, calls: list[ClientCall], number: int) -> None:
         """Hand commands for the shard `number` to a node's router."""
         router = node.process.runtime.router
-        if len(calls) > 1:
-            if router.begin_writes(origin, [call.args for call in calls], number, calls):
-                where = "at the leader" if router.known_leader(number) == node.id else "forwarded"
-                self.site.checker.coverage[f"pipelines {where}"] += 1
-                return
+        if len(calls) > 1 and router.begin_writes(origin, [it.args for it in calls], number, calls):
+            where = "at the leader" if router.known_leader(number) == node.id else "forwarded"
+            self.site.checker.coverage[f"pipelines {where}"] += 1
+            return
         for call in calls:
             command, origin.is_paused = commands.find(call.args[0]), False
             reply = router.execute(origin, command, call.args, number, call, call.is_alone)
