@@ -258,6 +258,7 @@ def repairs(first: int, term: int) -> list[tuple[int, str, dict[str, Any]]]:
 def main() -> None:
     hello = [1, "orders", "paxos", "eu-1", "ü" * 20, 2**62 - 1, 1_700_000_000_000]
     write, ordered = [1, 7, "write", [b"SET", b"k", b"\xff"], 5000, 3], [2, 0, "ordered", [], 0, 0]
+    reserving = [*ordered, 300, True, True]
     vectors = [
         {
             # As the first release says it: it is read, and no longer written.
@@ -289,21 +290,36 @@ def main() -> None:
             **other(
                 *("requests", REQUESTS),
                 [
-                    [1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3, 0, False],
-                    [*ordered, 0, False],
+                    [1, 7, "write", ["U0VU", "aw==", "/w=="], 5000, 3, 0, False, False],
+                    [*ordered, 0, False, False],
                 ],
                 [write, ordered],
             ),
-            "again": sealed(REQUESTS, msgpack([[*write, 0, False], [*ordered, 0, False]])),
+            "again": sealed(
+                REQUESTS, msgpack([[*write, 0, False, False], [*ordered, 0, False, False]])
+            ),
         },
         {
             # As releases up to level 8 send it, without the flag that allows a refusal.
             **other(
-                "request with a connection", REQUESTS, [[*ordered, 300, False]], [[*ordered, 300]]
+                "request with a connection",
+                REQUESTS,
+                [[*ordered, 300, False, False]],
+                [[*ordered, 300]],
             ),
-            "again": sealed(REQUESTS, msgpack([[*ordered, 300, False]])),
+            "again": sealed(REQUESTS, msgpack([[*ordered, 300, False, False]])),
         },
-        other("refusable request", REQUESTS, [[*ordered, 300, True]], [[*ordered, 300, True]]),
+        {
+            # As release 0.7.0 sends it, without the flag of the reserve.
+            **other(
+                "refusable request",
+                REQUESTS,
+                [[*ordered, 300, True, False]],
+                [[*ordered, 300, True]],
+            ),
+            "again": sealed(REQUESTS, msgpack([[*ordered, 300, True, False]])),
+        },
+        other("request with the reserve", REQUESTS, [reserving], [reserving]),
         other(
             *("responses", RESPONSES),
             [[1, "done", "ok9L", ""], [2, "refused", "", "us-1"], [3, "unknown", "", ""]],

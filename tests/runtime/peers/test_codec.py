@@ -542,7 +542,8 @@ def test_elements_of_a_later_version_are_passed_over() -> None:
     assert read(sealed(c.PING, pack(1, True, "more"))) == (c.PING, c.Ping(1, True))
     assert read(sealed(c.PING, pack(1))) == (c.PING, c.Ping(1))
     data = sealed(
-        c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5, 6, 7, False, "more"]])
+        c.REQUESTS,
+        msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5, 6, 7, False, False, "more"]]),
     )
     assert read(data) == (c.REQUESTS, [c.PeerRequest(1, 2, "read", [b"GET"], 5, 6, 7)])
     data = sealed(c.REQUESTS, msgspec.msgpack.encode([[1, 2, "read", [b"GET"], 5]]))
