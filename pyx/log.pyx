@@ -385,7 +385,8 @@ cdef class _Commands:
                 offset += 1
                 offset[0] = <int64_t>total
         if total == self.start(high) - self.start(low):
-            return Ragged._of(byte_array(self.owner, self.payload + self.start(low), total), offsets)
+            data = byte_array(self.owner, self.payload + self.start(low), total)
+            return Ragged._of(data, offsets)
         joined = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>total)
         cdef char *out = PyBytes_AS_STRING(joined)
         for at in range(low, high):
@@ -1144,7 +1145,7 @@ cdef class Log:
             if self.append_items(items, count, word) >= 0:
                 return self._c_append(term, exact_payloads(payloads), control)
         else:
-            kept = read_joined(payloads, &joined)
+            _owner = read_joined(payloads, &joined)  # it keeps the buffers alive
             first = self.next_index(term, joined.count)
             if joined.count:
                 self.make_room(joined.count, joined.bytes)

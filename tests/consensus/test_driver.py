@@ -528,7 +528,7 @@ def test_every_node_takes_the_same_commands(at: int, form: Callable[[bytearray],
     assert net.nodes[1].machine.commands == [b"ab", b"cd"]
 
 
-@pytest.mark.parametrize("commands", [b"ab", ["a"], np.array([b"a"], object), np.zeros(2, "u1")])
+@pytest.mark.parametrize("commands", [b"ab", ["a"], np.array([1], object), np.zeros(2, "u1")])
 def test_every_node_refuses_the_same_commands(commands: Any) -> None:
     messages = set()
     for node in Node().lead(), Node().follow():
