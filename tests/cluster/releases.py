@@ -44,4 +44,10 @@ def release(commit: str, folder: Path) -> Path:
     except (OSError, subprocess.CalledProcessError):
         pytest.skip("Earlier releases need git and the whole history: git fetch --unshallow")
     unpack(packed, folder)
+    if commit == NINTH:
+        # It reads this attribute before it sets it. Its compiled class starts it as None.
+        path = folder / "python/ringleader/services/store/redis/session.py"
+        line = "        self.rights: Rights | None = None\n"
+        text = path.read_text("utf-8").replace(line, f"{line}        self.receipts = None\n")
+        path.write_text(text, "utf-8")
     return folder / "python"
