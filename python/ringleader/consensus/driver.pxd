@@ -127,18 +127,18 @@ cdef class Driver:
     @cython.locals(applied=int64_t)
     @cython.final
     cdef bint _has_backlog(self) except -1
-    @cython.locals(first=int64_t, end=int64_t, is_large=bint)
+    @cython.locals(first=int64_t, end=int64_t, is_large=bint, began_s=double)
     cdef _apply_slice(self)
     @cython.final
     cdef _paced(self)
     @cython.locals(last=int64_t, term=int64_t)
     @cython.final
     cdef _applied(self, kernel.Entries entries, results)
+    @cython.locals(began_s=double)
     @cython.final
     cdef _apply(self, kernel.Entries entries)
-    @cython.locals(now_s=double)
     @cython.final
-    cdef _count_replay(self, double began_s)
+    cdef double _now_s(self) except? -1
     @cython.locals(
         proposal=_Proposal,
         first=int64_t,

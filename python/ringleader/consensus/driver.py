@@ -280,7 +280,7 @@ class Driver:
         on_leader: Callable[[NodeId | None], object] | None = None,
         on_members: Callable[[Membership], object] | None = None,
         strict_callbacks: bool = False,
-        stopwatch_s: Callable[[], float] = float,
+        stopwatch_s: Callable[[], float] | None = None,
     ) -> None:
         check_recovered(core, storage)
         check_callback("on_leader", on_leader)
@@ -342,10 +342,10 @@ class Driver:
         self._receipts_due = 0
         snapshot = self._snapshot()
         if snapshot is not None and machine is not None:
-            began_s = stopwatch_s()
+            began_s = self._now_s()
             for _ in self._restore(snapshot) or ():
                 pass
-            self.snapshot_s = stopwatch_s() - began_s
+            self.snapshot_s = self._now_s() - began_s
 
     @property
     def restoring(self) -> bool:
@@ -629,14 +629,13 @@ class Driver:
         self.pump()
 
     def _apply(self, entries: Entries) -> None:
-        began_s = self._stopwatch_s()
+        began_s = self._now_s()
         results = self.machine.apply(entries) if self.machine is not None else ()
-        self._count_replay(began_s)
+        self.replay_s += self._now_s() - began_s
         self._applied(entries, results)
 
-    def _count_replay(self, began_s: float) -> None:
-        now_s = self._stopwatch_s()
-        self.replay_s += now_s - began_s
+    def _now_s(self) -> float:
+        return 0.0 if self._stopwatch_s is None else self._stopwatch_s()
 
     def _applied(self, entries: Entries, results: Sequence[Any]) -> None:
         last = entries.last
@@ -848,15 +847,15 @@ class Driver:
             if self._steps is None:
                 self._apply(log._c_entries(first, end, APPLY_SLICE_BYTES))
                 return
-        began_s = self._stopwatch_s()
+        began_s = self._now_s()
         try:
             next(self._steps)
         except StopIteration as stop:
-            self._count_replay(began_s)
+            self.replay_s += self._now_s() - began_s
             self._steps = None
             self._applied(log._c_entries(first, first + 1, APPLY_SLICE_BYTES), [stop.value])
         else:
-            self._count_replay(began_s)
+            self.replay_s += self._now_s() - began_s
 
     def _paced(self) -> PacedMachine:
         """Return the optional members of the machine, which the caller may have replaced."""
@@ -952,10 +951,11 @@ class Driver:
         if not membership.voters or not self._paced().takes_snapshots:
             return  # without voters, a joining node has no configuration to record yet
         has_pieces = self._pacer is not None and hasattr(self.storage, "save_pieces")
-        data, feed, began_s = b"", None, self._stopwatch_s()
+        data, feed, began_s = b"", None, self._now_s()
         try:
             if has_pieces and (cut := self._paced().cut()) is not None:
-                feed = self._feed = CutFeed(cut, self._pacer, self._on_cut_error, self._stopwatch_s)
+                stopwatch_s = self._stopwatch_s or float
+                feed = self._feed = CutFeed(cut, self._pacer, self._on_cut_error, stopwatch_s)
             elif self.machine is not None:
                 data = self.machine.snapshot()
         except SnapshotRefused:
@@ -968,7 +968,7 @@ class Driver:
         )
         keep_from = max(index + 1 - self.keep_entries, core.log.base + 1)
         self._saving = True
-        covered_s, taken_s = self.replay_s, self._stopwatch_s() - began_s
+        covered_s, taken_s = self.replay_s, self._now_s() - began_s
 
         def done() -> None:
             self._saving = False
