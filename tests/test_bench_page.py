@@ -92,6 +92,19 @@ def load(title: str, **rates: list[float]) -> dict[str, Any]:
     return {"load": {"title": title, "scores": scores}}
 
 
+def times(title: str, **values: list[float]) -> dict[str, Any]:
+    entries = [
+        {
+            "name": name,
+            "kind": "ours" if name == "ringleader" else "peer",
+            "values": own,
+            "note": "",
+        }
+        for name, own in values.items()
+    ]
+    return {"title": title, "unit": "µs", "entries": entries}
+
+
 def alone(case: str, key: str) -> dict[str, Any]:
     ours = {"name": "ringleader", "kind": "ours", "note": "", "p50_ms": 1, "p99_ms": 3, "cpu_us": 2}
     ours |= {"version": "1", "settings": "six shards", "guarantee": "It syncs."}
@@ -289,7 +302,7 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
     peers = [re.sub(r" \d+(\.\d+)+", "", it[2]) for it in compared]  # The README has no versions.
     for _, ours, peer, _ in readme:
         assert any(it[1].startswith(ours) for it in compared), "The README has drifted."
-        assert any(it.startswith(peer) for it in peers), "The README has drifted."
+        assert any(it.startswith(peer.partition(",")[0]) for it in peers), "The README has drifted."
     titled = [it for it in compared if it[0]]
     assert len({it[0] for it in titled}) == len(titled)
     for row in titled:
@@ -306,6 +319,8 @@ def test_the_page_names_every_loss_once() -> None:
         "cluster/load[set-32]": load("SET", ringleader=[7, 7], Valkey=[14, 14], etcd=[1, 1]),
         "cluster/load[get-32]": load("GET", ringleader=[6, 6, 6], Valkey=[9, 9, 5], etcd=[6, 6, 6]),
         "production/other": load("Script", ringleader=[1, 1], Redis=[8, 8]),
+        "production/bullmq": {"times": times("Jobs", ringleader=[6, 6], Redis=[1, 1])},
+        "inventory/case": load("Reserve", ringleader=[1, 1], PySyncObj=[3, 3]),
         "jobs/ours": jobs("ringleader with Raft", 1, 1300),
         "jobs/theirs": jobs("Redis with a replica", 20, 60),
         "jobs/tuned": jobs(contents.TUNED_BROKER, 5, 50),
@@ -322,9 +337,10 @@ def test_the_page_names_every_loss_once() -> None:
     table, named = page["Losses"].split("\n\n")
     assert [line.split(" | ")[1] for line in table.splitlines()[2:]] == ["Script"]
     assert named.splitlines() == [
-        "- **Among the headline figures:** SET, to Valkey.",
+        "- **Among the headline figures:** SET, to Valkey; Jobs, to Redis.",
         "- **In the tables of faults, to Redis:** redis-py (killed); Celery (rolling restart).",
     ]
+    assert "| Reserve | 1/s, " in page["Reservations and batches"]
     assert "| redis-py | 3.0 / 2.0 | 2.5 / down | 1 / 4 |  |" in page["Pauses"]
     assert "| Celery | 6.0 / 6.2 |  | 0 / 0 | 1, 0, 0 / 0, 3, 0 |" in page["Pauses"]
     assert "With Redis, 4 of 40 acknowledged writes" in page["Pauses"]
@@ -333,14 +349,18 @@ def test_the_page_names_every_loss_once() -> None:
 
     table, sentences = readme.split("\n\n")
     assert table.splitlines()[2:] == [
-        "| `SET`, 32 clients | 7/s | Valkey | 2.00x slower |",
-        "| `SET`, 32 clients | 7/s | etcd | 7.00x faster |",
-        "| `GET`, 32 clients | 6/s | Valkey | too noisy to tell (1.50x slower) |",
-        "| `GET`, 32 clients | 6/s | etcd | within 5% |",
+        "| `SET`, 32 clients | 7/s | Valkey, syncing each write and waiting for a replica "
+        "| 2.00x slower |",
+        "| `SET`, 32 clients | 7/s | etcd, syncing on a majority | 7.00x faster |",
+        "| `GET`, 32 clients | 6/s | Valkey, not linearizable | too noisy to tell (1.50x slower) |",
+        "| `GET`, 32 clients | 6/s | etcd, asking a majority, where we use a lease | within 5% |",
+        "| Lua: CPU time for a job of BullMQ's `addBulk`, one node | 6.00 µs "
+        "| Redis, syncing each write | 6.00x slower |",
     ]
     for words in (
-        "ringleader lost 1 of 1,300 acknowledged jobs, and a tuned Redis 5 of 50.",
-        "redis-py paused 2.5 to 3.0 s (with Redis: 2.0 s, or until the fault ended)",
+        "ringleader lost 1 of 1,300 acknowledged jobs, and Redis with `min-replicas-to-write 1` "
+        "lost 5 of 50.",
+        "redis-py paused 2.5 to 3.0 s (with Redis Sentinel: 2.0 s, or until the fault ended)",
         "Celery 6.0 s (6.2 s).",
     ):
         assert words in " ".join(sentences.split())
@@ -360,8 +380,8 @@ def test_the_headlines_have_what_programs_use() -> None:
     assert "| Raft |" not in page["Headlines"]
     assert "Lock, with kazoo, to ZooKeeper." in page["Losses"]
     assert summary.of_readme()["Figures"].splitlines()[2:] == [
-        "| Lock and unlock, 32 clients, with our library | 8/s | ZooKeeper | 2.00x faster |",
-        "| Lock and unlock, 32 clients, with kazoo | 2/s | ZooKeeper | 1.50x slower |",
+        "| Lock and unlock, 32 clients | 8/s | ZooKeeper, both with our library | 2.00x faster |",
+        "| Lock and unlock, 32 clients | 2/s | ZooKeeper, both with kazoo | 1.50x slower |",
     ]
 
 

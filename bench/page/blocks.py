@@ -102,9 +102,9 @@ def readme_head(run: Run) -> list[str]:
     return [f"Work, at commit {run.commit[:8]}", "ringleader", "Peer", "ringleader is"]
 
 
-def at_a_glance(work: str, row: Comparison, other: Entry) -> list[str]:
-    """Return a row of the README."""
-    name = other.name.partition(",")[0]
+def at_a_glance(work: str, row: Comparison, other: Entry, terms: str = "") -> list[str]:
+    """Return a row of the README. `terms` says what the peer does for that work."""
+    name = other.name.partition(",")[0] + f", {terms}" * bool(terms)
     return [work, cells.amount(row, row.ours), name, cells.glance(row, other)]
 
 

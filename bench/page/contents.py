@@ -6,8 +6,7 @@ section, also give bench/RESULTS.md a heading and the two markers of the section
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 #: The files that are written from a run.
 WRITTEN = PAGE, TABLES, README, PLOT = (
@@ -66,6 +65,9 @@ PATHS_IN_README = {
     "log/append_array[rows]": "Raft log: append an array",
     "log/try_append[bytes-1024]": "Check, match and append a received block",
 }
+
+#: The performance page shows all of this section.
+RESERVATIONS = Section("Reservations and batches", ("inventory",))
 
 SECTIONS = (
     Section(
@@ -165,6 +167,7 @@ SECTIONS = (
     Section("The cost of security and of scripts", ("production",)),
     Section("The cost of shards and of snapshots", ("writes",)),
     Section("Replicated objects", ("objects/counter",), lists_all=True),
+    RESERVATIONS,
     Section("Datacenters apart", ("wan/latency", "wan/cut_off[80]"), lists_all=True),
 )
 
@@ -175,10 +178,7 @@ SEPARATE = {
     "cache": "The cache and sweeps",
     "transactions": "Transactions across shards",
     "transfer": "Importing from Redis",
-    "inventory": "Reservations and batches",
 }
-#: Those of them that stand on the performance page instead.
-SEPARATE_ON_PAGE = ("inventory",)
 
 #: Other forms of ours that get a row of their own, by the case.
 VARIANTS = {
@@ -201,42 +201,87 @@ ONLY_PEER = {WITH_KAZOO: "ZooKeeper"}
 
 
 @dataclass(frozen=True)
+class ReadmeRow:
+    """The README's words for a comparison with one peer.
+
+    Attributes:
+        peer: how the peer's name begins. "" is any peer.
+        terms: what the peer does for that work. They follow its name and a comma.
+    """
+
+    work: str
+    peer: str
+    terms: str
+
+
+@dataclass(frozen=True)
 class Headline:
     """A row of docs/performance.md, which has the best peer and those of `readme`.
 
     Attributes:
         key: that of one of the case's results, or one of its `VARIANTS`.
-        readme: the README's words for the work, by how the name of a peer begins. "" is any peer.
     """
 
     case: str
     key: str
-    readme: Mapping[str, str] = field(default_factory=dict)
+    readme: tuple[ReadmeRow, ...] = ()
 
 
+_MAJORITY = "syncing on a majority"
 HEADLINE_ROWS = (
     Headline("scalar/subscript[arriving]", "paired"),
     Headline("strings/arrow_strings", "paired"),
     Headline("raft/propose_to_applied[3-1024]", WITH_DRIVER),
     Headline("cluster/load[set-1]", "load"),
     Headline(
-        "cluster/load[set-32]", "load", dict.fromkeys(("Valkey", "etcd"), "`SET`, 32 clients")
+        "cluster/load[set-32]",
+        "load",
+        (
+            ReadmeRow(
+                "`SET`, 32 clients", "Valkey", "syncing each write and waiting for a replica"
+            ),
+            ReadmeRow("`SET`, 32 clients", "etcd", _MAJORITY),
+        ),
     ),
     Headline("cluster/load[set-pipelined]", "load"),
     Headline(
-        "cluster/load[get-32]", "load", dict.fromkeys(("Valkey", "etcd"), "`GET`, 32 clients")
+        "cluster/load[get-32]",
+        "load",
+        (
+            ReadmeRow("`GET`, 32 clients", "Valkey", "not linearizable"),
+            ReadmeRow("`GET`, 32 clients", "etcd", "asking a majority, where we use a lease"),
+        ),
     ),
-    Headline("locks/set_data[1]", "load", {"ZooKeeper": "`setData`, 1 client"}),
+    Headline(
+        "production/bullmq",
+        "times",
+        (
+            ReadmeRow(
+                "Lua: CPU time for a job of BullMQ's `addBulk`, one node",
+                "Redis",
+                "syncing each write",
+            ),
+        ),
+    ),
+    Headline(
+        "locks/set_data[1]", "load", (ReadmeRow("`setData`, 1 client", "ZooKeeper", _MAJORITY),)
+    ),
     Headline("locks/set_data[32]", "load"),
     Headline(
         "locks/lock[32]",
         "load",
-        {"ZooKeeper, with our": "Lock and unlock, 32 clients, with our library"},
+        (ReadmeRow("Lock and unlock, 32 clients", "ZooKeeper, with our", "both with our library"),),
     ),
     Headline(
-        "locks/lock[32]", WITH_KAZOO, {"ZooKeeper": "Lock and unlock, 32 clients, with kazoo"}
+        "locks/lock[32]",
+        WITH_KAZOO,
+        (ReadmeRow("Lock and unlock, 32 clients", "ZooKeeper", "both with kazoo"),),
     ),
-    Headline("objects/counter", "times of serial", {"": "A replicated object's command"}),
+    Headline(
+        "objects/counter",
+        "times of serial",
+        (ReadmeRow("A replicated object's command", "", "without syncing or TLS"),),
+    ),
 )
 
 #: All that a run for the page has to measure.
@@ -257,7 +302,7 @@ def rank(suite: str) -> int:
     and last what the page does not show."""
     first = [suite_of(row.case) for row in HEADLINE_ROWS]
     first += map(suite_of, HOT_PATHS.cases)
-    first += [PAUSES_SUITE, JOBS_SUITE, suite_of(LATENCY_CASE)]
+    first += [PAUSES_SUITE, JOBS_SUITE, suite_of(LATENCY_CASE), *RESERVATIONS.cases]
     return first.index(suite) if suite in first else len(first) + (suite in ONLY_IN_TABLES)
 
 

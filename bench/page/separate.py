@@ -10,7 +10,7 @@ import sys
 from typing import Any
 
 from bench.page import blocks, markers
-from bench.page.contents import PAGE, SEPARATE, SEPARATE_ON_PAGE, TABLES, Section
+from bench.page.contents import SEPARATE, TABLES, Section
 from bench.page.markdown import paragraphs
 from bench.page.run import Refused, Run
 from bench.support.report import ROOT, results
@@ -32,7 +32,7 @@ def main() -> int:
     section, generator = Section(SEPARATE[suite], (suite,)), f"bench.page.separate {suite}"
     files = [it for it in results() if it["selection"] == "all"]
     own = [it for it in files if any(each["suite"] == suite for each in it["benchmarks"])]
-    page = ROOT / (PAGE if suite in SEPARATE_ON_PAGE else TABLES)
+    page = ROOT / TABLES
     try:
         if not (measured := [it for it in own if not it["small"]]):
             raise Refused(f"Nothing is measured yet: run `python -m bench --only {suite}`.")

@@ -17,6 +17,7 @@ from bench.page.blocks import (
     origin,
     readme_head,
     rows_of,
+    tables,
 )
 from bench.page.comparisons import Comparison
 from bench.page.contents import (
@@ -26,6 +27,7 @@ from bench.page.contents import (
     ONLY_IN_TABLES,
     PAUSES_SUITE,
     RAFT_BROKER,
+    RESERVATIONS,
     SECTIONS,
     TUNED_BROKER,
     Headline,
@@ -67,7 +69,7 @@ class Summary:
         by_name = {(row.case, row.key): row for _, row in self._rows}
         for headline in HEADLINE_ROWS:
             if row := by_name.get((headline.case, headline.key)):
-                named = (_against(row, peer) for peer in headline.readme)
+                named = (_against(row, it.peer) for it in headline.readme)
                 yield (
                     headline,
                     row,
@@ -89,6 +91,7 @@ class Summary:
         return {
             "Origin": paragraphs(origin(run), left_out(lacking)),
             "Headlines": table(PEER_HEAD, lines),
+            RESERVATIONS.title: tables(RESERVATIONS, rows_of(run, RESERVATIONS), self._versions),
             "Losses": self._losses() or "ringleader lost none in this run.",
             "Jobs": self._jobs.text() or NOT_MEASURED,
             "Latency": self._latency() if run.cases(LATENCY_CASE) else NOT_MEASURED,
@@ -112,7 +115,7 @@ class Summary:
         others = [
             [section, *beside(row, row.best_peer, self._versions)]
             for section, row in self._rows
-            if row.outcome == "loss" and row not in shown
+            if row.outcome == "loss" and row not in shown and section != RESERVATIONS.title
         ]
         return paragraphs(table(("Subject", *PEER_HEAD), others), "\n".join(named))
 
@@ -131,16 +134,16 @@ class Summary:
     def of_readme(self) -> dict[str, str]:
         lines = []
         for headline, row, _ in self._headlines:
-            for peer, work in headline.readme.items():
-                if other := (own := _against(row, peer)).best_peer:
-                    lines.append(at_a_glance(work, own, other))
+            for words in headline.readme:
+                if other := (own := _against(row, words.peer)).best_peer:
+                    lines.append(at_a_glance(words.work, own, other, words.terms))
         said = []
         brokers = RAFT_BROKER, TUNED_BROKER
         if set(brokers) <= self._jobs.counts.keys():
             own, theirs = map(self._jobs.lost, brokers)
             said.append(
-                f"When a datacenter failed, ringleader lost {own} acknowledged jobs, and a tuned "
-                f"Redis {theirs}."
+                f"When a datacenter failed, ringleader lost {own} acknowledged jobs, and Redis "
+                f"with `min-replicas-to-write 1` lost {theirs}."
             )
         spans = [
             self._pauses.span(system, client, ("Killed", "Silent"))
@@ -149,8 +152,8 @@ class Summary:
         ]
         if all(spans):
             said.append(
-                "When their node died or fell silent, redis-py paused {} (with Redis: {}), and "
-                "Celery {} ({}).".format(*spans)
+                "When their node died or fell silent, redis-py paused {} (with Redis "
+                "Sentinel: {}), and Celery {} ({}).".format(*spans)
             )
         text = textwrap.fill(" ".join(said), 100, break_on_hyphens=False)
         return {"Figures": paragraphs(table(readme_head(self._run), lines), text)}
