@@ -218,7 +218,8 @@ def assess(map: ClusterMap, liveness: NodeLiveness, epoch: int) -> Steps[Cluster
         groups[number] = group.nodes
         yield from yield_point(at)
     database_of = {group.number: number for number, group in map.databases.items()}
-    return (yield from verdict.assess(groups, answers, away, database_of))
+    dcs = {name: node.dc for name, node in map.nodes.items()}
+    return (yield from verdict.assess(groups, answers, away, database_of, dcs=dcs))
 
 
 def _answers(map: ClusterMap, liveness: NodeLiveness) -> verdict.States:

@@ -247,8 +247,8 @@ class LocalNodeStatus(TypedDict, total=False):
         refused_commands: the commands that the store lacks or refuses unlike Redis, by name.
         access_denied: the number of logins and requests that were refused to users.
         peers: by name: "connected", "answers", "rtt_ms" (or None), the "relays" of a detour, the
-            groups that are "barred" from it, and counters such as "messages_dropped", "connects",
-            "failures", "bytes_in", "bytes_out".
+            groups that are "barred" from it, whether a first direct link is "awaited", and counters
+            such as "messages_dropped", "connects", "failures", "bytes_in", "bytes_out".
         clients: "connected", "held_bytes", and counters: "accepted", "commands", and "refused" by
             reason.
         wal: the counters "batches", "bytes", "syncs", "sync_seconds" (total) and
@@ -352,6 +352,7 @@ def node_state(status: LocalNodeStatus) -> NodeState:
             for name, peer in status.get("peers", {}).items()
             if peer.get("relays")
         },
+        awaited_peers=[name for name, it in status.get("peers", {}).items() if it.get("awaited")],
         disk_hangs=status.get("disk_warning") or "",
         disk_low=bool(status.get("disk_low")),
         disk_full=bool(status.get("disk_short")),

@@ -112,6 +112,8 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
         cut_off: it reaches the leader of no shard, for longer than an election takes.
         unreachable: the peers to which it has no connection, each with the reason.
         detours: the peers that it reaches only through other nodes.
+        awaited_peers: the running peers that started before it, and with which it has not yet been
+            connected directly in both directions.
         disk_hangs: a sentence that says for how long its disk has not answered.
         disk_low, disk_full: free space is low; only the reserve for the log is left.
         disk_free_bytes: None if unknown.
@@ -165,6 +167,7 @@ class NodeState(Struct, frozen=True, omit_defaults=True):
     settings_warnings: list[str] = []
     password_marks: dict[str, list[str]] = {}
     detours: dict[str, Detour] = {}
+    awaited_peers: list[str] = []
 
     @property
     def database_of(self) -> dict[int, int]:

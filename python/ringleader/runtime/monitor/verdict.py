@@ -8,9 +8,13 @@ All functions here are pure. `assess` judges a cluster, and `node_problems` judg
    fault of one node does not fail the probes of the others.
 3. A replica is up to date if its node works, the replica has no fault, and its leader has not found
    it behind. Without a leader, no replica is known to be up to date.
-4. A node is safe to stop if every group keeps a majority of up-to-date voters without it.
+4. A node is safe to stop if every group keeps a majority of up-to-date voters without it, and
+   they reach each other without it.
 5. A node that gives no status is not called down while another one hears it, and a group is not
    called leaderless while a node follows its leader.
+6. A node is not healthy until it has had a direct link with each running node that started before
+   it, so that a rolling restart does not go on to stop their relay. A link that breaks later is
+   only a warning. So no broken link fails the probes of the oldest node, or of a settled one.
 """
 
 from __future__ import annotations
@@ -29,6 +33,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.base.reserved import TITLES
 from ringleader.runtime.monitor import state as kinds
+from ringleader.runtime.monitor.direct_links import DirectLinks
 from ringleader.runtime.monitor.state import LAGGING_S, Fault, NodeState
 
 #: A certificate that expires within this many days gets a warning.
@@ -228,6 +233,12 @@ def node_problems(
             "check that most of its replicas are up"
         )
         found.append(Problem(Severity.CLUSTER, text, kind=LOCKED, groups=(*state.awaited_shards,)))
+    if state.awaited_peers:
+        text = (
+            f"it has had no direct link with {format_shards(state.awaited_peers)} since its start: "
+            "wait until DNS caches have its address, or check the network between them"
+        )
+        found.append(Problem(Severity.UNHEALTHY, text))
     found += [Problem(Severity.UNHEALTHY, text) for text in state.service_problems]
     found += [Problem(Severity.WARNING, text) for text in state.service_warnings]
     found += [Problem(Severity.CLUSTER, text) for text in [state.settings_problem] if text]
@@ -350,6 +361,7 @@ def assess(
     database_of: Mapping[int, int] = _NO_DATABASES,
     unseen: Container[str] = (),
     followed: Mapping[int, str | None] | None = None,
+    dcs: Mapping[str, str] | None = None,
 ) -> Generator[None, None, ClusterHealth]:
     """Compute the health of a cluster from the states of its nodes. The generator yields between
     short steps, and returns the result.
@@ -361,6 +373,7 @@ def assess(
             stop, each with the reason.
         database_of: the number of the database that each group holds, if it holds one.
         unseen, followed: as in `ClusterHealth`.
+        dcs: the datacenter of each node.
     """
     up = {name: state for name, state in states.items() if not isinstance(state, str)}
     leaders: dict[int, list[NodeState]] = {}
@@ -375,8 +388,9 @@ def assess(
     unfit = {name: f"the disk of {name} is nearly full" for name in up if up[name].disk_full}
     unfit = {**(away or {}), **unfit, **{name: f"{name}: {text}" for name, text in out.items()}}
     faults = {name: dict(state.replicas.faults) for name, state in up.items()}
+    links = DirectLinks(up, dcs or {})
     for at, (number, placed) in enumerate(groups.items(), 1):
-        _assess_group(health, number, placed, leaders.get(number, []), faults, out, unfit)
+        _assess_group(health, number, placed, leaders.get(number, []), faults, out, unfit, links)
         if at % GROUPS_PER_STEP == 0:
             yield
     for name, answer in states.items():
@@ -425,6 +439,7 @@ def _assess_group(
     faults: Mapping[str, dict[int, Fault]],
     out: Container[str],
     unfit: Mapping[str, str],
+    links: DirectLinks,
 ) -> None:
     """Judge one consensus group: record its faulty replicas and its risk of losing a quorum.
 
@@ -480,6 +495,9 @@ def _assess_group(
             key = tuple(item for item in reasons.items() if item[0] in names)
             for name in fit if spare == 0 else [""]:
                 health.at_risk[name].setdefault(key, []).append(number)
+        for relay in links.needed_relays(names, fit):
+            why = f"its replicas reach each other only by a detour through {relay}"
+            health.at_risk[relay].setdefault((("", why),), []).append(number)
 
 
 _STATES: Final = {

@@ -11,8 +11,8 @@ _NOT_A_PEER: Final = (
 
 #: The advice for each reason of a BYE. Both nodes log it, so it must be true for either.
 ADVICE: Final = {
-    "address": "connections must work in both directions: correct the node's address, its DNS "
-    "name or the firewall. If the node is a copy of another, stop it",
+    "address": "if the node's name has a new IP address, this ends when DNS caches expire. If it "
+    "lasts, make connections work in both directions, and stop any copy of the node",
     "certificate": "run `ringleader serve --check` on the refused node, and renew its certificate. "
     "Its subjectAltName must have the node's name",
     "cluster": f"{_SAME_FILE}, and the same --token in a restore. Give separate clusters "

@@ -5,6 +5,10 @@ A connection that does not identify itself in time is closed, and the number of 
 bounded. A refusal is sent as a `codec.Bye` with the reason, logged and counted. If the reason is
 not likely to pass, the peer is dialled again only after several seconds.
 
+A DNS cache may keep a peer's old IP address. So a node that reaches a named peer only by a detour,
+but is called by it directly, also dials the source address of that call, once. Only the process
+that is connected already may answer there, because only its name tells a node from a copy.
+
 `hello.py` decides which connections to accept.
 """
 
@@ -263,6 +267,8 @@ class Dialer:
             link = await self._connect(peer)
             began = self.loop.time()
             await asyncio.wait([link.done])
+            if link.is_to_source and not link.was_ready:
+                continue  # behind NAT, anybody may have answered, so a refusal means nothing
             peer.is_refused = link.is_refused
             if link.was_ready and self.loop.time() - began > PEER_RETRY_SECONDS_MAX:
                 wait_seconds = PEER_RETRY_SECONDS_MIN
@@ -284,9 +290,11 @@ class Dialer:
 
     async def _connect(self, peer: Peer) -> Link[Peer]:
         """Dial a peer once. If that fails, the returned link is closed already."""
-        link = Link(self, self.codec, peer)
+        link, host = Link(self, self.codec, peer), peer.node.host
+        if peer.relays and peer.source and is_name(host):
+            link.is_to_source, host, peer.source = True, peer.source, ""
         try:
-            address, name = (peer.node.host, peer.node.peer_port), peer.name * self.verify_names
+            address, name = (host, peer.node.peer_port), peer.name * self.verify_names
             with original_tls_errors():
                 await self.host.connect(
                     link, address, self._client_ssl, name, PEER_HANDSHAKE_SECONDS
@@ -376,7 +384,7 @@ class Dialer:
         if peer.answering is link:
             peer.forget_answers()
         if peer.incoming is link:
-            peer.incoming = None
+            peer.incoming, peer.source = None, ""
         if peer.out is link:
             peer.out = None
             self._log_unreachable(peer, why, refusal)

@@ -5,6 +5,8 @@ address tells the two apart. So when an unknown process dials, the node answers 
 reading, and dials the address that it has for that name. It resumes reading when the HELLO from
 there has the caller's incarnation. Otherwise it refuses the caller, and has recorded nothing of it.
 
+An answer through a detour counts too, because its last relay has verified that process.
+
 Callers do nothing for this, so it works with every release.
 """
 
@@ -13,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ringleader.limits import PEER_DIAL_BACK_SECONDS
+from ringleader.runtime.config.names import is_name
 from ringleader.runtime.peers.codec import Hello
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.peer import Peer
@@ -78,8 +81,11 @@ class DialBack:
         """Refuse an incoming connection whose caller did not answer in time when dialled back."""
         if self._read_on(link):
             where = f"{peer.node.host} port {peer.node.peer_port}"
+            remedy = "correct the address or the firewall"
+            if is_name(peer.node.host):
+                remedy = "if it has a new IP address, wait until DNS caches have that"
             self._refuse(
                 link,
                 f"the caller {peer.name!r} does not answer at that node's address, {where}: "
-                "correct the address or the firewall, or stop the caller if it is a copy",
+                f"{remedy}, or stop the caller if it is a copy",
             )

@@ -26,6 +26,7 @@ from ringleader.runtime.datadir.disks import OF_ANOTHER_CLUSTER, UNKNOWN, Disks
 from ringleader.runtime.datadir.identity import describe_service, service_of
 from ringleader.runtime.datadir.level import FIRST, NEWEST, Level
 from ringleader.runtime.net.handshake import certificate_names
+from ringleader.runtime.net.listener import host_of
 from ringleader.runtime.peers import auth
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.authenticator import Authenticator
@@ -157,6 +158,9 @@ class HelloExchange:
         if not self.auth.trusts(link):
             self._refuse(link, "password", auth.NOT_OFFERED)
             return
+        if link.is_to_source and link.peer and hello.incarnation != link.peer.incarnation:
+            self._refuse(link, "misdirected", "another process answers at the address of its calls")
+            return
         for each, first in [(link, hello), *self._dialer.dial_back.released(link, hello)]:
             self._on_hello(each, first)
 
@@ -240,6 +244,7 @@ class HelloExchange:
             old, peer.incoming = peer.incoming, None
             self._dialer.abort(old, "was dialled again")
         peer.incoming = link
+        peer.source = host_of(link.transport.get_extra_info("peername"))
         if peer.name in self._dialer.cannot_dial_back:
             self._dialer.cannot_dial_back.remove(peer.name)
             if peer.out is not None:
@@ -247,7 +252,7 @@ class HelloExchange:
         if link.told is None:
             self._send_hello(peer, link)
         self.announce()
-        if peer.out is None:
+        if peer.out is None or (peer.relays and peer.source):
             peer.wake.set()
 
     def on_later(self, link: Link[Peer], peer: Peer, hello: c.Hello) -> None:

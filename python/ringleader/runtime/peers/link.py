@@ -89,6 +89,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         route: if other members carry the connection, their names and then that of the other end.
         barred: the groups whose data must not take that route.
         is_vouched_for: whether each hop of that route has authenticated.
+        is_to_source: whether it was dialled to `Peer.source` in place of the node's address.
         is_refused: whether one end has refused the other, for a reason that no detour may evade.
         is_heard, heard_s: whether bytes have arrived since the last check of `Detours`, and the
             time of the last check that found so.
@@ -102,7 +103,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         *("_peer_name", "answered_s", "barred", "dialled", "done", "ended", "handshake", "heard_s"),
         *("is_heard", "is_refused", "is_vouched_for", "loop", "owner", "paused", "peer", "pings"),
         *("quiet", "ready", "round_trip_s", "route", "slow", "steady_since_s", "told", "transport"),
-        *("told_routes", "was_ready", "written_bytes", "__weakref__"),
+        *("told_routes", "was_ready", "written_bytes", "is_to_source", "__weakref__"),
     )
 
     def __init__(self, owner: LinkOwner[P], codec: Codec, dialled: P | None) -> None:
@@ -118,7 +119,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         self.handshake: Handshake | None = None
         self.route: tuple[str, ...] = ()
         self.barred: frozenset[int] = frozenset()
-        self.is_vouched_for = self.is_refused = self.is_heard = False
+        self.is_vouched_for = self.is_refused = self.is_heard = self.is_to_source = False
         self.heard_s = self.answered_s = 0.0
         self.round_trip_s: float | None = None
         self.steady_since_s = owner.host.monotonic_s()

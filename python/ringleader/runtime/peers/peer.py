@@ -76,6 +76,10 @@ class Peer:
     outbox: Outbox = field(default_factory=Outbox)
     #: The `Routes.indirect` of the peer, or None if it relays nothing.
     routes: dict[str, tuple[str, ...]] | None = None
+    #: The IP address from which the peer's present process has called, until it has been dialled.
+    source: str = ""
+    #: Whether the peer has been `is_direct` since this node started.
+    was_direct: bool = False
     #: Whether the last direct connection that this node dialled ended with a refusal.
     is_refused: bool = False
     #: When more tunnels may be opened, and how long the direct link must be steady to be used.
@@ -138,6 +142,11 @@ class Peer:
     def relays(self) -> tuple[str, ...]:
         """The nodes through which this node reaches the peer, or () without a detour."""
         return () if self.out is None else self.out.route[:-1]
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether both connections with the peer are up, and neither is a detour."""
+        return all(link is not None and not link.route for link in (self.out, self.incoming))
 
     def find_room(self, queue_bytes_max: int) -> bool:
         """Recompute the free space in the send queue, and return whether more fits."""

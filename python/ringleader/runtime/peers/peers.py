@@ -518,6 +518,16 @@ class Peers:
             for it in self.dialer.peers.values()
         )
 
+    def _awaits_link(self, peer: Peer) -> bool:
+        """Return whether this node has had no direct link yet with a peer that started before it,
+        although a neighbor reaches that peer."""
+        if peer.was_direct or peer.is_direct or not 0 <= peer.incarnation < self.hello.incarnation:
+            return False
+        return any(
+            it is not peer and it.out and it.routes is not None and it.routes.get(peer.name) != ()
+            for it in self.dialer.peers.values()
+        )
+
     def silent(self, peer_name: str) -> bool:
         """Return whether nothing has arrived from this peer for `PEER_QUIET_TICKS` ping intervals.
 
@@ -599,6 +609,7 @@ class Peers:
                 "accepted": peer.incoming is not None,
                 "answers": self.answers(peer.name),
                 "relays": [*peer.relays],
+                "awaited": self._awaits_link(peer),
                 "barred": sorted(peer.out.barred) if peer.out is not None else [],
                 "draining": peer.is_draining,
                 "paused": peer.out is not None and peer.out.paused,
@@ -782,6 +793,7 @@ class Peers:
                 if peer.one_way_ticks >= _ONE_WAY_TICKS:
                     self.hello.on_map_mismatch(peer.node)
         for peer in self.dialer.peers.values():
+            peer.was_direct = peer.was_direct or peer.is_direct
             if peer.calls:
                 self._calls.expire(peer, now)
 
