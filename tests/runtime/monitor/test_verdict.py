@@ -48,6 +48,39 @@ def test_any_node_of_a_healthy_cluster_may_stop() -> None:
     assert safe(health) == "abc"
 
 
+def through(relay: str, to: str) -> NodeState:
+    return NodeState(detours={to: state.Detour([relay])})
+
+
+def test_the_only_relay_of_two_voters_may_not_stop() -> None:
+    health = judged(b=through("a", to="c"))
+    assert safe(health) == "bc"
+    assert health.stop_risks("a")[0].endswith("only by a detour through a")
+    assert not any(map(health.problem_texts, "abc"))
+
+
+def test_a_relay_may_stop_if_the_voters_do_not_need_it() -> None:
+    assert safe(judged(b=through("d", to="c"), d=NodeState())) == "abcd"
+    assert safe(judged(b=through("a", to="d"), d=NodeState())) == "abcd"
+    assert safe(judged(b=through("a", to="c"), d=NodeState())) == "abcd"  # d takes over
+
+
+def test_a_relay_without_a_replica_may_be_needed() -> None:
+    assert safe(judged(b=through("d", to="a"), c="it is down", d=NodeState())) == "c"
+
+
+def test_no_stop_relies_on_a_relay_outside_the_datacenters_of_a_group() -> None:
+    states = {"a": leader(), "b": through("a", to="c"), "c": NodeState(), "d": NodeState()}
+    dcs = {"a": "eu", "b": "eu", "c": "eu", "d": "us"}
+    assert safe(finish(verdict.assess(GROUPS, states, dcs=dcs))) == "bcd"
+
+
+def test_a_node_that_awaits_its_first_direct_link_is_ready_but_not_healthy() -> None:
+    own = NodeState(awaited_peers=["b"])
+    assert verdict.probe(own, (), Severity.UNREADY) == []
+    assert "no direct link with b" in verdict.probe(own, (), Severity.UNHEALTHY)[0]
+
+
 @pytest.mark.parametrize("number", NAMES)
 @pytest.mark.parametrize("kind", sorted({*state.KINDS, "unknown"} - {state.LEADERLESS}))
 def test_a_faulty_replica_is_a_problem_and_no_stop_relies_on_it(number: int, kind: str) -> None:

@@ -43,10 +43,10 @@ class BrokenLinks:
     restarts: bool = False
 
     def __call__(self, settings: Settings) -> Simulation:
-        return _LinksScenario(settings, self)
+        return LinksScenario(settings, self)
 
 
-class _LinksScenario(ClusterScenario):
+class LinksScenario(ClusterScenario):
     """A simulated run in which links break and heal, while all nodes get commands."""
 
     def __init__(self, settings: Settings, plan: BrokenLinks) -> None:

@@ -155,7 +155,7 @@ class Computer:
         self.id = name
         self.key = key
         self.own = node_config(name, dc)
-        self.address = self.own.host
+        self.address = self.own.listen
         self.random = random = Random(f"{site.seed}:node:{name}")
         drift = site.faults.clock.drift_ppm_max
         self.clock = NodeClock(site.clock, random.randint(-drift, drift))
