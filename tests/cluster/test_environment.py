@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -339,6 +341,64 @@ def test_own_certificates_serve_peers_clients_and_commands(pods: Pods) -> None:
     assert "locked" in pods.run("b", "lock", "/job", "--", "echo", "locked")
     pods.run("b", "cluster", "remove", "d")
     pods.waits("d", "cluster add d")
+
+
+def test_a_running_cluster_with_a_secret_turns_on_tls_for_its_clients(pods: Pods) -> None:
+    authority = Authority(pods.folder / "tls")
+    cert = authority.issue("store", "subjectAltName=DNS:*.peers.shop.svc,IP:127.0.0.1")
+    tls = {"ssl": True, "ssl_ca_certs": str(authority.pem)}
+    variables = {
+        "TLS_CERT": str(cert),
+        "TLS_KEY": str(cert.with_suffix(".key")),
+        "TLS_CA": str(authority.pem),
+        "TLS_CLIENTS": "true",
+        "LOCKS_ADDRESS": "store.shop.svc:2181",
+    }
+
+    def restart(names: str, **more: str) -> None:
+        for name in names:
+            pods.stop(name)
+            pods.extra[name] = variables | more
+            pods.start(name)
+            pods.settle("abc")
+
+    def ruok(name: str, *, has_tls: bool) -> bytes:
+        sock = socket.create_connection(("127.0.0.1", pods.ports[name][3]), 20)
+        if has_tls:
+            context = ssl.create_default_context(cafile=authority.pem)
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+            sock = context.wrap_socket(sock, server_hostname="127.0.0.1")
+        with sock, contextlib.suppress(ConnectionError):
+            sock.sendall(b"ruok\n")
+            return sock.recv(4)
+        return b""
+
+    pods.start("abc")
+    pods.settle("abc")
+    restart("a", TLS_ALLOW_PLAIN="true")
+    with pods.client("a") as plain, pods.client("a", **tls) as secure:
+        assert plain.set("key", "value")
+        assert secure.get("key") == b"value"
+    assert ruok("a", has_tls=False) == ruok("a", has_tls=True) == b"imok"
+    assert pods.log("a").count("client without TLS") == 2  # once for each port
+    assert "lock service at store.shop.svc:2181" in pods.run("a", "status", "--wait", "30")
+    pods.run("a", "backup", str(pods.folder / "beside plain nodes"))
+    restart("bc", TLS_ALLOW_PLAIN="true")
+    restart("a")
+    pods.run("b", "backup", str(pods.folder / "beside a strict node"))
+    assert "safe to stop" in pods.run("a", "cluster", "drain", "c")
+    with pods.client("a", **tls) as secure:
+        assert secure.get("key") == b"value"
+    with pods.client("a", retry=None) as plain, pytest.raises(redis.ConnectionError):
+        plain.ping()
+    assert ruok("a", has_tls=False) != b"imok"
+    # The clients' authority admits no node.
+    pods.extra["d"] = variables | {"SECRET": "", "TLS_PEERS": "true"}
+    own = authority.issue("d", "subjectAltName=DNS:d")
+    pods.extra["d"] |= {"TLS_CERT": str(own), "TLS_KEY": str(own.with_suffix(".key"))}
+    pods.start("d")
+    until(lambda: "peer refused" in pods.log("a"))
+    assert "d" not in pods.map().nodes
 
 
 def test_commands_outside_the_nodes_network_use_the_host_for_clients(

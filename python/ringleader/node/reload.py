@@ -173,7 +173,7 @@ def _refusal(running: ClusterConfig, asked: ClusterConfig) -> str:
     had, has = (bool(it.password_file or it.password_env) for it in (running, asked))
     if had and not has:  # a slip in a file must not open a running node
         return "only a restart turns the password off"
-    for name in ("clients", "peers"):  # the ports and connections were set up with or without TLS
+    for name in ("clients", "peers", "allow_plain"):  # the ports were set up for these
         if (now := getattr(asked.tls, name)) != getattr(running.tls, name):
             return f"only a restart turns tls.{name} {'on' if now else 'off'}"
     return ""

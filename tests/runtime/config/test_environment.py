@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
+from support.certificates import Authority
 
 from ringleader.cli.app import app
 from ringleader.errors import ClusterFileError
@@ -83,6 +84,8 @@ def test_only_misspelt_variables_get_a_warning() -> None:
         ("CLIENT_PORT", "70000"),
         ("HTTP_PORT", "6379"),
         ("LOCKS", "perhaps"),
+        ("LOCKS_ADDRESS", "locks.shop.svc"),
+        ("TLS_ALLOW_PLAIN", "true"),
         ("LIMITS_MEMORY_BYTES_MAX", "4 apples"),
         ("LIMITS_CLIENTS_MAX", "0"),
         ("LOG_LEVEL", "loud"),
@@ -99,6 +102,21 @@ def test_a_bad_value_gets_one_error_that_names_its_variable(
     assert f"RINGLEADER_{variable}:" in line
     assert "hunter2" not in line
     assert not any(tmp_path.iterdir())
+
+
+def test_a_secret_goes_with_a_certificate_only_for_clients(tmp_path: Path) -> None:
+    authority = Authority(tmp_path / "tls")
+    cert = authority.issue("store", "subjectAltName=DNS:*.db", "extendedKeyUsage=serverAuth")
+    tls = {"TLS_CERT": str(cert), "TLS_KEY": str(cert.with_suffix(".key")), "TLS_CLIENTS": "true"}
+    for more in ({}, {"TLS_CA": str(authority.pem)}):
+        assert check(tmp_path / "data", **tls, **more).exit_code == 0
+    for more, words in (
+        ({"TLS_CA": str(authority.pem), "TLS_PEERS": "true"}, "with RINGLEADER_TLS_PEERS"),
+        ({"TLS_KEY": str(authority.pem.with_suffix(".key"))}, "cannot be used"),
+    ):
+        result = check(tmp_path / "data", **tls | more)
+        assert (result.exit_code, words in result.output) == (2, True)
+    assert not (tmp_path / "data").exists()
 
 
 def test_a_check_warns_of_a_missing_password_and_writes_nothing(tmp_path: Path) -> None:

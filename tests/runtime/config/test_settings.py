@@ -58,6 +58,9 @@ VALUES: dict[str, Any] = {
     "tls.ca": "other.pem",
     "tls.clients": False,
     "tls.peers": False,
+    "tls.allow_plain": True,
+    "tls.peer_cert": "other.pem",
+    "tls.peer_ca": "other.pem",
     "log.level": "debug",
     "log.format": "json",
     "nodes.name": "eu-9",
@@ -79,6 +82,7 @@ VALUES: dict[str, Any] = {
     "limits.value_bytes_max": 2**20,
     **{f"locks.{each.name}": 5000 for each in fields(Locks)},
     "locks.replicas": 1,
+    "locks.address": "locks.shop.svc:2181",
     "locks.words": "all",
     "locks.super_file": "secret",
     "backup.nodes": ["eu-2"],
@@ -99,11 +103,16 @@ def files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RINGLEADER_TEST_SECRET", "hush")
 
 
+def tls_for(key: str | None) -> dict[str, Any]:
+    has_two = key in ("tls.peer_cert", "tls.peer_ca")
+    return PEM | ({"peer_cert": "pem", "peer_ca": "pem"} if has_two else {})
+
+
 def parsed(folder: Path, key: str | None = None) -> ClusterConfig:
     given = copy.deepcopy(PLAIN)
     table, _, name = (key or "").rpartition(".")
     if table == "tls":
-        given["tls"] = dict(PEM)
+        given["tls"] = tls_for(key)
     if key:
         where = given["nodes"][0] if table == "nodes" else given.setdefault(table, {})
         (where if table else given)[name] = VALUES[key]
@@ -119,7 +128,7 @@ def test_all_keys_are_tried_here() -> None:
 def test_each_key_arrives(key: str, tmp_path: Path) -> None:
     with_it = parsed(tmp_path, key)
     without = parse_config(
-        {**PLAIN, **({"tls": PEM} if key.startswith("tls.") else {})},
+        {**PLAIN, **({"tls": tls_for(key)} if key.startswith("tls.") else {})},
         path=str(tmp_path / "cluster.toml"),
     )
     assert with_it != without

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from contextlib import suppress
 from pathlib import Path
 
@@ -36,6 +37,7 @@ class Login:
         self.key_file = key_file
         self._password = config.password.encode(errors="surrogateescape")
         self._tls = Trust.of_cluster(config.tls.ca, has_tls=config.tls.clients).context()
+        self._allows_plain = config.tls.allow_plain
 
     def key(self) -> bytes:
         """Return the admin key, or b"" if it cannot be read."""
@@ -45,7 +47,12 @@ class Login:
 
     async def open(self, host: str, port: int) -> RespConnection:
         """Connect to a node, and log in. Raises as `RespConnection.open` does."""
-        connection = await RespConnection.open(host, port, tls=self._tls)
+        try:
+            connection = await RespConnection.open(host, port, tls=self._tls)
+        except (ssl.SSLError, ConnectionResetError):
+            if not self._allows_plain:
+                raise
+            connection = await RespConnection.open(host, port)  # it has yet to get its certificate
         try:
             if not await self._accepts_key(connection) and self._password:
                 await connection.call(b"AUTH", self._password)

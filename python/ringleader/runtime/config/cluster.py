@@ -22,6 +22,7 @@ from ringleader.limits import CELL_GROUP, SHARDS_MAX
 from ringleader.placement import Node
 from ringleader.runtime.config.layout import Layout, ShardLayout
 from ringleader.runtime.config.names import (
+    ADDRESS,
     DC,
     DC_RULE,
     HOST,
@@ -51,6 +52,7 @@ CONSENSUS = ("raft", "paxos")
 PORT_RANGE = (1, 65_535)
 _NAME = (NAME, NAME_RULE)
 _HOST = (HOST, "use a host name or address, without a port")
+_ADDRESS = (ADDRESS, "write HOST:PORT")
 _TOKENS = "clients authenticate with the output of `ringleader token`"
 
 
@@ -117,6 +119,24 @@ class Tls:
         "it, whatever name it has.", is_file=True, join="--ca", serve="--tls-ca")
     clients: bool = setting(False, (), "Whether clients must use TLS.")
     peers: bool = setting(False, (), "Whether nodes must use TLS among themselves.")
+    allow_plain: bool = setting(False, (), "Whether the ports for clients also accept connections "
+        "without TLS, while you [turn it on](certificates.md#turn-tls-on-for-clients).")
+    peer_cert: str = setting("", (), "A PEM file with another certificate and its key, which the "
+        "node shows to other nodes. `cert`, `key` and `ca` are then only for clients. A node with "
+        "a [secret](environment.md#security) sets this itself.", is_file=True, variable=None)
+    peer_ca: str = setting("", (), "The PEM file with the authority of `peer_cert`.",
+        is_file=True, variable=None)
+
+    @property
+    def for_peers(self) -> Tls:
+        """The settings of the connections between nodes."""
+        own = self.peer_cert
+        return Tls(own, own, self.peer_ca, peers=True) if own else self
+
+    @property
+    def for_clients(self) -> Tls:
+        """The settings of the ports for clients."""
+        return Tls(self.cert, self.key, self.ca, clients=True) if self.peer_cert else self
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,6 +146,8 @@ class Locks:
     replicas: int = setting(0, (1, limits.VOTERS_MAX), "The number of replicas, which must be odd. "
         "Change it later with `cluster set lock-replicas`.", shown=f"up to {CELL_REPLICAS}",
         not_local="use `ringleader cluster set lock-replicas`")
+    address: str = setting("", _ADDRESS, "The `HOST:PORT` of a load balancer for the lock service, "
+        "such as a Service of Kubernetes. `ringleader status` shows it in place of the nodes.")
     cache_ms: int = setting(3_000, (500, 60_000),
         "The longest time for which a client with a cache delays writes after it has died.")
     words: str = setting("few", ("few", "all"),
@@ -611,6 +633,8 @@ class ClusterConfig:
                     else "trust everybody who reaches them"
                 )
             )
+        if self.tls.allow_plain:
+            found.append("tls.allow_plain: on: turn it off once all clients use TLS")
         if self.tls.clients and not self.tls.ca:
             found.append(
                 "tls.ca: none: name your certificate authority. Without it, `ringleader bench` "

@@ -8,6 +8,7 @@ import re
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 DC = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}")
 HOST = re.compile(r"[A-Za-z0-9_.:%-]{1,255}")
+ADDRESS = re.compile(r"([A-Za-z0-9_.-]{1,255}|\[[A-Za-z0-9.:%]{2,64}\]):[1-9][0-9]{0,4}")
 NAME_RULE = "up to 64 letters, digits, '_', '-' and '.', with a letter or digit first"
 DC_RULE = "up to 64 letters, digits, '_' and '-', with a letter or digit first"
 WEIGHT_MAX = 10**6

@@ -141,7 +141,7 @@ def parse_config(
     found = {title: table.read_all(rows(title)) for title, table in tables.items()}
     for table in tables.values():
         table.done()
-    tls = _tls(tables["tls"], found["tls"], folder, secrets)
+    tls = _tls(tables["tls"], found["tls"], folder, secrets, service)
     bounds = _limits(tables["limits"], Limits(**found["limits"]))
     locks = _locks(tables["locks"], Locks(**found["locks"]), nodes) if "locks" in given else None
     if (schedule := top.take("backup")) is not None:
@@ -350,7 +350,9 @@ def _pairs(
     return MappingProxyType(pairs)
 
 
-def _tls(table: TomlTable, values: dict[str, Any], folder: Path, secrets: bool) -> Tls:
+def _tls(
+    table: TomlTable, values: dict[str, Any], folder: Path, secrets: bool, service: str
+) -> Tls:
     """Check the `[tls]` table. If `secrets` is set, check that its files are readable."""
     files = {row.name: values[row.name] for row in rows("tls") if row.is_file}
     clients, peers = values["clients"], values["peers"]
@@ -359,12 +361,21 @@ def _tls(table: TomlTable, values: dict[str, Any], folder: Path, secrets: bool) 
             files[key] = str(folder / value)
             if secrets:
                 _check_readable(table, key, files[key])
-        elif (clients or peers) and key != "ca":
+        elif (clients or peers) and key in ("cert", "key"):
             table.error(key, "is missing: name the PEM file")
-        elif peers:
+        elif peers and key == ("peer_ca" if values["peer_cert"] else "ca"):
             table.error(key, "is missing: nodes check each other's certificates against it")
     if any(files.values()) and not (clients or peers):
         table.error("", "set clients or peers to true, or remove the files")
+    for key, is_met, need in (
+        ("allow_plain", clients, "clients = true"),
+        ("peer_cert", clients and peers, "clients = true and peers = true"),
+        ("peer_ca", values["peer_cert"], "peer_cert"),
+    ):
+        if values[key] and service:
+            table.error(key, "remove it: only the store has this setting")
+        elif values[key] and not is_met:
+            table.error(key, f"has no effect without {need}")
     return Tls(**values | files)
 
 

@@ -90,6 +90,9 @@ class EnvironmentNode:
         self.provisional = provisional(self.env, may_bootstrap=may_bootstrap)
         if not env.secrets:
             certificates.require_certificate(self.provisional, env.name)
+        elif (tls := self.provisional.tls).clients:  # the files of the secret are not written yet
+            for_clients = replace(self.provisional, tls=tls.for_clients)
+            certificates.require_certificate(for_clients, env.name)
         self.current = None
         if load := self.loader(refetch):
             self.current = config_at_start(load(), env.name, env.directory, refetch=refetch)
@@ -367,10 +370,15 @@ def _local(env: Environment) -> dict[str, Any]:
 
 def _check_protection(env: Environment, config: ClusterConfig) -> None:
     """Refuse a node whose peer port would be open without authentication."""
-    if env.secrets and "tls" in env.settings:
+    if env.secrets and env.service and "tls" in env.settings:
         raise ClusterFileError(
-            "RINGLEADER_SECRET: cannot be combined with RINGLEADER_TLS_*, because a node has one "
+            "RINGLEADER_SECRET: cannot be combined with RINGLEADER_TLS_*, because a member has one "
             "certificate: to use your own, unset the secret, and set RINGLEADER_TLS_PEERS=true"
+        )
+    if env.secrets and config.tls.peers:
+        raise ClusterFileError(
+            "RINGLEADER_SECRET: cannot be combined with RINGLEADER_TLS_PEERS, because each of them "
+            "authenticates the nodes: unset one. RINGLEADER_TLS_CLIENTS works with either"
         )
     is_private = is_loopback(env.node["bind"])
     is_alone = env.is_initial and len(env.peers) == 1
@@ -384,5 +392,9 @@ def _check_protection(env: Environment, config: ClusterConfig) -> None:
 
 def _finished(env: Environment, config: ClusterConfig) -> ClusterConfig:
     """Mark settings as those of the environment, and add the TLS files of the secret."""
-    tls = tls_in(env.directory) if env.secrets else config.tls
+    tls, derived = config.tls, tls_in(env.directory)
+    if env.secrets and tls.clients:
+        tls = replace(tls, peers=True, peer_cert=derived.cert, peer_ca=derived.ca)
+    elif env.secrets:
+        tls = derived
     return replace(config, tls=tls, is_from_environment=True, is_embedded=bool(env.service))

@@ -28,7 +28,7 @@ REMINDER_S = 86_400.0
 def fingerprint(tls: Tls) -> bytes:
     """Return a hash of the content of the TLS files. A file that cannot be read counts as empty."""
     digest = hashlib.sha256()
-    for path in filter(None, (tls.cert, tls.key, tls.ca)):
+    for path in filter(None, (tls.cert, tls.key, tls.ca, tls.peer_cert, tls.peer_ca)):
         with contextlib.suppress(OSError):
             digest.update(Path(path).read_bytes())
     return digest.digest()

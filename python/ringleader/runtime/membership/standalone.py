@@ -53,6 +53,9 @@ def settings(config: ClusterConfig, directory: Path) -> bytes:
     )
     source = config.password_file or config.password_env
     config = replace(config, password_file=source, password_env="", tls=Tls())
+    if config.locks and config.is_from_environment:
+        # The new node has its own variable, and an older release would refuse the key.
+        config = replace(config, locks=replace(config.locks, address=""))
     text = node_file.text(node_file.with_password_files(config, *_PASSWORD_FILES))
     return msgspec.msgpack.encode(_Settings(identity.shared_fields(directory), text, passwords))
 

@@ -60,7 +60,13 @@ def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
         ClusterFileError: a file of `[tls]` is unusable, or the key does not match the certificate.
     """
     found = CertificateProblems()
-    settings = config.tls
+    for settings in dict.fromkeys((config.tls.for_peers, config.tls.for_clients)):
+        _check(config, name, settings, found)
+    return found
+
+
+def _check(config: ClusterConfig, name: str, settings: Tls, found: CertificateProblems) -> None:
+    """Add the problems of the one certificate in `settings` to `found`."""
     port, dial = tls.peer_port(settings), tls.peer_dial(settings)
     certificate: dict[str, Any] | None = None
     if port is not None and dial is not None:
@@ -82,7 +88,6 @@ def check_certificate(config: ClusterConfig, name: str) -> CertificateProblems:
         _check_expiry(f"tls.cert: {settings.cert}", certificate, found)
         for what, authority in _chain(settings, certificate):
             _check_expiry(what, authority, found)
-    return found
 
 
 def require_certificate(config: ClusterConfig, name: str) -> CertificateProblems:

@@ -422,13 +422,14 @@ def _locks(
     )
     numbers = reports.get(best, {})
     hosts = {node: _client_host(node, answers.get(node.name, "")) for node in config.nodes}
+    addresses = (
+        (f"[{host}]" if ":" in host else host) + f":{node.locks_port}"
+        for node, host in hosts.items()
+        if node.name in config.cell.replicas
+    )
     return {
         "replicas": list(config.cell.replicas),
-        "hosts": ",".join(
-            (f"[{host}]" if ":" in host else host) + f":{node.locks_port}"
-            for node, host in hosts.items()
-            if node.name in config.cell.replicas
-        ),
+        "hosts": (config.locks and config.locks.address) or ",".join(addresses),
         "leader": best if leaders else health.followed.get(config.cell.number),
         **{key: numbers.get(key) for key in ("term", "zxid", "znodes", "bytes", "sessions")},
         "troubles": troubles,

@@ -11,6 +11,7 @@ connections cannot keep others out: at the limit, the oldest silent one is close
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import ssl
 from collections import deque
@@ -20,12 +21,13 @@ from typing import Any
 
 from ringleader.limits import (
     CLIENT_KEEPALIVE_SECONDS,
+    MISFIT_LOG_S,
     TLS_HANDSHAKE_GRACE_SECONDS,
     TLS_HANDSHAKES_MAX,
     TLS_HANDSHAKES_TURN,
     TLS_HELLO_RETRY_SECONDS,
 )
-from ringleader.runtime.net.acceptor import Acceptor
+from ringleader.runtime.net.acceptor import Acceptor, connecting
 from ringleader.runtime.net.handshake import original_tls_errors
 
 #: A TLS handshake record: its type, header size and maximum size.
@@ -46,6 +48,9 @@ class TlsListener:
             that.
         failed: called with the address and the error of each failed handshake.
         accept: takes the place of the event loop's `connect_accepted_socket` (`native_tls.py`).
+        plain: makes the protocols for clients whose first byte begins no handshake. Without it,
+            their handshake fails.
+        warn: logs such a client now and then, because it would be refused if TLS were required.
 
     Attributes:
         sockets: the listening sockets.
@@ -60,6 +65,8 @@ class TlsListener:
         admits: Callable[[int], bool],
         failed: Callable[[object, Exception], None] = lambda address, error: None,
         accept: Callable[..., Awaitable[object]] | None = None,
+        plain: Callable[[], asyncio.BaseProtocol] | None = None,
+        warn: Callable[..., object] = lambda event, **fields: None,
     ) -> None:
         self._acceptor = Acceptor(self._take, self._wants_more)
         self.sockets = self._acceptor.sockets
@@ -70,6 +77,8 @@ class TlsListener:
         self._failed = failed
         self._loop = asyncio.get_running_loop()
         self._connect = accept or self._loop.connect_accepted_socket
+        self._take_plain = connecting(plain, lambda sock: False) if plain else None
+        self._warn, self._warned_s = warn, -math.inf
         #: Connections without a complete hello, and their addresses; oldest first.
         self._silent: dict[socket.socket, object] = {}
         #: Connections whose handshake can begin.
@@ -128,11 +137,21 @@ class TlsListener:
             self._drop(sock)
             return
         self._loop.remove_reader(sock)
-        if _is_whole(data):
+        if self._take_plain and data[0] != _HANDSHAKE:
+            address = self._silent.pop(sock)
+            self._log_plain(sock, address)
+            self._take_plain(sock, address)
+        elif _is_whole(data):
             self._ready.append((sock, self._silent.pop(sock)))
             self._begin_soon()
         else:  # poll: the unread bytes would trigger the reader in every turn
             self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._peek_again, sock)
+
+    def _log_plain(self, sock: socket.socket, address: object) -> None:
+        """Log a client without TLS, at most once in `MISFIT_LOG_S`."""
+        if (now_s := self._loop.time()) >= self._warned_s + MISFIT_LOG_S:
+            self._warned_s = now_s
+            self._warn("client without TLS", host=host_of(address), port=sock.getsockname()[1])
 
     def _peek_again(self, sock: socket.socket) -> None:
         if sock in self._silent:

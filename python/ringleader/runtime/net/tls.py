@@ -66,8 +66,8 @@ def peer_port(tls: Tls) -> TlsContext | None:
     """
     if not tls.peers:
         return None
-    context = any_port(tls)
-    _trust(context, tls)
+    context = any_port(tls.for_peers)
+    _trust(context, tls.for_peers)
     context.verify_mode = ssl.CERT_REQUIRED
     return context
 
@@ -83,8 +83,8 @@ def peer_dial(tls: Tls) -> TlsContext | None:
     context = TlsContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False  # `Peers` checks the node's name instead
-    _own(context, tls)
-    _trust(context, tls)
+    _own(context, tls.for_peers)
+    _trust(context, tls.for_peers)
     return context
 
 

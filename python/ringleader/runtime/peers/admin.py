@@ -10,6 +10,7 @@ import asyncio
 import os
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Annotated, Final
 
@@ -41,12 +42,28 @@ _REWRITE_S: Final = 2.0
 _POLL_S: Final = 0.05
 
 
+@dataclass(frozen=True)
+class _PeerTls:
+    """The fields of `Tls` that `admin.key` holds, for the connections to peer ports."""
+
+    cert: str = ""
+    key: str = ""
+    ca: str = ""
+    clients: bool = False
+    peers: bool = False
+
+
 class _File(msgspec.Struct):
     """The content of `admin.key`: the admin key, the nodes' peer addresses and the TLS settings."""
 
     key: bytes
     nodes: Annotated[list[tuple[str, Annotated[int, Meta(ge=1, le=65_535)]]], Meta(min_length=1)]
-    tls: Tls
+    peer_tls: _PeerTls = msgspec.field(name="tls")
+
+    @property
+    def tls(self) -> Tls:
+        """The TLS settings with which to call a node."""
+        return Tls(**asdict(self.peer_tls))
 
 
 def write_key(directory: Path, key: bytes, addresses: Iterable[tuple[str, int]], tls: Tls) -> None:
@@ -59,7 +76,8 @@ def write_key(directory: Path, key: bytes, addresses: Iterable[tuple[str, int]],
         OSError: the file cannot be written.
     """
     path = directory / FILE_NAME
-    text = msgspec.json.encode(_File(key, list(addresses), tls)) + b"\n"
+    peer_tls = msgspec.convert(tls.for_peers, _PeerTls, from_attributes=True)
+    text = msgspec.json.encode(_File(key, list(addresses), peer_tls)) + b"\n"
     if not path.exists() or path.read_bytes() != text:
         durable.replace(path, text)
 

@@ -171,6 +171,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             users=runtime.users,
             is_protected=self._is_protected,
             tls=runtime.contexts.clients,
+            allows_plain=config.tls.allow_plain,
             readonly_lag_s=config.readonly_bound_ms / 1000,
             clients_max=limits.clients_max,
             clients_bytes_max=limits.clients_bytes_max,

@@ -17,6 +17,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
+from ringleader.runtime.monitor import logs
 from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import describe_client_failure
 from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
@@ -85,6 +86,8 @@ class LockListener:
                 seconds=CLIENT_TLS_SECONDS,
                 admits=lambda count: count < min(CELL_UNAUTHENTICATED_MAX, self.clients_max),
                 failed=self._note_handshake,
+                plain=(lambda: _Connection(self)) if self.config.tls.allow_plain else None,
+                warn=logs.get_logger("ringleader.locks").warning,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
             self._listener = listener

@@ -95,6 +95,7 @@ class ClientSettings:
         users: who may log in, and with which rights.
         is_protected: whether remote clients are refused if there is no password.
         tls: the server's TLS context, or None.
+        allows_plain: whether a server with TLS also serves clients without it.
         readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
         clients_max: open connections.
         unauthenticated_max: open connections that have not authenticated.
@@ -116,6 +117,7 @@ class ClientSettings:
     users: Users = field(default_factory=Users)
     is_protected: Callable[[], bool] = lambda: False
     tls: ssl.SSLContext | None = None
+    allows_plain: bool = False
     readonly_lag_s: float = 5.0
     clients_max: int = CLIENTS_MAX
     unauthenticated_max: int = CLIENT_UNAUTHENTICATED_MAX
@@ -302,12 +304,14 @@ class RedisServer:
             )
         else:
             listener = TlsListener(
-                self._accepted,
+                partial(self._accepted, is_native=self._accept_tls is not None),
                 tls,
                 seconds=CLIENT_TLS_SECONDS,
                 admits=self._admits,
                 failed=self._on_failed_handshake,
                 accept=self._accept_tls,
+                plain=self._accepted if self.settings.allows_plain else None,
+                warn=self._warn,
             )
             await listener.listen(host, port, CLIENT_BACKLOG_MAX)
         self._listeners.append(listener)
@@ -352,16 +356,16 @@ class RedisServer:
         if reason := describe_client_failure(error):
             self.state.misfits.note_handshake(address, reason)
 
-    def _accepted(self) -> asyncio.BaseProtocol:
-        """Return the protocol object for a new client's socket."""
+    def _accepted(self, *, is_native: bool = False) -> asyncio.BaseProtocol:
+        """Return the protocol object for a new client's socket, which `_accept_tls` may run."""
         connection = RedisConnection(self)
-        if self.state.users.needs_login and self._accept_tls is None:
+        if self.state.users.needs_login and not is_native:
             return _PreAuthReader(connection, self._preauth_buffer)
         return cast(asyncio.Protocol, connection)
 
     def read_in_pieces(self, connection: RedisConnection, transport: asyncio.Transport) -> None:
         """Read an open socket in small pieces until its client has authenticated."""
-        if self._accept_tls is None:
+        if self._accept_tls is None or transport.get_extra_info("ssl_object") is None:
             transport.set_protocol(_PreAuthReader(connection, self._preauth_buffer, transport))
 
     def denies(self, peer: Any, local: Any) -> bool:
