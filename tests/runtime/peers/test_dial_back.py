@@ -70,6 +70,26 @@ def test_a_copy_of_a_stopped_node_changes_nothing(run: Any, monkeypatch: Any) ->
 
 
 @on_uvloop
+def test_an_answer_at_a_source_address_verifies_no_other_process(run: Any) -> None:
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            eu = await start(made, "eu-1")
+            connect = eu.dialer._connect
+
+            async def to_source(peer: Any) -> Any:
+                link = await connect(peer)
+                link.is_to_source = True
+                return link
+
+            eu.dialer._connect = to_source
+            await start(made, "us-1")
+            await until(lambda: eu.refused["misdirected"])
+            assert (eu.status()[0]["incarnation"], eu.connected("us-1")) == (None, False)
+
+    run(test)
+
+
+@on_uvloop
 @pytest.mark.parametrize("is_first", [True, False], ids=["before", "after"])
 def test_the_original_keeps_its_name_whenever_a_copy_starts(run: Any, is_first: bool) -> None:
     async def test() -> None:
