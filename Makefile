@@ -88,6 +88,7 @@ search: soak-set-up
 soak-set-up: build
 	@$(INSTALL) --group web --group lint
 	@.ci/frameworks --install
+	@.ci/kubernetes
 
 model: build
 	RINGLEADER_NEEDS_ALL=1 PYTHONHASHSEED=0 $(VENV)/bin/python -m pytest -q -n 2 --dist worksteal \

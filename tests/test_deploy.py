@@ -11,11 +11,11 @@ import jsonschema
 import kubernetes_validate
 import pytest
 from support import deploy
+from support.deploy import NEWEST, OLDEST
 
 from ringleader.runtime.monitor.state import LAGGING_S
 
 SET = "StatefulSet/ringleader"
-OLDEST, NEWEST = "1.30", "1.37"
 
 
 def pod(stateful_set: dict[str, Any]) -> dict[str, Any]:

@@ -35,15 +35,20 @@ def unpack(archive: bytes, folder: Path) -> None:
         opened.extractall(folder)
 
 
-def release(commit: str, folder: Path) -> Path:
-    """The Python code of a commit, to be run as it is; skips the test where there is no history."""
+def check_out(commit: str, folder: Path, *paths: str) -> None:
+    """Write these paths of a commit, or all, to a folder. Skip the test if there is no history."""
     try:
         packed = subprocess.run(
-            ["git", "-C", str(ROOT), "archive", commit, "python"], capture_output=True, check=True
+            ["git", "-C", str(ROOT), "archive", commit, *paths], capture_output=True, check=True
         ).stdout
     except (OSError, subprocess.CalledProcessError):
         pytest.skip("Earlier releases need git and the whole history: git fetch --unshallow")
     unpack(packed, folder)
+
+
+def release(commit: str, folder: Path) -> Path:
+    """The Python code of a commit, to be run as it is; skips the test where there is no history."""
+    check_out(commit, folder, "python")
     if commit == NINTH:
         # It reads this attribute before it sets it. Its compiled class starts it as None.
         path = folder / "python/ringleader/services/store/redis/session.py"

@@ -16,7 +16,7 @@ import pytest
 from cluster import debian
 from cluster.machines import install
 from cluster.processes import ROOT, wait_until
-from cluster.test_manual_commands import tokens
+from support.deploy import block
 from support.needs import give_up
 
 pytestmark = pytest.mark.needs("docker-compose")
@@ -74,11 +74,6 @@ def machine(tmp_path: Path) -> Iterator[debian.Debian]:
         yield it
     finally:
         it.cut_power()
-
-
-def block(words: str) -> str:
-    fences = (it.content for it in tokens("deploy/README.md") if it.type == "fence")
-    return next(it for it in fences if words in it)
 
 
 @pytest.mark.soak

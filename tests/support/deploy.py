@@ -9,10 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from markdown_it import MarkdownIt
 
 FOLDER = Path(__file__).resolve().parents[2] / "deploy"
 #: The folder with the systemd unit and the alert rules.
 PACKAGED = FOLDER.parent / "python/ringleader/cli/deploy/files"
+#: The versions of Kubernetes whose schemas the objects must fit.
+OLDEST, NEWEST = "1.30", "1.37"
 
 
 @dataclass(frozen=True)
@@ -44,12 +47,22 @@ def image() -> Image:
     )
 
 
+def block(words: str) -> str:
+    """Return the first block of code in README.md that has these words."""
+    tokens = MarkdownIt().parse((FOLDER / "README.md").read_text(encoding="utf-8"))
+    return next(it.content for it in tokens if it.type == "fence" and words in it.content)
+
+
 def compose() -> dict[str, Any]:
     """Return the content of compose.yaml."""
     return yaml.safe_load((FOLDER / "compose.yaml").read_text(encoding="utf-8"))
 
 
+def by_name(text: str) -> dict[str, dict[str, Any]]:
+    """Return the Kubernetes objects in a text, by names such as "Service/ringleader"."""
+    return {f"{it['kind']}/{it['metadata']['name']}": it for it in yaml.safe_load_all(text)}
+
+
 def manifests() -> dict[str, dict[str, Any]]:
-    """Return the Kubernetes objects, by names such as "Service/ringleader"."""
-    found = yaml.safe_load_all((FOLDER / "kubernetes.yaml").read_text(encoding="utf-8"))
-    return {f"{it['kind']}/{it['metadata']['name']}": it for it in found}
+    """Return the objects of kubernetes.yaml."""
+    return by_name((FOLDER / "kubernetes.yaml").read_text(encoding="utf-8"))

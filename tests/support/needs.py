@@ -17,6 +17,7 @@ PACKAGES = {
     "/usr/share/java/curator-recipes.jar": "libcurator-recipes-java",
     "/usr/share/java/zookeeper.jar": "zookeeper",
     "bash": "bash",
+    "buildah": "buildah",
     "c++": "g++",
     "cc": "gcc",
     "chromedriver": "chromium-driver",
@@ -33,6 +34,7 @@ PACKAGES = {
     "memcached": "memcached",
     "mkfs.ext4": "e2fsprogs",
     "mmdebstrap": "mmdebstrap",
+    "nft": "nftables",
     "nginx": "nginx",
     "node": "nodejs",
     "npm": "npm",
@@ -51,6 +53,8 @@ PACKAGES = {
     "useradd": "passwd",
     "valgrind": "valgrind",
 }
+#: Debian has no Helm, so .ci/kubernetes installs it here.
+HELM = Path(__file__).resolve().parents[2] / "build/helm/bin/helm"
 NEEDS_ROOT = "Mounting file systems and creating namespaces need root."
 
 
@@ -70,6 +74,16 @@ def needs(*names: str) -> None:
     packages = {name: PACKAGES[name] for name in names}
     if missing := sorted({packages[name] for name in names if not is_installed(name)}):
         give_up(f"Programs are missing: sudo apt-get install {' '.join(missing)}")
+
+
+def needs_micromamba() -> None:
+    if not is_installed("micromamba"):
+        give_up("Kubernetes comes from conda-forge: install micromamba")
+
+
+def needs_helm() -> None:
+    if not HELM.exists():
+        give_up("Helm is missing: install micromamba, and run .ci/kubernetes")
 
 
 def needs_root() -> None:

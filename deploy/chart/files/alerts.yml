@@ -1,0 +1,1 @@
+../../../python/ringleader/cli/deploy/files/alerts.yml

@@ -1,0 +1,58 @@
+{{/*
+The label of all objects, by which they also select the pods. Kubernetes cannot change the selector
+of a StatefulSet, so a second label here would keep existing clusters from upgrading.
+*/}}
+{{- define "ringleader.label" -}}
+app.kubernetes.io/name: {{ quote .Release.Name }}
+{{- end }}
+
+{{/* The names of the first three pods, or of all if there are fewer, separated by commas. */}}
+{{- define "ringleader.firstPods" -}}
+{{- range $ordinal := until (int (min 3 .Values.size)) }}
+{{- if $ordinal }},{{ end }}{{ $.Release.Name }}-{{ $ordinal }}
+{{- end }}
+{{- end }}
+
+{{/* What follows a pod's name in its DNS name. */}}
+{{- define "ringleader.domain" -}}
+{{ .Release.Name }}-peers.$(NAMESPACE).svc{{ with .Values.datacenter.domain }}.{{ . }}{{ end }}
+{{- end }}
+
+{{/* The DNS names of the pods that create the cluster, separated by commas. */}}
+{{- define "ringleader.peers" -}}
+{{- $peers := .Values.datacenter.peers | default list }}
+{{- if not $peers }}
+{{- range splitList "," (include "ringleader.firstPods" .) }}
+{{- $peers = append $peers (printf "%s.%s" . (include "ringleader.domain" $)) }}
+{{- end }}
+{{- end }}
+{{- join "," $peers }}
+{{- end }}
+
+{{/* The fields that the node's container shares with the one that waits for a backup. */}}
+{{- define "ringleader.container" -}}
+image: {{ quote .Values.image }}
+resources:
+  # A node derives its own limits from the memory limit. A CPU limit would pause the
+  # node, which causes elections.
+  {{- if .Values.trial }}
+  requests: {cpu: 50m, memory: 128Mi}
+  {{- else }}
+  requests: {cpu: {{ quote .Values.cpu }}, memory: {{ .Values.memory }}}
+  {{- end }}
+  limits: {memory: {{ .Values.memory }}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{/* The specification of a claim, from the value `data` or `backups`. */}}
+{{- define "ringleader.claim" -}}
+accessModes: [ReadWriteOnce]
+{{- with .storageClass }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: {storage: {{ .size }}}
+{{- end }}

@@ -1,0 +1,28 @@
+{{- if .Values.monitoring.enabled }}
+{{- $labels := merge (include "ringleader.label" . | fromYaml) .Values.monitoring.labels }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ toJson $labels }}
+spec:
+  # Only the headless Service has the port `http`. It also lists the pods that are not ready.
+  selector:
+    matchLabels: { {{- include "ringleader.label" . -}} }
+  jobLabel: app.kubernetes.io/name
+  endpoints:
+    - port: http
+      interval: 30s
+      # The alerts name the instance, and a pod's address changes at each restart.
+      relabelings:
+        - {action: replace, sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ toJson $labels }}
+spec:
+  {{- $job := printf "job=%q" .Release.Name }}
+  {{- .Files.Get "files/alerts.yml" | replace `job="ringleader"` $job | fromYaml | toYaml | nindent 2 }}
+{{- end }}
