@@ -61,13 +61,26 @@ def base() -> Path:
     return root
 
 
-def _own_cgroup() -> Path:
-    """Return this process's cgroup of version 2, or skip the test if it cannot have children."""
+def new_cgroup() -> Path:
+    """Create a cgroup of version 2 below that of this process, or skip the test if none can be."""
     mounts = re.findall(r"^\S+ (\S+) cgroup2 ", Path("/proc/mounts").read_text("utf-8"), re.M)
     own = re.findall(r"^0::/(.*)", Path("/proc/self/cgroup").read_text("utf-8"), re.M)
     if not (mounts and own and os.access(path := Path(mounts[0], own[0]), os.W_OK)):
-        pytest.skip("A machine with systemd needs a writable cgroup of version 2.")
-    return path
+        pytest.skip("The machines of this test need a writable cgroup of version 2.")
+    cgroup = Path(tempfile.mkdtemp(prefix="ringleader-test-", dir=path))
+    cgroup.chmod(0o755)
+    return cgroup
+
+
+def in_cgroup(cgroup: Path) -> list[str]:
+    """Return what goes before a command that is to run in this cgroup."""
+    return ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(cgroup)]
+
+
+def remove_cgroup(cgroup: Path) -> None:
+    """Remove a cgroup and those below it, once their processes have ended."""
+    for folder, _, _ in os.walk(cgroup, topdown=False):
+        wait_until(lambda: not os.rmdir(folder), "the cgroup is empty")  # noqa: B023
 
 
 def entering(disk: Path, mounts: Sequence[str]) -> list[str]:
@@ -101,11 +114,10 @@ class Debian:
         file.write_text(text, "utf-8")
 
     def boot(self) -> None:
-        self._cgroup = Path(tempfile.mkdtemp(prefix="ringleader-test-", dir=_own_cgroup()))
-        self._cgroup.chmod(0o755)
+        self._cgroup = new_cgroup()
         shared = [] if self._namespace is None else [self._namespace]
-        command = [*inside(*shared), "sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"']
-        command += [str(self._cgroup), *([] if shared else ["unshare", "--net"])]
+        command = [*inside(*shared), *in_cgroup(self._cgroup)]
+        command += [] if shared else ["unshare", "--net"]
         command += [*entering(self._disk, self._mounts), "env", "-i", "container=other"]
         self._process = subprocess.Popen(
             [*command, "/lib/systemd/systemd"], stdin=subprocess.DEVNULL, pass_fds=shared
@@ -159,5 +171,4 @@ class Debian:
             os.kill(int(pid), signal.SIGKILL)
         self._process.wait()
         self._process = None
-        for folder, _, _ in os.walk(self._cgroup, topdown=False):
-            wait_until(lambda: not os.rmdir(folder), "the cgroup is empty")  # noqa: B023
+        remove_cgroup(self._cgroup)

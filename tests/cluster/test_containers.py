@@ -333,18 +333,6 @@ def test_a_rolling_update_stops_a_pod_only_when_that_is_safe(engine: Engine) -> 
         writer.check()
 
 
-def test_a_backup_is_restored_into_new_pods(engine: Engine) -> None:
-    pods = StatefulSet(engine)
-    with Writer(engine) as writer:
-        pods.start(pods.ordinals)
-        writer.check()
-    as_documented(engine, "ringleader backup")
-    saved = run(engine.running["ringleader-0"], "cat", "/tmp/orders.backup")
-    restore(pods, saved)
-    for container in engine.running.values():
-        check_keys(container, writer.acknowledged)
-
-
 def test_compose_starts_and_replaces_a_lost_volume(engine: Engine) -> None:
     services = compose_services(engine)
     with Writer(engine) as writer:
@@ -386,7 +374,7 @@ def test_pods_replicate_a_class(engine: Engine) -> None:
     pods.mounts[engine.image.workdir] = code, False
     pods.variables["RINGLEADER_CLASS"] = "counter:Counter"
     (container,) = pods.spec["template"]["spec"]["containers"]
-    of_the_store = "RINGLEADER_PASSWORD_FILE", "RINGLEADER_SECOND_PORT"
+    of_the_store = "RINGLEADER_PASSWORD_FILE", "RINGLEADER_SECOND_PORT", "RINGLEADER_LOCKS_ADDRESS"
     container["env"] = [it for it in container["env"] if it["name"] not in of_the_store]
     counter = runpy.run_path(str(code / "counter.py"), run_name="counter")["Counter"]
 

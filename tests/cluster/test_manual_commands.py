@@ -53,7 +53,7 @@ PAGES_NOT_RUN = {
         for page in ("files", "move-data")
     },
     "docs/reference/compiled.md": "it needs a compiler: capi/ and cli/test_ring_mapped.py run it",
-    "deploy/README.md": "it needs Docker: test_compose.py and test_containers.py have these steps",
+    "deploy/README.md": "it needs containers: test_compose.py and kubernetes/test_guide.py run it",
     "docs/reference/environment.md": "it needs more nodes: test_environment.py has these commands",
     "docs/upgrade.md": "it needs systemd and two releases: test_upgrade.py has these steps",
 }
