@@ -78,8 +78,9 @@ demo: $(TOOLS)
 test: build
 	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) $(ARGS)
 
+# Without the equals sign, pytest would take an existing file for a test, and miss the plugins.
 soak: soak-set-up
-	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --progress $(PROGRESS) $(MINUTES:%=--minutes %) $(ARGS)
+	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --progress=$(PROGRESS) $(MINUTES:%=--minutes %) $(ARGS)
 
 search: soak-set-up
 	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) -m "daily or ci or soak" \
