@@ -945,6 +945,23 @@ class TestTls:
 
         run(main())
 
+    def test_an_allowed_plain_client_may_half_close(
+        self, run: Callable[[Any], Any], tmp_path: Path
+    ) -> None:
+        """The write is committed only after the server has seen the end of the input."""
+        context, _ = contexts(tmp_path)
+
+        async def main() -> None:
+            router, loop = FakeRouter(deferred=True), asyncio.get_running_loop()
+            router.on_dirty = lambda: loop.call_later(0.05, router.commit)
+            async with serving(router, tls=context, allows_plain=True) as server:
+                async with wire(server) as client:
+                    await client.send(encoded("SET", "a", 1))
+                    client.writer.write_eof()
+                    assert await client.rest() == b"+OK\r\n"
+
+        run(main())
+
     def test_who_says_nothing_keeps_nobody_out(
         self, run: Callable[[Any], Any], tmp_path: Path
     ) -> None:

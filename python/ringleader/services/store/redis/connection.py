@@ -236,7 +236,9 @@ class RedisConnection:
         session.end()
         self._update_transport(session)
         # Commands in flight are still answered, but TLS has no half-open connections.
-        return not session.is_finished and self._server.settings.tls is None
+        transport = self._transport
+        is_plain = transport is not None and transport.get_extra_info("ssl_object") is None
+        return is_plain and not session.is_finished
 
     def _is_being_served(self, session: RedisSession) -> bool:
         """Return whether a long pipeline is getting its replies, or waits until they are read."""
