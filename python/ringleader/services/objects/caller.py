@@ -240,7 +240,8 @@ class ClientSession:
         elif call.may_have_applied or call.is_in_flight:
             call.error = OutcomeUnknown(
                 f"the command `{name}` got no answer, because {reason}. It may have been applied, "
-                "or may yet be, at most once: read the object before you repeat it"
+                "or may yet be, at most once. Repeat it only if that does no harm, or if this "
+                "call had an idempotency key from `with_key`"
             )
         else:
             call.error = Unavailable(
