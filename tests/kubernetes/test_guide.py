@@ -90,10 +90,17 @@ def test_the_lab_has_no_way_out_and_cannot_change_the_kernel(lab: Lab) -> None:
             lab.run(f"test -e {path}; test ! -w {path}", machine)
 
 
-def test_a_trial_starts_on_one_machine_and_outlasts_its_release(reader: Reader) -> None:
+def test_a_trial_starts_on_one_machine_and_keeps_its_data(reader: Reader) -> None:
     reader.install(**TRIAL)
     assert {reader.machine_of(pod) for pod in PODS} == {"machine-1"}
     assert redis_cli(reader, deploy.block("REDISCLI_AUTH=$(kubectl")) == "OK"
+
+    # The lab cannot enlarge the claims, but it can take the steps that follow that.
+    pods = reader.get("pods", ".items[*].metadata.uid")
+    reader.values["data"] = {"size": "20Gi"}
+    reader.run("\n".join(deploy.block("--cascade=orphan").splitlines()[:2]))
+    reader.run("kubectl rollout status statefulset/ringleader")
+    assert reader.get("pods", ".items[*].metadata.uid") == pods
 
     secret = reader.get("secret/ringleader", ".data")
     reader.run("helm uninstall ringleader; kubectl wait --for=delete pod --all --timeout=5m")
@@ -274,8 +281,10 @@ def test_a_class_is_replicated_and_restored(reader: Reader) -> None:
     assert add_one() == 2
 
     reader.follow("helm uninstall")
+    reader.values["size"] = 4  # the fourth pod joins the others, and needs no copy
     reader.follow("restore=true")
     assert add_one() == 2
+    assert len(reader.nodes()) == 4
 
 
 def test_three_datacenters_form_one_cluster(reader: Reader) -> None:

@@ -1,8 +1,11 @@
 # Keeps a node from starting until its volume has a whole backup.
 trap 'exit 1' TERM
 
-# A node that has data needs no backup, and neither does one that joins the initial nodes.
-[ ! -e /data/node ] || exit 0
+if [ -e /data/node ]; then
+    echo "This volume already has data, so nothing is restored to it."
+    exit 0
+fi
+# A pod that is not among the initial nodes gets its data from them.
 echo ",$PEERS" | grep -qF ",$HOSTNAME." || exit 0
 
 echo "This pod waits until you copy a backup to /data/restore.backup in its container 'restore'."
