@@ -85,6 +85,7 @@ def test_only_misspelt_variables_get_a_warning() -> None:
         ("HTTP_PORT", "6379"),
         ("LOCKS", "perhaps"),
         ("LOCKS_ADDRESS", "locks.shop.svc"),
+        ("LOCKS_ADDRESS", "locks.shop.svc:65536"),
         ("TLS_ALLOW_PLAIN", "true"),
         ("LIMITS_MEMORY_BYTES_MAX", "4 apples"),
         ("LIMITS_CLIENTS_MAX", "0"),

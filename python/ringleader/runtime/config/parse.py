@@ -20,6 +20,7 @@ from ringleader._internal.text import decoded
 from ringleader.errors import ClusterFileError, RingleaderError, nearest
 from ringleader.runtime.config.cluster import (
     CLIENT_PORT,
+    PORT_RANGE,
     PORTS,
     BackupSchedule,
     ClusterConfig,
@@ -414,6 +415,8 @@ def _locks(table: TomlTable, made: Locks, nodes: tuple[NodeConfig, ...]) -> Lock
         table.error("replicas", f"must be odd, and at most {count}: the nodes that have a weight")
     if made.timeout_ms_min > made.timeout_ms_max:
         table.error("timeout_ms_min", f"is above timeout_ms_max, {made.timeout_ms_max}")
+    if made.address and int(made.address.rpartition(":")[2]) > PORT_RANGE[1]:
+        table.error("address", f"its port must be at most {PORT_RANGE[1]}")
     return made
 
 
