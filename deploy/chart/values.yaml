@@ -1,8 +1,11 @@
 # The values of the chart, with their defaults. ../README.md shows how to use them.
 
+# The name of the StatefulSet, its Services and its Secret. By default, it is the release's name.
+# It cannot change later.
+name: ""
 # The image of the nodes, such as registry.example.com/ringleader:0.8.0. It is required.
 image: ""
-# The names of the Secrets with which Kubernetes logs in to the image's registry.
+# The Secrets with which Kubernetes logs in to the image's registry, such as [{name: registry}].
 imagePullSecrets: []
 
 # The number of pods. Before you lower it, run `ringleader cluster remove`.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -29,12 +30,12 @@ DATACENTER = {
 }
 #: Together, these use every value.
 EXAMPLES: dict[str, dict[str, Any]] = {
-    "trial": {"trial": True, "env": {"RINGLEADER_LOG_LEVEL": "debug"}},
+    "trial": {"trial": True, "memory": "0.5Gi", "env": {"RINGLEADER_LOG_LEVEL": "debug"}},
     "store": {
         "size": 5,
         "cpu": 0.5,
         "memory": "8Gi",
-        "imagePullSecrets": ["registry"],
+        "imagePullSecrets": [{"name": "registry"}],
         "nodeSelector": {"disk": "fast"},
         "tolerations": [{"key": "dedicated", "operator": "Exists"}],
         "data": {"size": "1Ti", "storageClass": "fast"},
@@ -110,6 +111,22 @@ def test_each_installation_gets_a_secret_and_a_password_of_its_own() -> None:
     assert "Secret/no" not in render({"existingSecret": "own"})
 
 
+def test_a_subchart_needs_a_name_and_keeps_to_it(tmp_path: Path) -> None:
+    shutil.copytree(CHART, tmp_path / "charts/ringleader")
+    dependency = {"name": "ringleader", "version": __version__, "condition": "ringleader.enabled"}
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent), "utf-8")
+    values = "ringleader.enabled=true,ringleader.image=ringleader:1"
+    command = [HELM, "template", "parent", tmp_path, "--set", values]
+    assert (
+        "Set `name` in a subchart" in subprocess.run(command, capture_output=True).stderr.decode()
+    )
+
+    text = subprocess.check_output([*command, "--set", "ringleader.name=store"], encoding="utf-8")
+    assert "StatefulSet/store" in deploy.by_name(text)
+    assert "parent" not in text
+
+
 def test_an_empty_list_of_the_network_policy_admits_nobody() -> None:
     policy = render({"networkPolicy": {"enabled": True, "clients": []}})["NetworkPolicy/no"]["spec"]
     assert policy["ingress"] == [{"from": [{"podSelector": policy["podSelector"]}]}]
@@ -138,6 +155,10 @@ def test_the_alerts_watch_the_job_of_the_service_monitor(tmp_path: Path) -> None
     [
         ({"image": ""}, "Set `image`"),
         ({"replicas": 5}, "replicas"),
+        ({"name": "my.store"}, "Set `name` to"),
+        ({"name": "s" * 53}, "Set `name` to"),
+        ({"enabled": False}, "only as the `condition`"),
+        ({"tls": None}, "missing property 'tls'"),
         ({"tls": {"secret": "certificate"}}, "secret"),
         ({"size": "five"}, "size"),
         ({"size": 1}, "at least 3"),

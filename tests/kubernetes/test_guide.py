@@ -271,7 +271,7 @@ def test_a_class_is_replicated_and_restored(reader: Reader) -> None:
         memory="1Gi",
         data={"size": "1Gi", "storageClass": "disk"},
         env={"RINGLEADER_SHARDS": "2"},
-        imagePullSecrets=["registry"],
+        imagePullSecrets=[{"name": "registry"}],
         tolerations=[{"key": "dedicated", "operator": "Exists"}],
         networkPolicy={"enabled": True, "monitoring": [{"namespaceSelector": {}}]},
     )

@@ -1,21 +1,26 @@
+{{/* The name of the StatefulSet, of the Service for clients, and of most other objects. */}}
+{{- define "ringleader.name" -}}
+{{ .Values.name | default .Release.Name }}
+{{- end }}
+
 {{/*
 The label of all objects, by which they also select the pods. Kubernetes cannot change the selector
 of a StatefulSet, so a second label here would keep existing clusters from upgrading.
 */}}
 {{- define "ringleader.label" -}}
-app.kubernetes.io/name: {{ quote .Release.Name }}
+app.kubernetes.io/name: {{ include "ringleader.name" $ | quote }}
 {{- end }}
 
 {{/* The names of the first three pods, or of all if there are fewer, separated by commas. */}}
 {{- define "ringleader.firstPods" -}}
 {{- range $ordinal := until (int (min 3 .Values.size)) }}
-{{- if $ordinal }},{{ end }}{{ $.Release.Name }}-{{ $ordinal }}
+{{- if $ordinal }},{{ end }}{{ include "ringleader.name" $ }}-{{ $ordinal }}
 {{- end }}
 {{- end }}
 
 {{/* What follows a pod's name in its DNS name. */}}
 {{- define "ringleader.domain" -}}
-{{ .Release.Name }}-peers.$(NAMESPACE).svc{{ with .Values.datacenter.domain }}.{{ . }}{{ end }}
+{{ include "ringleader.name" $ }}-peers.$(NAMESPACE).svc{{ with .Values.datacenter.domain }}.{{ . }}{{ end }}
 {{- end }}
 
 {{/* The DNS names of the pods that create the cluster, separated by commas. */}}

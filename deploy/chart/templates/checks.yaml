@@ -5,6 +5,17 @@
 {{- fail "Set `image`. There is no published image, so build one, and push it to your registry." }}
 {{- end }}
 
+{{- if not (or $.Chart.IsRoot .name) }}
+{{- fail "Set `name` in a subchart, or its objects would get the names of its parent's." }}
+{{- end }}
+{{- if eq (toString .enabled) "false" }}
+{{- fail "`enabled: false` works only as the `condition` of a parent chart." }}
+{{- end }}
+{{- /* A Service's name begins with a letter, and a StatefulSet adds 11 characters in a label. */}}
+{{- if not (regexMatch "^[a-z]([-a-z0-9]{0,50}[a-z0-9])?$" (include "ringleader.name" $)) }}
+{{- fail "Set `name` to at most 52 small letters, digits and hyphens, beginning with a letter." }}
+{{- end }}
+
 {{- if .datacenter.name }}
 {{- if not .datacenter.peers }}
 {{- fail "Set `datacenter.peers` to the DNS names of the pods that create the cluster." }}

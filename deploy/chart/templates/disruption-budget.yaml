@@ -2,7 +2,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: { {{- include "ringleader.label" . -}} }
 spec:
   maxUnavailable: 1

@@ -3,7 +3,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: {{ toJson $labels }}
 spec:
   # Only the headless Service has the port `http`. It also lists the pods that are not ready.
@@ -20,9 +20,9 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: {{ toJson $labels }}
 spec:
-  {{- $job := printf "job=%q" .Release.Name }}
+  {{- $job := printf "job=%q" (include "ringleader.name" $) }}
   {{- .Files.Get "files/alerts.yml" | replace `job="ringleader"` $job | fromYaml | toYaml | nindent 2 }}
 {{- end }}

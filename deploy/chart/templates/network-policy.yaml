@@ -2,7 +2,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: { {{- include "ringleader.label" . -}} }
 spec:
   podSelector:

@@ -1,9 +1,9 @@
 {{- if not .Values.existingSecret }}
-{{- $earlier := lookup "v1" "Secret" .Release.Namespace .Release.Name }}
+{{- $earlier := lookup "v1" "Secret" .Release.Namespace (include "ringleader.name" $) }}
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: { {{- include "ringleader.label" . -}} }
   # The volumes outlast `helm uninstall`, so their secret and password do too.
   annotations: {helm.sh/resource-policy: keep}

@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-peers
+  name: {{ include "ringleader.name" $ }}-peers
   labels: { {{- include "ringleader.label" . -}} }
 spec:
   clusterIP: None
@@ -16,7 +16,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: { {{- include "ringleader.label" . -}} }
 spec:
   selector: { {{- include "ringleader.label" . -}} }

@@ -2,11 +2,11 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ quote .Release.Name }}
+  name: {{ include "ringleader.name" $ | quote }}
   labels: {{ $label }}
 spec:
   replicas: {{ .Values.size }} # before you lower this, run `ringleader cluster remove`
-  serviceName: {{ .Release.Name }}-peers
+  serviceName: {{ include "ringleader.name" $ }}-peers
   # No node is ready alone, so the first pod must not keep the others from starting.
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
@@ -20,10 +20,7 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
       {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
+      imagePullSecrets: {{ toJson . }}
       {{- end }}
       securityContext:
         runAsNonRoot: true
@@ -101,7 +98,7 @@ spec:
             - {name: RINGLEADER_SECOND_PORT, value: "6380"}
             # The status shows this address. A pod's name can lead to its old address for longer
             # than a session lasts.
-            - {name: RINGLEADER_LOCKS_ADDRESS, value: "{{ .Release.Name }}.$(NAMESPACE).svc:2181"}
+            - {name: RINGLEADER_LOCKS_ADDRESS, value: "{{ include "ringleader.name" $ }}.$(NAMESPACE).svc:2181"}
             {{- end }}
             {{- if .Values.tls.secretName }}
             - {name: RINGLEADER_TLS_CERT, value: /etc/ringleader-tls/tls.crt}
@@ -167,7 +164,7 @@ spec:
       volumes:
         - name: secret
           secret:
-            secretName: {{ .Values.existingSecret | default .Release.Name | quote }}
+            secretName: {{ .Values.existingSecret | default (include "ringleader.name" $) | quote }}
             defaultMode: 288 # 0440
         - name: tmp
           emptyDir: {}
