@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from support.injection import patched
 from support.node_group import NAMES, Answer, NodeGroup
 
 from ringleader._internal import features
@@ -21,6 +22,7 @@ from ringleader.runtime.routing.router import FULL
 from ringleader.services.store.machine import split_entries
 from ringleader.services.store.machine.commands import find
 from ringleader.services.store.machine.internal import exec_args
+from ringleader.services.store.machine.records import Records
 from ringleader.services.store.machine.store import Store
 
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
@@ -166,6 +168,22 @@ def test_nothing_begins_behind_a_refused_request() -> None:
     refused[3](PeerResponse(0, "done", pack(OVERLOADED)))
     group.tick(3)
     assert (got, done(group, "EXISTS", "1k", "1n")) == ([[OVERLOADED]] * 2, [0])
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize(
+    "script",
+    [
+        test_no_request_takes_effect_before_one_that_was_lost_ahead_of_it,
+        test_nothing_begins_behind_a_refused_request,
+    ],
+    ids=["lost", "refused"],
+)
+def test_a_shard_that_ignores_the_order_of_a_series_is_caught(script: Any) -> None:
+    """The simulator's links keep their order, so its random faults miss this bug."""
+    ignores_the_order = ((Records.begin, "after not in session.results", "False"),)
+    with patched(ignores_the_order), pytest.raises(AssertionError, match="At index"):
+        script()
 
 
 def test_a_full_shard_judges_each_command_of_a_series() -> None:

@@ -247,8 +247,6 @@ MUTANTS = {
         "self._set_state(state)\n"
         "            for it in self.records._table._sessions.values(): it.results.clear()", FAULTS,
         Splitting),
-    "request-runs-before-its-predecessor": Mutant(
-        "13 15", Records.begin, "after not in session.results", "False", FAULTS),
     "later-commands-pass-a-request": Mutant(
         "13", Requests.hold, "if origin.held is not None:",
         "if origin.held == []:\n            origin = Origin(0.0)\n"
