@@ -954,11 +954,11 @@ class TestTls:
         async def main() -> None:
             router, loop = FakeRouter(deferred=True), asyncio.get_running_loop()
             router.on_dirty = lambda: loop.call_later(0.05, router.commit)
-            async with serving(router, tls=context, allows_plain=True) as server:
-                async with wire(server) as client:
-                    await client.send(encoded("SET", "a", 1))
-                    client.writer.write_eof()
-                    assert await client.rest() == b"+OK\r\n"
+            mixed = serving(router, tls=context, allows_plain=True)
+            async with mixed as server, wire(server) as client:
+                await client.send(encoded("SET", "a", 1))
+                client.writer.write_eof()
+                assert await client.rest() == b"+OK\r\n"
 
         run(main())
 
