@@ -67,6 +67,10 @@ from ringleader.sim.scenarios.cluster.operator import SHARDS
 from ringleader.sim.scenarios.cluster.process import Process
 from ringleader.sim.scenarios.cluster.scenario import ClusterScenario, OperatedCluster
 
+#: A node forwards a pipeline without a request id only in rare states, such as a long pipeline
+#: during an upgrade, which the simulated clients do not reach. With this change, it always does.
+WITHOUT_IDS: Changes = ((Router.needs_id, "return self._has_rules and", "return False and"),)
+
 
 def settings(seed: int, **more: Any) -> Settings:
     """Four seeds in a row have both cores on both networks."""
@@ -359,12 +363,12 @@ MUTANTS = {
         "3", relocation.conflicting_peers, "if is_connected(name)", "if False", "crash"),
     "old-slots-after-a-split": Mutant(
         "6", SplitRouting.switch, "self.shard_of_slot[:], ", "_, ", "membership"),
-    "refused-pipeline-retried-backwards": Mutant(
+    "refused-pipeline-retried-backwards": replace(Mutant(
         "13", PendingPipeline._single, "self.order + at", "self.order - at",
-        "all,pipelines"),
-    "lost-pipeline-retried": Mutant(
+        "all,pipelines"), baseline=WITHOUT_IDS),
+    "lost-pipeline-retried": replace(Mutant(
         "13 15", PendingPipeline.settle, "range(count), response)",
-        "range(count), PeerResponse(0, 'refused'))", "all,pipelines"),
+        "range(count), PeerResponse(0, 'refused'))", "all,pipelines"), baseline=WITHOUT_IDS),
     "lost-shared-gets-find-nothing": Mutant(
         "13", shared_gets._values, "[False] * count", "[None] * count"),
     "healthy-with-a-failed-replica": Mutant(

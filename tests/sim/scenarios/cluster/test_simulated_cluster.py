@@ -10,6 +10,7 @@ import pytest
 from sim.scenarios.cluster.cluster_mutants import (
     MUTANTS,
     TABLE,
+    WITHOUT_IDS,
     Failing,
     FirstRelease,
     Lagging,
@@ -19,6 +20,7 @@ from sim.scenarios.cluster.cluster_mutants import (
     settings,
 )
 from sim.scenarios.cluster.moves import KillAtStep
+from support.injection import patched
 from support.rare_events import reach
 from support.scale import seeds
 
@@ -86,6 +88,13 @@ def test_pipelines_keep_their_order_and_outcomes(
     if seed % 3 == 1:  # the writes of one pipeline then end in several entries
         monkeypatch.setattr("ringleader.runtime.groups.replica.SHARD_BATCH_COMMANDS_MAX", 2)
     assert sound(settings(seed, faults="all,pipelines")).coverage["pipelines forwarded"]
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
+def test_pipelines_without_request_ids_do_so_too(seed: int) -> None:
+    with patched(WITHOUT_IDS):
+        assert sound(settings(seed, faults="all,pipelines")).coverage["pipelines forwarded"]
 
 
 @pytest.mark.soak
