@@ -1,20 +1,24 @@
-"""`ringleader bench` and the lock commands give the password only to servers that they trust."""
+"""The commands give the password only to servers that they trust."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import socket
 import ssl
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import click
 import pytest
 from click.testing import CliRunner, Result
 from support.certificates import Authority
 
+from ringleader.cli.cluster.login import Login
 from ringleader.cli.locks.options import Connector, cell_options
+from ringleader.runtime.config.cluster import Tls
 
 Run = Callable[..., Result]
 
@@ -151,3 +155,14 @@ def test_a_lock_command_checks_the_name(
         words = ["--hosts", f"127.0.0.1:{server.port}", "--tls-ca", str(authority.pem), *options]
         result = CliRunner().invoke(greet, words)
     assert type(result.exception) is (type(None) if is_trusted else ssl.SSLCertVerificationError)
+
+
+def test_an_untrusted_certificate_is_no_reason_to_log_in_without_tls(tmp_path):
+    ours, foreign = Authority(tmp_path / "ours"), Authority(tmp_path / "foreign")
+    tls = Tls(ca=str(ours.pem), clients=True, allow_plain=True)
+    login = Login(SimpleNamespace(password="secret", tls=tls), None)
+    with (
+        contextlib.closing(Listener(foreign.issue("eu-1"))) as server,
+        pytest.raises(ConnectionError, match=r"certificate|authority"),
+    ):
+        asyncio.run(login.open("127.0.0.1", server.port))
