@@ -2,6 +2,10 @@
 
 uvloop's own server accepts only one. A node that is busy with its clients then has so few
 iterations that it keeps out those which connect for each request, although it could serve them.
+
+The work of a connection shows only a few iterations after it is accepted. So a port that has had
+enough speeds up by one connection in each iteration. At full speed, it would take in seconds of
+work before it noticed, and answer nobody in time.
 """
 
 from __future__ import annotations
@@ -33,6 +37,8 @@ class Acceptor:
     ) -> None:
         self.sockets: list[socket.socket] = []
         self._take, self._wants_more = take, wants_more
+        #: The most connections that the next iteration accepts.
+        self._count_max = CLIENTS_CLOSED_PER_TURN
         self._loop = asyncio.get_running_loop()
 
     async def listen(self, host: str, port: int, backlog: int) -> None:
@@ -58,7 +64,7 @@ class Acceptor:
             self._loop.add_reader(listener, self._accept, listener)
 
     def _accept(self, listener: socket.socket) -> None:
-        for _ in range(CLIENTS_CLOSED_PER_TURN):
+        for count in range(1, self._count_max + 1):
             try:
                 sock, address = listener.accept()
             except (BlockingIOError, InterruptedError, ConnectionError):  # gone already
@@ -70,7 +76,9 @@ class Acceptor:
             sock.setblocking(False)
             self._take(sock, address)
             if not self._wants_more():
+                self._count_max = count
                 return
+        self._count_max = min(self._count_max + 1, CLIENTS_CLOSED_PER_TURN)
 
 
 def connecting(
