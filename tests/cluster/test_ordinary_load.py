@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from cluster.pages import status
 from cluster.processes import Cluster, wait_until
+from support.resp import encoded
 
 #: A busy machine neither changes the leader, nor lets a command time out.
 SETTINGS = {"shards": 1, "timing": {"election_ms": 3000}, "limits": {"patience_ms": 30_000}}
@@ -79,6 +80,23 @@ def test_a_distant_majority_is_no_overload(tmp_path: Path) -> None:
         cluster.start()
         cluster.healthy("eu-1")
         check_that_nothing_is_shed(cluster, "us-1")
+
+
+@pytest.mark.ci
+def test_a_batch_job_is_served_and_keeps_the_queue_short(tmp_path: Path) -> None:
+    with on_a_slow_disk(tmp_path, 600) as cluster, ExitStack() as stack:
+        other, *workers = [
+            stack.enter_context(cluster.connect("eu-1", seconds=60)) for _ in range(101)
+        ]
+        assert cluster.call("eu-1", "INCR", "count") == 1
+        for worker in workers:
+            worker.sock.sendall(encoded("INCR", "count") * 1000)
+        for _ in range(3):
+            time.sleep(0.4)  # the node takes in what it can
+            other.send(("GET", "count"), ("INCR", "count"))
+            before, count = int(other.reply()), other.reply()
+            assert count - before < 36_000  # 16,000 are shared, and each worker has under 200
+        assert {type(worker.reply()) for worker in workers for _ in range(1000)} == {int}
 
 
 @pytest.mark.soak

@@ -37,6 +37,10 @@ CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
 #: If this many commands or bytes are unanswered, the node stops reading from the connection.
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
+#: The unanswered commands that one connection may have in any case. Beyond those, all connections
+#: together may have as many as this number of connections at their limit.
+CLIENT_UNANSWERED_OWN: Final = 2**7
+CLIENTS_FULL_PIPELINES: Final = 2**4
 #: The bytes that a command reserves for a reply of unknown size: at first, and at least.
 CLIENT_REPLY_BYTES_FIRST: Final = 2**18
 CLIENT_REPLY_BYTES_MIN: Final = 2**12

@@ -85,7 +85,7 @@ class Origin:
         has_given_up: whether the client has left because it waited too long, or was closed in place
             of an error. Its commands that have not begun are then dropped.
         is_refusable: whether an overloaded shard may refuse its commands. That holds for a client
-            unless a part of its pipeline has been executed, which it would send again.
+            unless a part of its pipeline has been executed or is held back for other clients.
         has_reserve: whether its user may fill the last part of a memory limit.
         proxies: the origins under which its latest shared request or its prepares travel.
         is_paused: whether it has a shared GET in flight, or a READONLY read that is queued on a

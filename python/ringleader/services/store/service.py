@@ -14,6 +14,7 @@ from ringleader.limits import (
     COORDINATOR_BACKOFF_S_MIN,
     COORDINATOR_DEFER_S,
     COORDINATOR_DRAIN_S,
+    OVERLOAD_INTERVAL_S,
     SCRIPT_PIECE_WRITES,
 )
 from ringleader.runtime.base.deadline import Deadline
@@ -334,6 +335,8 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         server, router = self.server, self.runtime.router
         server.has_overloaded_shard = any(it.is_overloaded for it in self.runtime.shards)
         server.state.is_overloaded = bool(load.overloaded(router, server.waiting))
+        has_busy_peer = router.clock.now_s() < router.busy_notices.received_s + OVERLOAD_INTERVAL_S
+        server.state.reply_pool.limits_count = not (server.has_overloaded_shard or has_busy_peer)
 
     def _poll_deliveries(self) -> None:
         """Look for failures, and return the elements that no node has confirmed."""

@@ -32,6 +32,38 @@ def test_connections_share_the_bytes_of_their_node_and_each_goes_on() -> None:
     assert first.state.reply_pool.free_bytes == limits.CLIENTS_READS_BYTES_TARGET
 
 
+def batch_job(first: Talk, count: int) -> list[Talk]:
+    """Let so many connections each send as many simple writes as one may have in flight."""
+    first.state.unanswered_max = 256
+    talks = [Talk(first.router, state=first.state) for _ in range(count)]
+    for talk in talks:
+        talk.session.receive(encoded("INCR", talk.session.id) * 256)
+    return talks
+
+
+def test_long_pipelines_share_the_commands_in_flight_and_each_goes_on() -> None:
+    first = Timed()
+    talks = batch_job(first, 50)
+    shared = limits.CLIENTS_FULL_PIPELINES * 256
+    assert first.router.begun_count == shared + 50 * limits.CLIENT_UNANSWERED_OWN
+    assert (talks[0].session.origin.is_refusable, talks[-1].session.origin.is_refusable) == (1, 0)
+    assert not talks[-1].session.can_resume()
+    for talk in (talks[-1], talks[0]):
+        assert talk.commit() == list(range(1, 257))
+        assert talk.session.origin.is_refusable
+    for talk in talks[1:-1]:
+        talk.session.close()
+    assert first.state.reply_pool.pending_count == 0
+
+
+@pytest.mark.parametrize(("count", "is_overloaded"), [(16, False), (50, True)])
+def test_a_few_pipelines_and_those_of_an_overload_begin_whole(count, is_overloaded) -> None:
+    first = Timed()
+    first.state.reply_pool.limits_count = not is_overloaded
+    assert all(talk.session.origin.is_refusable for talk in batch_job(first, count))
+    assert first.router.begun_count == count * 256
+
+
 def test_a_pipeline_of_slow_commands_keeps_the_queue_short() -> None:
     talk, widths = Timed(), []
     talk.session.receive(encoded("GET", "a") * 3000)

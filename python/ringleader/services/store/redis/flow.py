@@ -8,6 +8,10 @@ more from a pool that all connections of the node share. Without room, its next 
 
 A reservation begins large, and halves with each round of replies that were short and came soon. So
 a pipeline of slow commands does not fill its shard's queue either.
+
+Simple writes have short replies, and reserve nothing. So the pool also bounds the number of
+commands in flight. Otherwise a batch job's pipelines would make their shard's queue grow for
+seconds, as an overload does, and other clients would wait behind them all.
 """
 
 from __future__ import annotations
@@ -23,17 +27,28 @@ from ringleader.limits import (
     CLIENT_REPLY_BYTES_MIN,
     CLIENT_ROUND_SECONDS_MAX,
     CLIENT_UNANSWERED_BYTES_MAX,
+    CLIENT_UNANSWERED_OWN,
+    CLIENTS_FULL_PIPELINES,
     CLIENTS_READS_BYTES_TARGET,
 )
 
 
 class ReplyPool:
-    """Counts the bytes that all connections of a node may still reserve beyond their own."""
+    """Counts what all connections of a node have in flight beyond their own parts.
 
-    __slots__ = ("free_bytes",)
+    Attributes:
+        free_bytes: the bytes that they may still reserve.
+        pending_count: their commands in flight.
+        limits_count: whether that number is bounded. An overloaded shard must get each pipeline
+            whole, because it refuses none that has begun.
+    """
+
+    __slots__ = ("free_bytes", "limits_count", "pending_count")
 
     def __init__(self) -> None:
         self.free_bytes = CLIENTS_READS_BYTES_TARGET
+        self.pending_count = 0
+        self.limits_count = True
 
 
 class Reservations:
@@ -136,6 +151,8 @@ class FlowControl:
 
     __slots__ = (
         "_chunks",
+        "_pool",
+        "_pooled_count",
         "_unanswered_bytes_max",
         "awaits_reply",
         "backlog_bytes",
@@ -149,6 +166,9 @@ class FlowControl:
 
     def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
         self.replies = Reservations(pool, clock_s)
+        self._pool = pool
+        #: This connection's part of the pool's `pending_count`.
+        self._pooled_count = 0
         self.backlog_bytes = self.unanswered_bytes = 0
         self._unanswered_bytes_max = CLIENT_UNANSWERED_BYTES_MAX
         #: For each unanswered chunk of input: the number of its last reply, and its size.
@@ -164,6 +184,20 @@ class FlowControl:
         """Return whether the input in flight and the socket allow that too."""
         is_within_limit = self.unanswered_bytes < self._unanswered_bytes_max
         return is_within_limit and not self.is_output_blocked and self.may_ask()
+
+    def note_pending(self, pending_count: int) -> None:
+        """Tell the pool how many commands this connection has in flight."""
+        before = self._pooled_count
+        self._pooled_count = max(pending_count - CLIENT_UNANSWERED_OWN, 0)
+        self._pool.pending_count += self._pooled_count - before
+
+    def waits_for_pool(self, pending_count: int, pending_max: int) -> bool:
+        """Return whether the connection has its own part in flight, and the pool has no more."""
+        return (
+            pending_count >= CLIENT_UNANSWERED_OWN
+            and self._pool.limits_count
+            and self._pool.pending_count >= CLIENTS_FULL_PIPELINES * pending_max
+        )
 
     def hold_input(self, size: int, last_reply: int) -> None:
         """Count `size` bytes of input until the reply with the number `last_reply` is encoded."""
@@ -184,5 +218,6 @@ class FlowControl:
             or self.is_throttled
             or not self.replies.has_room()
             or pending_count >= (pending_max // 2 if self.is_full else pending_max)
+            or self.waits_for_pool(pending_count, pending_max)
             or self.unanswered_bytes >= self._unanswered_bytes_max
         )

@@ -432,6 +432,7 @@ class RedisSession:
             or not self.flow.has_room()
             or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
             or len(self._pending) >= self.state.unanswered_max
+            or self.flow.waits_for_pool(len(self._pending), self.state.unanswered_max)
             or not self._users.is_confirmed(self._wake_up)
         )
 
@@ -598,6 +599,7 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
+        self.flow.note_pending(0)
         self.flow.replies.end_pipeline()
         if self.receipts is not None:
             self.receipts.end()
@@ -1353,6 +1355,9 @@ class RedisSession:
         """Recompute `is_full`. Begin to close the session if the client's input has ended and all
         its commands have begun."""
         has_more = bool(self._backlog) or self._parser.more
+        self.flow.note_pending(len(self._pending))
+        if has_more and self.flow.waits_for_pool(len(self._pending), self.state.unanswered_max):
+            self.origin.is_refusable = False  # the rest would run without its beginning
         if self._ending and not has_more:
             self.closing = True
         if self.blocker is not None:  # only reading shows that a client has gone

@@ -118,7 +118,7 @@ class ServerState(Generic[S]):
         is_overloaded: whether the node has lately had more commands than it could begin.
         dropped_commands: the received commands that were not executed, and got no error either.
         held_bytes: memory held for all clients, as of the last check.
-        reply_pool: the bytes that connections may still reserve for replies in flight.
+        reply_pool: bounds the replies in flight of all connections together.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
     """
