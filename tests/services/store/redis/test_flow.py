@@ -32,12 +32,12 @@ def test_connections_share_the_bytes_of_their_node_and_each_goes_on() -> None:
     assert first.state.reply_pool.free_bytes == limits.CLIENTS_READS_BYTES_TARGET
 
 
-def batch_job(first: Talk, count: int) -> list[Talk]:
-    """Let so many connections each send as many simple writes as one may have in flight."""
+def batch_job(first: Talk, count: int, length: int = 256) -> list[Talk]:
+    """Let so many connections send a pipeline of simple writes. Each may have 256 in flight."""
     first.state.unanswered_max = 256
     talks = [Talk(first.router, state=first.state) for _ in range(count)]
     for talk in talks:
-        talk.session.receive(encoded("INCR", talk.session.id) * 256)
+        talk.session.receive(encoded("INCR", talk.session.id) * length)
     return talks
 
 
@@ -53,7 +53,19 @@ def test_long_pipelines_share_the_commands_in_flight_and_each_goes_on() -> None:
         assert talk.session.origin.is_refusable
     for talk in talks[1:-1]:
         talk.session.close()
-    assert first.state.reply_pool.pending_count == 0
+    assert first.state.reply_pool.pending_count == first.state.reply_pool.pipelines_count == 0
+
+
+def test_a_pipeline_that_comes_late_gets_an_equal_share() -> None:
+    first = Timed()
+    talks = batch_job(first, 64, 1024)
+    for _ in range(2):
+        first.router.commit()
+        before = [talk.session.taken_count for talk in talks]
+        for talk in talks:
+            talk.session.drain()
+    begun = {talk.session.taken_count - count for talk, count in zip(talks, before, strict=True)}
+    assert begun == {limits.CLIENT_UNANSWERED_OWN + limits.CLIENTS_FULL_PIPELINES * 256 // 64}
 
 
 @pytest.mark.parametrize(("count", "is_overloaded"), [(16, False), (50, True)])

@@ -599,7 +599,7 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
-        self.flow.note_pending(0)
+        self.flow.note_pending(0, False)
         self.flow.replies.end_pipeline()
         if self.receipts is not None:
             self.receipts.end()
@@ -1355,7 +1355,7 @@ class RedisSession:
         """Recompute `is_full`. Begin to close the session if the client's input has ended and all
         its commands have begun."""
         has_more = bool(self._backlog) or self._parser.more
-        self.flow.note_pending(len(self._pending))
+        self.flow.note_pending(len(self._pending), has_more)
         if has_more and self.flow.waits_for_pool(len(self._pending), self.state.unanswered_max):
             self.origin.is_refusable = False  # the rest would run without its beginning
         if self._ending and not has_more:
