@@ -434,9 +434,9 @@ MUTANTS = {
         "21", Detours._is_broken, "back = peer.incoming", "return False", "none", BrokenLinks()),
     "a-switch-sends-nothing-again": Mutant(
         "21", Outbox.attach, "for frames in again:", "for frames in ():", "none", BrokenLinks()),
-    "a-request-that-is-sent-again-runs-again": Mutant(
+    "a-request-that-is-sent-again-runs-again": replace(Mutant(
         "15 13", Switching.use, "0 if old is None else self._calls.last_id", "0", "none",
-        BrokenLinks(is_one_way=True)),
+        BrokenLinks(is_one_way=True)), baseline=WITHOUT_IDS),
     "a-detour-ignores-confinement": Mutant(
         "22", ClusterMap.confined, "isinstance(replicas, dict)", "False", "databases",
         BrokenLinks("datacenters")),
