@@ -333,10 +333,10 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def _watch_load(self) -> None:
         """Tell the Redis server whether it is overloaded now, and whether it was a moment ago."""
         server, router = self.server, self.runtime.router
-        server.has_overloaded_shard = any(it.is_overloaded for it in self.runtime.shards)
         server.state.is_overloaded = bool(load.overloaded(router, server.waiting))
+        has_overloaded_shard = any(it.is_overloaded for it in self.runtime.shards)
         has_busy_peer = router.clock.now_s() < router.busy_notices.received_s + OVERLOAD_INTERVAL_S
-        server.state.reply_pool.limits_count = not (server.has_overloaded_shard or has_busy_peer)
+        server.state.reply_pool.limits_count = not (has_overloaded_shard or has_busy_peer)
 
     def _poll_deliveries(self) -> None:
         """Look for failures, and return the elements that no node has confirmed."""

@@ -199,7 +199,6 @@ class RedisServer:
         state: the settings and counters that the connections share.
         connections: the open connections, by the ids of their sessions.
         waiting: the connections that have work left for the next turn.
-        has_overloaded_shard: whether a shard that this node leads refuses commands now.
     """
 
     def __init__(
@@ -244,7 +243,6 @@ class RedisServer:
         self.writes = WriteBatch(self._call_soon, self.state.turn)
         self.is_draining = False
         self.waiting = TurnQueue(self.state.turn, self._call_soon, router.clock.now_s)
-        self.has_overloaded_shard = False
         #: How many more clients that leave are closed at once, and those that wait for a turn.
         self._ends_left = CLIENTS_CLOSED_PER_TURN
         self._leaving: deque[RedisConnection] = deque()
@@ -320,10 +318,10 @@ class RedisServer:
         return int(listener.sockets[0].getsockname()[1])
 
     def _wants_more(self) -> bool:
-        """Return whether to accept further connections in this turn. In an overload, the new ones
+        """Return whether to accept further connections in this turn. Without CPU to spare, they
         would make all replies late. And a burst must not displace those that have yet to log in."""
         is_crowded = len(self.state.unauthenticated) >= self.settings.unauthenticated_max // 2
-        return self.waiting.has_room() and not (self.has_overloaded_shard or is_crowded)
+        return self.waiting.has_room() and not is_crowded
 
     def _drops(self, sock: socket.socket) -> bool:
         """Return whether a client gave up before an overloaded node accepted it. Count its
