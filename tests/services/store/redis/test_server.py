@@ -845,14 +845,14 @@ def test_only_an_overloaded_node_drops_a_client_that_left_before_it_was_accepted
 
 
 @pytest.mark.parametrize(
-    ("obstacle", "at_once"), [("", 20), ("overloaded shard", 1), ("many logins", 1)]
+    ("obstacle", "at_once"), [("", 20), ("late newcomers", 1), ("many logins", 1)]
 )
 def test_a_turn_accepts_many_clients_unless_that_does_harm(
     run: Callable[[Any], Any], obstacle: str, at_once: int
 ) -> None:
     async def main() -> None:
         async with serving(unauthenticated_max=1 if obstacle == "many logins" else 100) as server:
-            server.has_overloaded_shard = obstacle == "overloaded shard"
+            server.waiting.has_room = lambda: obstacle != "late newcomers"
             with contextlib.ExitStack() as clients:
                 for _ in range(20):
                     clients.enter_context(socket.create_connection(("127.0.0.1", server.port)))
