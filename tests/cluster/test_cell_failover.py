@@ -17,7 +17,7 @@ from cluster.processes import wait_until
 from support.scale import scaled
 
 from ringleader.cli.app import app
-from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX, METRICS_SECONDS_MIN
+from ringleader.limits import CELL_GROUP, CELL_MULTI_MAX
 
 pytestmark = pytest.mark.soak
 
@@ -263,14 +263,13 @@ def test_clients_leave_a_node_whose_disk_failed(cell: CellCluster) -> None:
     holder.retry(holder.set, "/disk", LARGE)
     wait_until(lambda: "CONNECTED" in holder.states, "it goes on elsewhere")
     assert holder.holds(sequencer)
-    health = cell.page(names[0], "/health")  # the whole node has failed, and says so once
-    assert "failed: " in health
-    assert health.count("File too large") == 1
-    time.sleep(METRICS_SECONDS_MIN)  # the node may still serve the page of an earlier test
-    assert "ringleader_locks_ready 0" in cell.page(names[0], "/metrics")
+    node = cell.nodes[names[0]]
+    assert node.process.wait(60) == 1, "the whole node exits for its supervisor"
+    log = node.log.read_text("utf-8")
+    assert log.count("the disk failed") == 1
+    assert "File too large" in log
     code, said = cell.run("status", "--check")
     assert code == 1
-    assert "File too large" in said
-    cell.kill(names[0])
+    assert node.name in said
     cell.whole()
     assert cell.client(names[0]).get("/disk")[0] == LARGE
