@@ -23,6 +23,8 @@ def blocked(cluster: Cluster, name: str, count: int) -> None:
 def test_blocked_clients(tmp_path: Path, consensus: str) -> None:
     limits = {"client_idle_s_max": 1, "memory_bytes_max": 4_000_000}
     settings = {"shards": 1, "consensus": consensus, "limits": limits}
+    # If the lease lapsed on a busy machine, the client below would be gone before its pop began.
+    settings["timing"] = {"election_ms": 1500}
     with Cluster(tmp_path, settings=settings) as cluster:
         cluster.start()
         cluster.call("eu-1", "RPUSH", "q", "first")
