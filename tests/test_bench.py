@@ -124,7 +124,8 @@ def test_each_suite_runs_and_fills_its_part_of_the_page(tmp_path: Path, part: st
     assert {*left_out} <= {"compiled", *FOLDERS.keys() - suites}
     tables = [each.splitlines() for each in page.split("\n\n") if "| Best peer |" in each]
     peers = {line.split(" | ")[2] for lines in tables for line in lines[2:]}
-    peers -= {"none", "a loop over `ring[key]`"}  # That loop is ringleader's own code.
+    # These two call nothing but ringleader.
+    peers -= {"none", "a loop over `ring[key]`", "comparing only the names by hand"}
     peers = {name for name in peers if not name.startswith("Python list")}
     assert peers or part != "lookups"
     assert [name for name in peers if not re.search(r"\d\.\d", name)] == []
