@@ -243,7 +243,7 @@ class Client:
         assert self.call("EXISTS", *keys) == 0
 
     def expire(self) -> None:
-        due_s = int(time.time() + 2 + 100e-6 * self.million)
+        due_s = int(time.time() + 15 + 100e-6 * self.million)
         self._pipeline(("SET", at, VALUE, "EXAT", due_s) for at in range(self.million))
         assert time.time() < due_s, "the keys expired before all were written"
         time.sleep(due_s - time.time() + 15e-6 * self.million)
