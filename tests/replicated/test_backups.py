@@ -551,7 +551,7 @@ def test_a_large_backup_under_load_causes_no_election(tmp_path: Path, consensus:
     with cluster(tmp_path, "abc", consensus=consensus) as members:
         tally, done, acknowledged = members["b"].get(), threading.Event(), [0]
         for first in range(0, 1_000_000, 50_000):
-            tally.fill(first, 50_000)
+            members["b"].get(timeout=120).fill(first, 50_000)  # it takes seconds on busy cores
 
         def write() -> None:
             while not done.wait(0.005):
