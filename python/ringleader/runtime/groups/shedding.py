@@ -4,8 +4,9 @@
     REPEATED    It equals the long script that is running, whose caller has given up.
     OVERLOADED  It has waited too long in an overloaded shard (`overload.py`).
 
-An overload refuses all commands that a connection has in the queue, or none. So it never divides a
-pipeline. Only clients are refused, and never the commands of the nodes themselves.
+An overload refuses all commands that a connection has in the queue, or none. So it divides a
+pipeline only if the rest is not in the queue yet, as when another node holds it back. Only clients
+are refused, and never the commands of the nodes themselves.
 
 A withdrawn command is answered with its error, and a command without effect takes its place. So
 all others keep their sequence numbers. docs/internals/requests.md gives the reasons.
