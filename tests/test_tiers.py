@@ -65,7 +65,7 @@ def test_grid(case):
     assert case != os.environ.get("FAILS")
 
 def test_old():
-    if os.environ.get("CRASHES"):
+    if os.environ.get("CRASHES") and open("ran").read().count("test_old") == 1:
         os._exit(1)
 
 def test_not_allowed(): pytest.skip("needs root")
@@ -145,3 +145,8 @@ def test_only_a_pass_on_another_commit_clears_a_failure(project):
 def test_a_crashed_worker_is_a_failure(project):
     project.run(*PIECE, *XDIST, "--max-worker-restart=0", status=1, CRASHES="1")
     assert "test_some.py::test_old has failed" in project.said
+
+
+@pytest.mark.ci
+def test_the_replacement_of_a_crashed_worker_goes_on(project):
+    assert "not_allowed" in project.run(*PIECE, *XDIST, status=1, CRASHES="1")

@@ -44,10 +44,14 @@ def pytest_configure(config: pytest.Config) -> None:
             config.pluginmanager.register(Recorder(config, path))
 
 
-def results_in(path: Path) -> dict[str, list[Result]]:
-    """Return the results of each test, from the oldest to the newest."""
+def _lines_of(path: Path) -> list[str]:
+    return path.read_text("utf-8").splitlines() if path.exists() else []
+
+
+def results_in(path: Path, count: int | None = None) -> dict[str, list[Result]]:
+    """Return each test's results among the first `count`, from the oldest to the newest."""
     results = defaultdict(list)
-    for line in path.read_text("utf-8").splitlines() if path.exists() else ():
+    for line in _lines_of(path)[:count]:
         result = Result(*json.loads(line))
         results[result.test].append(result)
     return results
@@ -67,9 +71,15 @@ class Selector:
 
     def __init__(self, config: pytest.Config, path: Path) -> None:
         self._config = config
-        self._results = results_in(path)
+        self._count = getattr(config, "workerinput", {}).get("results", len(_lines_of(path)))
+        self._results = results_in(path, self._count)
         self._has_run = False
         self._began_s = time.monotonic()
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node: Any) -> None:
+        """Let the replacement of a crashed worker collect the same tests as the other workers."""
+        node.workerinput["results"] = self._count
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, session: Any, items: list[pytest.Item]) -> None:
