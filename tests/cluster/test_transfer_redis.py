@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import signal
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from typing import Any
 
 import pytest
 from click.testing import CliRunner
-from cluster.processes import Cluster, Connection, wait_until
+from cluster.processes import ROOT, Cluster, Connection, wait_until
 from cluster.redis_servers import connect, redis_on_port
 from cluster.test_cluster_clients import add_second_ports
 from support.certificates import Authority
@@ -436,3 +437,25 @@ def test_a_killed_import_resumes_and_outlives_a_leader(
         with cluster.connect(cluster.up()[0].name, db=database) as ours:
             reads = [["GET", n] if n % 4 else ["LRANGE", n, 0, -1] for n in range(0, count, 7)]
             assert do(ours, *reads) == do(redis, *reads)
+
+
+def test_the_guide_brings_back_deleted_keys_from_a_staging_cluster(
+    tmp_path: Path, cluster: Cluster, ours: Connection
+) -> None:
+    guide = (ROOT / "docs/howto/backup.md").read_text("utf-8")
+    [command] = re.findall(r"ringleader (import redis://staging.*)", guide)
+    with Cluster(tmp_path / "staging", {"eu": 1}, {"name": "staging"}) as staging:
+        staging.start()
+        staging.healthy("eu-1")
+        with staging.connect("eu-1", seconds=30) as saved:
+            do(saved, "SELECT 1", "RPUSH jobs a b", f"SET token t PXAT {LATER_MS}", "SET count 70")
+        do(ours, "SELECT 1", "INCR count", "SET newer 1")
+        address = f"127.0.0.1:{staging.nodes['eu-1'].port}"
+        result = transfer(*command.replace("staging:6379", address).split(), cluster, code=1)
+    assert sorted(reasons(result)) == ["count", "newer"]
+    assert content(ours) == {
+        b"jobs": ([b"a", b"b"], -1),
+        b"token": (b"t", LATER_MS),
+        b"count": (b"1", -1),
+        b"newer": (b"1", -1),
+    }
