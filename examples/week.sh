@@ -64,10 +64,11 @@ week() {
     fallocate --length "$(($(df -B1 --output=avail eu-3/disk | tail -1) - 1000000))" eu-3/disk/junk
     eventually reports "eu-3: the disk is nearly full"
     eventually overflows eu-3 # nobody has listened
-    reports "eu-3: failed: .*No space left"
+    if wait "${pid[eu-3]}"; then fail "eu-3 has exited without an error"; fi
+    grep -o -m 1 "No space left" eu-3/log
+    reports "eu-3 is down"
     writes_go_on
     rm eu-3/disk/junk
-    stop eu-3 || echo "eu-3 had failed: exit code $?"
     start eu-3
     check
 
