@@ -142,6 +142,13 @@ def test_only_a_pass_on_another_commit_clears_a_failure(project):
 
 
 @pytest.mark.ci
+@pytest.mark.parametrize("workers", [(), XDIST], ids=["alone", "xdist"])
+def test_the_reason_of_a_failure_is_shown_before_the_next_test_ends(project, workers):
+    project.run(*PIECE, *workers, "-v", status=1, FAILS="d")
+    assert project.said.index("assert 'd' != 'd'") < project.said.index("SKIPPED")
+
+
+@pytest.mark.ci
 def test_a_crashed_worker_is_a_failure(project):
     project.run(*PIECE, *XDIST, "--max-worker-restart=0", status=1, CRASHES="1")
     assert "test_some.py::test_old has failed" in project.said

@@ -48,10 +48,10 @@ def _lines_of(path: Path) -> list[str]:
     return path.read_text("utf-8").splitlines() if path.exists() else []
 
 
-def results_in(path: Path, count: int | None = None) -> dict[str, list[Result]]:
-    """Return each test's results among the first `count`, from the oldest to the newest."""
+def _results_in(lines: list[str]) -> dict[str, list[Result]]:
+    """Return each test's results, from the oldest to the newest."""
     results = defaultdict(list)
-    for line in _lines_of(path)[:count]:
+    for line in lines:
         result = Result(*json.loads(line))
         results[result.test].append(result)
     return results
@@ -71,15 +71,16 @@ class Selector:
 
     def __init__(self, config: pytest.Config, path: Path) -> None:
         self._config = config
-        self._count = getattr(config, "workerinput", {}).get("results", len(_lines_of(path)))
-        self._results = results_in(path, self._count)
+        is_worker = hasattr(config, "workerinput")
+        self._lines = config.workerinput["results"] if is_worker else _lines_of(path)
+        self._results = _results_in(self._lines)
         self._has_run = False
         self._began_s = time.monotonic()
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_configure_node(self, node: Any) -> None:
         """Let the replacement of a crashed worker collect the same tests as the other workers."""
-        node.workerinput["results"] = self._count
+        node.workerinput["results"] = self._lines
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, session: Any, items: list[pytest.Item]) -> None:
@@ -105,7 +106,7 @@ class Recorder:
     """Notes each result at once, and reports on all pieces at the end."""
 
     def __init__(self, config: pytest.Config, path: Path) -> None:
-        self._path = path
+        self._config, self._path = config, path
         root = config.rootpath
         self._commit = git(root, "rev-parse", "--short=8", "HEAD") or "an unknown commit"
         if git(root, "status", "--porcelain"):
@@ -121,9 +122,13 @@ class Recorder:
             with self._path.open("a", encoding="utf-8") as file:
                 result = Result(report.nodeid, report.outcome, self._commit, reason)
                 print(json.dumps(result), file=file)
+        if report.failed:  # pytest gives the reasons only at the end, which may be hours away
+            terminal = self._config.get_terminal_writer()
+            terminal.line(f"\n{report.nodeid} has failed:\n{report.longreprtext}")
+            terminal.flush()
 
     def _faults(self) -> list[str]:
-        return [*filter(None, map(_fault, results_in(self._path).values()))]
+        return [*filter(None, map(_fault, _results_in(_lines_of(self._path)).values()))]
 
     @pytest.hookimpl(wrapper=True, trylast=True)
     def pytest_sessionfinish(self, session: pytest.Session) -> Generator[None, None, None]:
@@ -134,7 +139,7 @@ class Recorder:
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         say = terminalreporter.line
-        last = [results[-1] for results in results_in(self._path).values()]
+        last = [results[-1] for results in _results_in(_lines_of(self._path)).values()]
         terminalreporter.section("all pieces of the soak")
         for commit in dict.fromkeys(it.commit for it in last if it.outcome == PASSED):
             count = sum(it.outcome == PASSED and it.commit == commit for it in last)
