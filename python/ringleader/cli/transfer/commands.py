@@ -186,8 +186,9 @@ def _transfer(
     if count := sum(problem.reason in CONFLICTS for problem in job.problems):
         job.warnings.append(
             f"Another application may be using the target, because the journal does not account "
-            f"for {count:,} of the differences. To discard its changes, add --force. If an earlier "
-            "run had another machine or other addresses, name its journal with --journal."
+            f"for {count:,} of the differences. Add --force only to discard its changes for good, "
+            "even if they are newer than the source. If an earlier run had another machine or "
+            "other addresses, name its journal with --journal."
         )
     seconds = time.monotonic() - began_s
     if as_json:

@@ -84,10 +84,12 @@ class Client:
                 await self.confirm()
                 break
             except OSError as error:
-                if not left:
-                    raise UnreachableError(
-                        f"{self.name} cannot be reached: {self._describe(error)}"
-                    ) from error
+                if left:
+                    continue
+                message = f"{self.name} cannot be reached: {self._describe(error)}"
+                if self._tls is None and isinstance(error, ConnectionResetError):
+                    message += ". If it needs TLS, begin its URL with rediss://"
+                raise UnreachableError(message) from error
         if len(self._endpoint.hosts) > 1:
             await self._prefer_leader()
         if not self.server.is_ours:  # a node would report the question as a refused command
