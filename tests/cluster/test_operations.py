@@ -269,7 +269,7 @@ def test_a_datacenter_is_lost_and_replaced_and_a_remote_copy_is_restored(
         operator.follow(words)
     for words in ("ringleader backup orders.backup\n", "systemctl disable"):
         operator.block(words)  # the next tests have these
-    operator.block("redis://staging")  # test_transfer_redis.py runs it
+    operator.block("rediss://staging")  # test_transfer_redis.py runs it
     assert operator.unused["deploy"] == operator.unused["backup"] == set()
 
 

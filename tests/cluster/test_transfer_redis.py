@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import signal
+import ssl
 import subprocess
 import sys
 import time
@@ -28,6 +29,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.usefixtures("journals")]
 
 LATER_MS = int(time.time() + 86_400) * 1000 + 123
 MANY = 2 * TRANSFER_PAGE_ITEMS + 1
+STAGING_PASSWORD = "the-password-of-staging"
 
 
 @pytest.fixture
@@ -343,6 +345,7 @@ def test_users_and_tls(
         for url, words in {
             f"redis://127.0.0.1:{port}": "NOAUTH",
             f"redis://ann:wrong@127.0.0.1:{port}": "WRONGPASS",
+            f"redis://ann:p%2Fw@127.0.0.1:{tls_port}": "begin its URL with rediss://",
             f"rediss://ann:p%2Fw@127.0.0.1:{tls_port}": "is not trusted",
         }.items():
             assert words in transfer("import", url, cluster, code=2)["message"]
@@ -439,23 +442,43 @@ def test_a_killed_import_resumes_and_outlives_a_leader(
             assert do(ours, *reads) == do(redis, *reads)
 
 
-def test_the_guide_brings_back_deleted_keys_from_a_staging_cluster(
-    tmp_path: Path, cluster: Cluster, ours: Connection
-) -> None:
-    guide = (ROOT / "docs/howto/backup.md").read_text("utf-8")
-    [command] = re.findall(r"ringleader (import redis://staging.*)", guide)
-    with Cluster(tmp_path / "staging", {"eu": 1}, {"name": "staging"}) as staging:
-        staging.start()
+@pytest.fixture
+def staging(tmp_path: Path) -> Iterator[Cluster]:
+    """One node with TLS and a password, whose files have the names that `init` gives them."""
+    authority = Authority(tmp_path / "staging", extensions=["keyUsage=critical,keyCertSign"])
+    authority.issue("node", "subjectAltName=IP:127.0.0.1")
+    (authority.folder / "password").touch(0o600)
+    (authority.folder / "password").write_text(STAGING_PASSWORD, "utf-8")
+    tls = {"cert": "node.pem", "key": "node.key", "ca": "ca.pem", "clients": True}
+    settings = {"name": "staging", "password_file": "password", "tls": tls}
+    context = ssl.create_default_context(cafile=authority.pem)
+    with Cluster(authority.folder, {"eu": 1}, settings, tls=context) as staging:
+        staging.launch()
         staging.healthy("eu-1")
-        with staging.connect("eu-1", seconds=30) as saved:
-            do(saved, "SELECT 1", "RPUSH jobs a b", f"SET token t PXAT {LATER_MS}", "SET count 70")
-        do(ours, "SELECT 1", "INCR count", "SET newer 1")
-        address = f"127.0.0.1:{staging.nodes['eu-1'].port}"
-        result = transfer(*command.replace("staging:6379", address).split(), cluster, code=1)
-    assert sorted(reasons(result)) == ["count", "newer"]
-    assert content(ours) == {
-        b"jobs": ([b"a", b"b"], -1),
-        b"token": (b"t", LATER_MS),
-        b"count": (b"1", -1),
-        b"newer": (b"1", -1),
-    }
+        yield staging
+
+
+def test_the_guide_brings_back_deleted_keys_from_a_staging_cluster(
+    staging: Cluster, cluster: Cluster, ours: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    guide = (ROOT / "docs/howto/backup.md").read_text("utf-8").replace("\\\n", "")
+    [command] = re.findall(r"ringleader (import rediss://staging.*)", guide)
+    command = command.replace("staging:6379", f"127.0.0.1:{staging.nodes['eu-1'].port}")
+    monkeypatch.chdir(staging.directory.parent)
+    monkeypatch.setenv("STAGING_PASSWORD", STAGING_PASSWORD)
+    with staging.connect("eu-1", seconds=30) as saved:
+        do(saved, ["AUTH", STAGING_PASSWORD], "SELECT 1")
+        do(saved, "RPUSH jobs a b", f"SET token t PXAT {LATER_MS}", "SET count 70")
+    do(ours, "SELECT 1", "INCR count", "SET newer 1")
+    for journal in ("recovery-1", "recovery-2"):
+        do(ours, "DEL jobs token")
+        result = transfer(*command.replace("recovery-1", journal).split(), cluster, code=1)
+        assert sorted(reasons(result)) == ["count", "newer"]
+        assert content(ours) == {
+            b"jobs": ([b"a", b"b"], -1),
+            b"token": (b"t", LATER_MS),
+            b"count": (b"1", -1),
+            b"newer": (b"1", -1),
+        }
+    plain = transfer("import", staging.nodes["eu-1"].port, cluster, code=2)
+    assert "begin its URL with rediss://" in plain["message"]
