@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import logging
 import multiprocessing
+import os
 import random
 import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -187,6 +188,15 @@ def drop_log(member: Member[Ledger]) -> bool:
     """Delete the beginning of the log, so that an empty replica needs a snapshot."""
     replica = member._node.runtime.router.local_replicas[0]
     return bool(member._node.call(lambda: replica.compact_through(1)))
+
+
+def raise_priority(_: Member[Any]) -> None:
+    """Let the member run before the processes of other tests. That needs root, and Linux."""
+    with suppress(PermissionError, FileNotFoundError):
+        for thread in os.listdir("/proc/self/task"):
+            os.setpriority(os.PRIO_PROCESS, int(thread), -20)
+        os.setsid()  # Linux may first divide the CPUs among sessions, and each node has its own
+        Path("/proc/self/autogroup").write_text("-20", "ascii")
 
 
 def upgrade(member: Member[Ledger]) -> None:

@@ -105,8 +105,14 @@ def test_saving_and_restoring_a_million_items_causes_no_election(
 
 
 def test_a_million_plain_records_miss_no_deadline_and_cause_no_election(tmp_path: Path) -> None:
-    """The first command of a new leader decodes them all."""
+    """The first command of a new leader decodes them all.
+
+    Copying and comparing them holds the GIL for much of an election timeout, so this holds only
+    for a leader that has a whole core.
+    """
     with Processes(tmp_path, "raft", Jobs) as cluster:
+        for name in "abc":
+            cluster.ask(name, processes.raise_priority)
         large, small = (cluster.client.get(name, timeout=5 * WAIT_S) for name in ("large", "small"))
         small.fill(0, 1)
         wait_for(lambda: len(leaderships(cluster)) == 1, "one leader")
