@@ -29,6 +29,14 @@
 #define RL_RESTRICT restrict
 #endif
 
+/* Stands before a loop.  Only GCC needs the advice. */
+#if defined(__GNUC__) && !defined(__clang__)
+#define RL_PRAGMA(words) _Pragma(#words)
+#define RL_UNROLL(times) RL_PRAGMA(GCC unroll times)
+#else
+#define RL_UNROLL(times)
+#endif
+
 #if defined(__x86_64__) || defined(_M_X64)
 #define RL_X86_64 1
 #else
@@ -134,6 +142,11 @@ RL_INLINE void rl_prefetch(const void *p) {
 #else
     (void)p;
 #endif
+}
+
+/* For an address that may lie beyond the end of p's array, which pointer arithmetic must not. */
+RL_INLINE void rl_prefetch_beyond(const void *p, size_t bytes) {
+    rl_prefetch((const void *)((uintptr_t)p + bytes));
 }
 
 /* For data read once, so that it does not push tables out of the cache. */

@@ -5,14 +5,10 @@
 #include "neon.h"
 #include "simd.h"
 #include "slices.h"
-#include "xxh3.h"
 
 #if RL_X86_64
 #include <immintrin.h>
 #endif
-
-/* A slice also names the owners of so many points after its own, if it has room. */
-#define FOLLOWERS 3u
 
 /* --- sizes ---------------------------------------------------------------------------------- */
 
@@ -66,230 +62,12 @@ RL_INLINE size_t find(const rl_ring *ring, uint64_t hash) {
 
 size_t rl_ring_find(const rl_ring *ring, uint64_t hash) { return find(ring, hash); }
 
-/* --- build and change ----------------------------------------------------------------------- */
+/* --- changes -------------------------------------------------------------------------------- */
 
-void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t first, size_t count,
-                         uint64_t *tokens) {
-    if (hasher->kind == RL_HASH_XXH3) {
-        const uint64_t seed = hasher->seed;
-        for (size_t i = 0; i < count; i++) {
-            uint8_t cell[16]; /* no call sees it, so it stays in registers */
-            rl_store64(cell, node_hash);
-            rl_store64(cell + 8, first + i);
-            tokens[i] = rl_xxh3_9to16(cell, sizeof cell, seed);
-        }
-        return;
-    }
-    uint8_t cell[16];
-    rl_store64(cell, node_hash);
-    for (size_t i = 0; i < count; i++) {
-        rl_store64(cell + 8, first + i);
-        tokens[i] = rl_hash_bytes(hasher, cell, sizeof cell);
-    }
-}
-
-/* slices[lo..hi), from points and starts.  Without a branch but for the crowded. */
-RL_INLINE void fill_slices(rl_ring *ring, size_t lo, size_t hi) {
-    const uint32_t *starts = ring->starts;
-    const uint32_t bits = ring->slice_bits, wider = ring->start_bits - bits;
-    for (size_t slice = lo; slice < hi; slice++) {
-        size_t first = starts[slice << wider], end = starts[(slice + 1) << wider];
-        const uint64_t *tokens = ring->tokens + first;
-        const uint32_t *owners = ring->owners + first;
-        rl_slice made; /* a local: it overlaps nothing, so the loop becomes vector code */
-        const uint32_t count = (uint32_t)(end - first);
-#if defined(__GNUC__) && !defined(__clang__)
-#pragma GCC unroll 1 /* GCC does not vectorize a loop that it has unrolled */
-#endif
-        for (uint32_t i = 0; i < RL_SLICE_WORDS; i++) {
-            uint32_t word = fraction_of(tokens[i], bits) | owners[i];
-            uint32_t unused = OWNER_MASK & -(uint32_t)(i >= count + FOLLOWERS);
-            uint32_t after = LAST_FRACTION | owners[i] | unused;
-            made.words[i] = after ^ ((word ^ after) & -(uint32_t)(i < count));
-        }
-        if (RL_UNLIKELY(count >= RL_SLICE_WORDS)) made.words[RL_SLICE_WORDS - 1] = CROWDED;
-        ring->slices[slice] = made;
-    }
-}
-
-static void pad_points(rl_ring *ring) {
+void rl_ring_pad(rl_ring *ring) {
     for (size_t i = 0; i < RL_TOKENS_PAD; i++) ring->tokens[ring->count + i] = UINT64_MAX;
     /* Read from the pad itself where the ring is shorter than the pad. */
     for (size_t i = 0; i < RL_OWNERS_PAD; i++) ring->owners[ring->count + i] = ring->owners[i];
-}
-
-/* The points are sorted in three steps: into partitions by the top bits of their tokens, then each
- * partition into the buckets of `starts`, and then within the buckets. The last two steps work in
- * the cache. A single counting sort into all buckets would miss it several times for each point. */
-enum {
-    BUCKET_BITS = 12,        /* a partition has 2**12 buckets, */
-    PARTITION_BITS_MAX = 10, /* or more if there would be over 2**10 partitions, */
-    PARTITION_BITS_MIN = 2,  /* or fewer, so that one fits the scratch with its owners */
-    NEIGHBOURS_MAX = 64,     /* a bucket with more points is crowded */
-    RANKED_POINTS = 64,      /* so many points are ranked together */
-};
-
-/* Set places[0..count) from the sizes in them to where each begins. Returns the largest size. */
-RL_INLINE uint32_t sizes_to_places(uint32_t *places, size_t count, uint32_t first) {
-    uint32_t largest = 0;
-    for (size_t i = 0; i < count; i++) {
-        uint32_t size = places[i];
-        places[i] = first;
-        first += size;
-        largest = size > largest ? size : largest;
-    }
-    return largest;
-}
-
-/* A stable counting sort into the ring, by the top `bits`. Partition p then ends at ends[p]. */
-static void partition_points(rl_ring *ring, const uint64_t *given, const uint32_t *counts,
-                             uint32_t bits, uint32_t *ends) {
-    const size_t count = ring->count;
-    const uint32_t shift = 64 - bits;
-    uint64_t *tokens = ring->tokens;
-    uint32_t *owners = ring->owners;
-    memset(ends, 0, sizeof *ends << bits);
-    for (size_t i = 0; i < count; i++) ends[given[i] >> shift]++;
-    sizes_to_places(ends, (size_t)1 << bits, 0);
-    size_t i = 0;
-    for (uint32_t id = 0; i < count; id++) {
-        for (const size_t end = i + counts[id]; i < end; i++) {
-            size_t place = ends[given[i] >> shift]++;
-            tokens[place] = given[i];
-            owners[place] = id;
-            /* The processor does not follow so many streams by itself. A pad is one cache line. */
-            rl_prefetch(tokens + place + RL_TOKENS_PAD);
-            rl_prefetch(owners + place + RL_OWNERS_PAD);
-        }
-    }
-}
-
-/* Consecutive points of a ring. */
-typedef struct points {
-    uint64_t *tokens;
-    uint32_t *owners;
-    size_t count;
-} points;
-
-static points points_between(const rl_ring *ring, size_t lo, size_t hi) {
-    return (points){ring->tokens + lo, ring->owners + lo, hi - lo};
-}
-
-RL_INLINE int precedes(points p, size_t a, size_t b) {
-    return p.tokens[a] != p.tokens[b] ? p.tokens[a] < p.tokens[b] : p.owners[a] < p.owners[b];
-}
-
-RL_INLINE void swap_points(points p, size_t a, size_t b) {
-    const uint64_t token = p.tokens[a];
-    const uint32_t owner = p.owners[a];
-    p.tokens[a] = p.tokens[b];
-    p.owners[a] = p.owners[b];
-    p.tokens[b] = token;
-    p.owners[b] = owner;
-}
-
-static void sift_down(points heap, size_t parent) {
-    for (size_t child; (child = 2 * parent + 1) < heap.count; parent = child) {
-        if (child + 1 < heap.count && precedes(heap, child, child + 1)) child++;
-        if (!precedes(heap, parent, child)) return;
-        swap_points(heap, parent, child);
-    }
-}
-
-/* In place, and in O(n log n) even for chosen tokens that crowd into one bucket. */
-static void heap_sort(points heap) {
-    for (size_t parent = heap.count / 2; parent-- > 0;) sift_down(heap, parent);
-    while (heap.count > 1) {
-        heap.count--;
-        swap_points(heap, 0, heap.count);
-        sift_down(heap, 0);
-    }
-}
-
-/* Sort points of which none is more than `reach` places from its own. A point moves past the greater
- * ones before it and the smaller ones after it, so equal tokens keep their order. Counting those
- * needs no branch, and becomes vector code. `from.tokens` is padded on both sides. */
-RL_INLINE void sort_neighbours(points to, points from, size_t reach) {
-    for (size_t base = 0; base < from.count; base += RANKED_POINTS) {
-        const uint64_t *tokens = from.tokens + base;
-        int64_t moves[RANKED_POINTS] = {0};
-        for (size_t distance = 1; distance <= reach; distance++) {
-            const uint64_t *before = tokens - distance, *after = tokens + distance;
-            for (size_t i = 0; i < RANKED_POINTS; i++)
-                moves[i] += (int64_t)(after[i] < tokens[i]) - (int64_t)(before[i] > tokens[i]);
-        }
-        const size_t size = from.count - base < RANKED_POINTS ? from.count - base : RANKED_POINTS;
-        for (size_t i = 0; i < size; i++) {
-            const size_t place = base + i + (size_t)moves[i];
-            to.tokens[place] = tokens[i];
-            to.owners[place] = from.owners[base + i];
-        }
-    }
-}
-
-/* Sort the points [lo, hi), which are those of `buckets` buckets from `first` on, and set the
- * starts of these buckets and of the next one. `scratch` has room for the tokens of the ring. */
-RL_INLINE void sort_partition(rl_ring *ring, uint32_t lo, uint32_t hi, size_t first, size_t buckets,
-                              uint64_t *scratch) {
-    const points own = points_between(ring, lo, hi);
-    const uint32_t shift = 64 - ring->start_bits;
-    uint32_t *starts = ring->starts;
-    memset(starts + first, 0, buckets * sizeof *starts);
-    for (size_t i = 0; i < own.count; i++) starts[own.tokens[i] >> shift]++;
-    const uint32_t largest = sizes_to_places(starts + first, buckets, lo);
-    starts[first + buckets] = hi;
-
-    const size_t padded = 2 * (size_t)largest + own.count + RANKED_POINTS;
-    if (RL_UNLIKELY(largest > NEIGHBOURS_MAX || padded + own.count / 2 >= ring->count)) {
-        heap_sort(own);
-        return;
-    }
-    const points bucketed = {scratch + largest, (uint32_t *)(void *)(scratch + padded), own.count};
-    memset(scratch, 0, largest * sizeof *scratch);
-    memset(bucketed.tokens + own.count, 0xFF, (largest + RANKED_POINTS) * sizeof *scratch);
-    /* A stable counting sort. It moves each start to that of the next bucket. */
-    for (size_t i = 0; i < own.count; i++) {
-        const size_t place = starts[own.tokens[i] >> shift]++ - lo;
-        bucketed.tokens[place] = own.tokens[i];
-        bucketed.owners[place] = own.owners[i];
-    }
-    memmove(starts + first + 1, starts + first, (buckets - 1) * sizeof *starts);
-    starts[first] = lo;
-    if (largest != 0) sort_neighbours(own, bucketed, largest - 1);
-}
-
-RL_INLINE void build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
-    uint32_t bits = ring->start_bits > BUCKET_BITS ? ring->start_bits - BUCKET_BITS : 0;
-    if (bits < PARTITION_BITS_MIN) bits = PARTITION_BITS_MIN;
-    if (bits > PARTITION_BITS_MAX) bits = PARTITION_BITS_MAX;
-    if (bits > ring->start_bits) bits = ring->start_bits;
-    const size_t buckets = (size_t)1 << (ring->start_bits - bits);
-    uint32_t ends[1 << PARTITION_BITS_MAX];
-    partition_points(ring, tokens, counts, bits, ends);
-    for (size_t p = 0; p < (size_t)1 << bits; p++)
-        sort_partition(ring, p == 0 ? 0 : ends[p - 1], ends[p], p * buckets, buckets, tokens);
-    pad_points(ring);
-    if (ring->slice_bits != 0) fill_slices(ring, 0, (size_t)1 << ring->slice_bits);
-}
-
-#if RL_X86_64
-RL_TARGET_AVX2 static void build_avx2(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
-    build(ring, tokens, counts);
-}
-RL_TARGET_AVX512 static void build_avx512(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
-    build(ring, tokens, counts);
-}
-#endif
-
-void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) {
-    assert(ring->count >= 1 && ring->count < UINT32_MAX);
-#if RL_X86_64
-    if (rl_simd() >= RL_SIMD_AVX2) {
-        (rl_simd() == RL_SIMD_AVX512 ? build_avx512 : build_avx2)(ring, tokens, counts);
-        return;
-    }
-#endif
-    build(ring, tokens, counts);
 }
 
 static void copy_points(rl_ring *ring, size_t to, const rl_ring *old, size_t from, size_t count) {
@@ -326,7 +104,7 @@ void rl_ring_insert(rl_ring *ring, const rl_ring *old, const uint64_t *changes,
     }
     copy_points(ring, to, old, from, old->count - from);
     ring->count = old->count + change_count;
-    pad_points(ring);
+    rl_ring_pad(ring);
     shift_starts(ring, old, changes, change_count, 1);
 }
 
@@ -346,7 +124,7 @@ int rl_ring_remove(rl_ring *ring, const rl_ring *old, const uint64_t *changes,
     }
     copy_points(ring, to, old, from, old->count - from);
     ring->count = old->count - change_count;
-    pad_points(ring);
+    rl_ring_pad(ring);
     shift_starts(ring, old, changes, change_count, (uint32_t)-1);
     return 0;
 }
@@ -379,14 +157,8 @@ int rl_ring_replace(rl_ring *ring, const rl_ring *old, const uint64_t *gone, siz
     }
     ring->count = to;
     ring->starts[bucket] = (uint32_t)to;
-    pad_points(ring);
+    rl_ring_pad(ring);
     return 0;
-}
-
-/* The first slice that may name the owner of `point` as a follower. */
-static size_t first_to_name(const rl_ring *ring, size_t point) {
-    if (point < FOLLOWERS) return 0;
-    return (size_t)(ring->tokens[point - FOLLOWERS] >> (64 - ring->slice_bits));
 }
 
 void rl_ring_patch_slices(rl_ring *ring, const uint64_t *changes, size_t change_count) {

@@ -1,4 +1,5 @@
-/* A ring of points on the 64-bit circle: build it, change it, find the owner of a hash.
+/* A ring of points on the 64-bit circle: change it, and find the owner of a hash.  ring_build.h
+ * builds one.
  *
  * A key whose hash is h belongs to the first point whose token is >= h, wrapping past the last
  * token to the first.  Points with equal tokens stand in the order of their nodes' names; the
@@ -58,15 +59,8 @@ typedef struct rl_ring_view {
 uint32_t rl_ring_start_bits(size_t count);
 uint32_t rl_ring_slice_bits(size_t count, size_t id_bound);
 
-/* tokens[i] = hash(node_hash as 8 little-endian bytes, then first + i as 8 little-endian bytes). */
-void rl_ring_node_tokens(const rl_hasher *hasher, uint64_t node_hash, uint64_t first, size_t count,
-                         uint64_t *tokens);
-
-/* Sort the points into ring->tokens, owners and starts, and fill slices if there are any.  The
- * first counts[0] of tokens[] belong to id 0, the next counts[1] to id 1 and so on, in the order
- * of the nodes' names, which equal tokens keep.  ring->count, the sum of counts, and the bits are
- * set by the caller.  tokens[] is overwritten, and may lie in the memory of the slices. */
-void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts);
+/* Write the pads of tokens and owners, behind ring->count points. */
+void rl_ring_pad(rl_ring *ring);
 
 /* Change `old` by `change_count` points of node `id` into the buffers of `ring`, which have
  * room; same start_bits, and all but slices are written.  changes[] is ascending.

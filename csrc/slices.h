@@ -1,4 +1,4 @@
-/* How to read the slices of a ring (ring.h), for the C files that inline a lookup. */
+/* How to read and fill the slices of a ring (ring.h), for the C files that inline that. */
 #ifndef RL_SLICES_H
 #define RL_SLICES_H
 
@@ -13,6 +13,8 @@
 #define LAST_FRACTION 0x7FFF0000u
 #define OWNER_MASK 0xFFFFu
 #define CROWDED 0x7FFFFFFFu
+/* A slice also names the owners of so many points after its own, if it has room. */
+#define FOLLOWERS 3u
 
 /* The 16 bits of a hash after its slice's, above 16 zeros, as slices hold them. */
 RL_INLINE uint32_t fraction_of(uint64_t hash, uint32_t slice_bits) {
@@ -41,5 +43,50 @@ RL_TARGET_AVX2 RL_INLINE uint32_t word_at_avx2(const rl_slice *slice, uint32_t f
     return slice->words[_mm_popcnt_u32((uint32_t)_mm256_movemask_ps(_mm256_castsi256_ps(below)))];
 }
 #endif
+
+/* The first slice that may name the owner of `point` as a follower. */
+RL_INLINE size_t first_to_name(const rl_ring *ring, size_t point) {
+    if (point < FOLLOWERS) return 0;
+    return (size_t)(ring->tokens[point - FOLLOWERS] >> (64 - ring->slice_bits));
+}
+
+/* Fill a slice with `count` points, whose tokens and owners are followed by the next ones. */
+RL_INLINE void fill_slice(rl_slice *RL_RESTRICT slice, const uint64_t *RL_RESTRICT tokens,
+                          const uint32_t *RL_RESTRICT owners, size_t count, uint32_t slice_bits) {
+    /* Row n has the bits that are set in the words of a slice with n points: none for an own point,
+     * the fraction for a follower, and all for the rest.  The last row is for a crowded slice. */
+    enum { OWN = 0, NEXT = -0x10000, NONE = -1 };
+    static const int32_t hidden[RL_SLICE_WORDS + 1][RL_SLICE_WORDS] = {
+        {NEXT, NEXT, NEXT, NONE, NONE, NONE, NONE, NONE},
+        {OWN, NEXT, NEXT, NEXT, NONE, NONE, NONE, NONE},
+        {OWN, OWN, NEXT, NEXT, NEXT, NONE, NONE, NONE},
+        {OWN, OWN, OWN, NEXT, NEXT, NEXT, NONE, NONE},
+        {OWN, OWN, OWN, OWN, NEXT, NEXT, NEXT, NONE},
+        {OWN, OWN, OWN, OWN, OWN, NEXT, NEXT, NEXT},
+        {OWN, OWN, OWN, OWN, OWN, OWN, NEXT, NEXT},
+        {OWN, OWN, OWN, OWN, OWN, OWN, OWN, NEXT},
+        {OWN, OWN, OWN, OWN, OWN, OWN, OWN, NONE},
+    };
+    const int32_t *mask = hidden[count < RL_SLICE_WORDS ? count : RL_SLICE_WORDS];
+    RL_UNROLL(1) /* GCC does not vectorize a loop that it has unrolled */
+    for (size_t i = 0; i < RL_SLICE_WORDS; i++) {
+        const uint32_t fraction = (uint32_t)(tokens[i] >> (48 - slice_bits)) << 16;
+        slice->words[i] = (fraction | owners[i] | (uint32_t)mask[i]) ^ FLIP;
+    }
+}
+
+/* Fill slices[lo..hi) from the points and the starts. */
+RL_INLINE void fill_slices(const rl_ring *given, size_t lo, size_t hi) {
+    const rl_ring ring = *given; /* no write can change a local */
+    const uint32_t wider = ring.start_bits - ring.slice_bits;
+    size_t first = ring.starts[lo << wider];
+    for (size_t slice = lo; slice < hi; slice++) {
+        const size_t end = ring.starts[(slice + 1) << wider];
+        rl_prefetch_beyond(ring.slices + slice, 32 * sizeof *ring.slices);
+        fill_slice(ring.slices + slice, ring.tokens + first, ring.owners + first, end - first,
+                   ring.slice_bits);
+        first = end;
+    }
+}
 
 #endif

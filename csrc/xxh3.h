@@ -78,9 +78,12 @@ RL_INLINE uint64_t rl_xxh3_4to8(const uint8_t *data, size_t size, uint64_t seed)
     return h ^ (h >> 28);
 }
 
+#define RL_XXH3_9TO16_FLIP_LOW 0x6782737BEA4239B9u  /* bytes 24 and 32 */
+#define RL_XXH3_9TO16_FLIP_HIGH 0xAF56BC3B0996523Au /* bytes 40 and 48 */
+
 RL_INLINE uint64_t rl_xxh3_9to16(const uint8_t *data, size_t size, uint64_t seed) {
-    uint64_t flip_low = 0x6782737BEA4239B9u + seed;  /* bytes 24 and 32 */
-    uint64_t flip_high = 0xAF56BC3B0996523Au - seed; /* bytes 40 and 48 */
+    uint64_t flip_low = RL_XXH3_9TO16_FLIP_LOW + seed;
+    uint64_t flip_high = RL_XXH3_9TO16_FLIP_HIGH - seed;
     uint64_t low = rl_load64(data) ^ flip_low;
     uint64_t high = rl_load64(data + size - 8) ^ flip_high;
     return rl_xxh3_avalanche(size + rl_swap64(low) + high + rl_mul128_fold(low, high));

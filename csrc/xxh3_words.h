@@ -41,6 +41,11 @@ RL_INLINE uint64_t rl_xxh3_word(rl_xxh3_word_keys keys, uint64_t word) {
 
 #if RL_X86_64
 
+/* `value` in all four lanes. */
+RL_TARGET_AVX2 RL_INLINE __m256i rl_all64_avx2(uint64_t value) {
+    return _mm256_set1_epi64x((long long)value);
+}
+
 /* a * b mod 2^64 in each lane: AVX2 multiplies 32 bits by 32 only. */
 RL_TARGET_AVX2 RL_INLINE __m256i rl_mul64_avx2(__m256i a, __m256i b, __m256i b_high) {
     __m256i low = _mm256_mul_epu32(a, b);
@@ -49,20 +54,24 @@ RL_TARGET_AVX2 RL_INLINE __m256i rl_mul64_avx2(__m256i a, __m256i b, __m256i b_h
     return _mm256_add_epi64(low, _mm256_slli_epi64(cross, 32));
 }
 
-/* Four words at once.  Only where rl_simd() >= RL_SIMD_AVX2. */
-RL_TARGET_AVX2 RL_INLINE __m256i rl_xxh3_words_avx2(rl_xxh3_word_keys keys, __m256i words) {
-    const __m256i multiplier = _mm256_set1_epi64x((long long)RL_XXH3_WORD_MULTIPLIER);
-    const __m256i multiplier_high = _mm256_set1_epi64x((long long)(RL_XXH3_WORD_MULTIPLIER >> 32));
+/* The flip and the rotations of rl_xxh3_word(), for four words. */
+RL_TARGET_AVX2 RL_INLINE __m256i rl_xxh3_words_rotated_avx2(rl_xxh3_word_keys keys, __m256i words) {
     /* Rotation left by 56 bits is rotation right by one byte. */
     const __m256i right_one_byte = _mm256_setr_epi8(
         1, 2, 3, 4, 5, 6, 7, 0, 9, 10, 11, 12, 13, 14, 15, 8, 1, 2, 3, 4, 5, 6, 7, 0, 9, 10, 11, 12,
         13, 14, 15, 8);
-    __m256i w = _mm256_xor_si256(words, _mm256_set1_epi64x((long long)keys.flip));
+    __m256i w = _mm256_xor_si256(words, rl_all64_avx2(keys.flip));
     __m256i by32 = _mm256_shuffle_epi32(w, 0xB1);
     __m256i by56 = _mm256_shuffle_epi8(w, right_one_byte);
     __m256i by17 = _mm256_or_si256(_mm256_slli_epi64(w, 17), _mm256_srli_epi64(w, 47));
-    w = _mm256_xor_si256(_mm256_xor_si256(by32, by56), by17);
-    w = rl_mul64_avx2(w, multiplier, multiplier_high);
+    return _mm256_xor_si256(_mm256_xor_si256(by32, by56), by17);
+}
+
+/* Four words at once.  Only where rl_simd() >= RL_SIMD_AVX2. */
+RL_TARGET_AVX2 RL_INLINE __m256i rl_xxh3_words_avx2(rl_xxh3_word_keys keys, __m256i words) {
+    const __m256i multiplier = rl_all64_avx2(RL_XXH3_WORD_MULTIPLIER);
+    const __m256i multiplier_high = rl_all64_avx2(RL_XXH3_WORD_MULTIPLIER >> 32);
+    __m256i w = rl_mul64_avx2(rl_xxh3_words_rotated_avx2(keys, words), multiplier, multiplier_high);
     w = _mm256_xor_si256(w, _mm256_add_epi64(_mm256_srli_epi64(w, 35), _mm256_set1_epi64x(8)));
     w = rl_mul64_avx2(w, multiplier, multiplier_high);
     return _mm256_xor_si256(w, _mm256_srli_epi64(w, 28));

@@ -9,7 +9,8 @@ from csrc.multiprobe cimport (
     RL_PROBES_MAX, rl_multiprobe, rl_multiprobe_bits, rl_multiprobe_filters, rl_multiprobe_init,
 )
 from csrc.placer cimport RL_PLACER_CAPSULE
-from csrc.ring cimport RL_OWNERS_PAD, RL_TOKENS_PAD, rl_ring_build, rl_ring_node_tokens
+from csrc.ring cimport RL_OWNERS_PAD, RL_TOKENS_PAD
+from csrc.ring_build cimport rl_ring_build, rl_ring_nodes, rl_ring_scratch_bytes
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 
 import numpy as np
@@ -46,8 +47,6 @@ cdef class State:
         tuple names not None, const uint32_t[::1] counts not None,
     ):
         cdef Py_ssize_t node_count = len(names), position
-        cdef size_t at = 0
-        cdef uint64_t name_hash
         cdef bytes name
         if self.capsule is not None:
             raise TypeError("the state is already initialised and may be in use")
@@ -62,24 +61,20 @@ cdef class State:
             raise ValueError(f"out of range: {count} points")
         live = np.flatnonzero(np.asarray(counts)).astype(np.uint32)
         cdef uint32_t bits = rl_multiprobe_bits(count)
-        given = np.empty(count, dtype=np.uint64)
         tokens = np.empty(count + RL_TOKENS_PAD, dtype=np.uint64)
         owners = np.empty(count + RL_OWNERS_PAD, dtype=np.uint32)
         starts = np.empty((<size_t>1 << bits) + 1, dtype=np.uint32)
         firsts = np.empty(<size_t>1 << bits, dtype=np.uint64)
-        cdef uint64_t[::1] given_view = given, tokens_view = tokens, firsts_view = firsts
+        cdef uint64_t[::1] name_hashes = np.zeros(node_count, dtype=np.uint64)
+        cdef uint64_t[::1] tokens_view = tokens, firsts_view = firsts
         cdef uint32_t[::1] owners_view = owners, starts_view = starts, live_view = live
         for position in range(node_count):
             if counts[position] == 0:
                 continue
             name = (<str>names[position]).encode()
-            name_hash = rl_hash_bytes(
+            name_hashes[position] = rl_hash_bytes(
                 &self._multi.placer.hasher, <char *>name, <size_t>len(name)
             )
-            rl_ring_node_tokens(
-                &self._multi.placer.hasher, name_hash, 0, counts[position], &given_view[at]
-            )
-            at += counts[position]
         self._multi.ring.count = count
         self._multi.ring.start_bits = bits
         self._multi.ring.tokens = &tokens_view[0]
@@ -90,8 +85,13 @@ cdef class State:
         steps = np.empty(len(firsts) if filters else 0, dtype=np.uint32)
         cdef uint32_t[::1] steps_view = steps
         self._multi.steps = &steps_view[0] if filters else NULL
+        cdef rl_ring_nodes placed = rl_ring_nodes(
+            <size_t>node_count, &counts[0], NULL, &self._multi.placer.hasher, &name_hashes[0]
+        )
+        cdef size_t scratch_bytes = rl_ring_scratch_bytes(&self._multi.ring, placed.count)
+        cdef uint64_t[::1] scratch = np.empty(scratch_bytes // 8 + 1, dtype=np.uint64)
         with nogil:
-            rl_ring_build(&self._multi.ring, &given_view[0], &counts[0])
+            rl_ring_build(&self._multi.ring, count + RL_TOKENS_PAD, &placed, &scratch[0])
             rl_multiprobe_init(&self._multi, probes)
         self._arrays = (tokens, owners, starts, firsts, steps, live)
         self._multi.placer.node_count = <size_t>node_count

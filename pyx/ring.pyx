@@ -8,7 +8,7 @@ from cpython.mem cimport PyMem_RawFree, PyMem_RawMalloc
 from cpython.object cimport PyTypeObject
 from cpython.pycapsule cimport PyCapsule_GetPointer, PyCapsule_New
 from cpython.ref cimport PyObject
-from libc.stdint cimport UINT32_MAX, uint32_t, uint64_t, uintptr_t
+from libc.stdint cimport UINT32_MAX, uint8_t, uint32_t, uint64_t, uintptr_t
 from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcpy, memset
 
@@ -22,9 +22,16 @@ from csrc.namecache cimport rl_name_cache, rl_name_cache_free
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.ring cimport (
     RL_OWNERS_PAD, RL_RING_CAPSULE, RL_WALK_LINEAR, rl_map_u32, rl_ring, rl_ring_arcs,
-    rl_ring_build, rl_ring_insert, rl_ring_node_tokens, rl_ring_owner, rl_ring_owners,
-    rl_ring_patch_slices, rl_ring_remove, rl_ring_slice_bits, rl_ring_start_bits, rl_ring_view,
-    rl_ring_find, rl_ring_replace, rl_ring_walk, rl_ring_walks, rl_ring_word_owners, rl_slice,
+    rl_ring_insert, rl_ring_owner, rl_ring_owners, rl_ring_patch_slices, rl_ring_remove,
+    rl_ring_slice_bits, rl_ring_start_bits, rl_ring_view, rl_ring_find, rl_ring_replace,
+    rl_ring_walk, rl_ring_walks, rl_ring_word_owners, rl_slice,
+)
+from csrc.ring_build cimport (
+    rl_ring_build, rl_ring_node_tokens, rl_ring_nodes, rl_ring_scratch_bytes,
+)
+from csrc.ring_cells cimport (
+    rl_cell_cache, rl_cell_cache_free, rl_cells_bytes, rl_cells_for, rl_cells_owners,
+    rl_cells_word_owners, rl_has_cells,
 )
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport (
@@ -204,7 +211,8 @@ cdef class Table:
     cdef list _recent
     # A cell with the last `Exclusion` and the table without its nodes (placement/exclusion.py).
     cdef readonly list recent_exclusion
-    cdef rl_ring_view _view
+    cdef rl_ring_view _view  # set with the ring's buffers
+    cdef rl_cell_cache _cells
     cdef object _capsule
 
     def __cinit__(self, *args, **kwargs):
@@ -215,6 +223,7 @@ cdef class Table:
 
     def __dealloc__(self):
         rl_name_cache_free(&self._name_cache)
+        rl_cell_cache_free(&self._cells)
 
     def __init__(
         self, uint32_t kind, uint64_t seed, uint64_t seed_hi, tuple nodes, counts, tokens=None
@@ -239,13 +248,10 @@ cdef class Table:
                 raise ValueError(f"{len(given)} tokens do not match the counts")
             self._build(given)
 
-    cdef int _build(self, uint64_t[::1] given=None) except -1:
-        """Build from nodes and counts, and from tokens if given, which it overwrites."""
+    cdef int _build(self, const uint64_t[::1] given=None) except -1:
+        """Build from nodes and counts, and from tokens if they are given."""
         cdef Py_ssize_t node_count = len(self.nodes), position
-        cdef size_t total = 0, at = 0
-        cdef uint64_t[::1] tokens
-        cdef uint32_t count
-        cdef uint64_t name_hash
+        cdef size_t total = 0
         self._serial = next(_serials)
         self._ids = _empty(<size_t>node_count, 4)
         self._ranks = self._ids
@@ -263,26 +269,29 @@ cdef class Table:
         self._take_room(
             total, rl_ring_start_bits(total), rl_ring_slice_bits(total, <size_t>node_count)
         )
-        if given is not None:
-            with nogil:
-                rl_ring_build(&self._ring, &given[0], &self._counts[0])
-            return 0
-        # The slices are filled last and serve as scratch until then: new pages are expensive.
-        if self._ring.slice_bits and <size_t>self._slices.shape[0] >= total:
-            tokens = self._slices
+        cdef rl_ring_nodes placed = rl_ring_nodes(
+            <size_t>node_count, &self._counts[0], NULL, &self._hasher, NULL
+        )
+        cdef _Buffer name_hashes
+        if given is None:
+            name_hashes = self._name_hashes()
+            placed.name_hashes = <uint64_t *>name_hashes._memory
         else:
-            tokens = _empty(total, 8)
-        for position in range(node_count):
-            count = self._counts[position]
-            if count == 0:
-                continue
-            name_hash = _hash(&self._hasher, self._names_by_id[position])
-            with nogil:
-                rl_ring_node_tokens(&self._hasher, name_hash, 0, count, &tokens[at])
-            at += count
+            placed.tokens = &given[0]
+        cdef _Buffer scratch = _empty(rl_ring_scratch_bytes(&self._ring, placed.count) // 8 + 1, 8)
         with nogil:
-            rl_ring_build(&self._ring, &tokens[0], &self._counts[0])
+            rl_ring_build(&self._ring, <size_t>self._tokens.shape[0], &placed, scratch._memory)
         return 0
+
+    cdef _Buffer _name_hashes(self):
+        """The hash of each name by id, and 0 for a node without points."""
+        cdef _Buffer buffer = _zeros(<size_t>len(self._names_by_id), 8)
+        cdef uint64_t *hashes = <uint64_t *>buffer._memory
+        cdef Py_ssize_t at
+        for at in range(len(self._names_by_id)):
+            if self._counts[at]:
+                hashes[at] = _hash(&self._hasher, self._names_by_id[at])
+        return buffer
 
     cdef void _set_names_by_id(self, tuple names) noexcept:
         self._names_by_id = names
@@ -290,7 +299,7 @@ cdef class Table:
         self._name_cache.count = <uint32_t>len(names)
 
     cdef int _take_room(self, size_t count, uint32_t start_bits, uint32_t slice_bits) except -1:
-        # An eighth more than needed, so that the next tables can reuse the buffers.
+        # An eighth more than needed, for the build, and so that the next tables can reuse them.
         cdef size_t room = count + count // 8 + RL_OWNERS_PAD
         cdef size_t starts = (<size_t>1 << start_bits) + 1, words = 0
         if slice_bits:
@@ -318,6 +327,10 @@ cdef class Table:
         if slice_bits:
             at = <uintptr_t>&self._slices[0] + sizeof(rl_slice) - 1
             self._ring.slices = <rl_slice *>(at - at % sizeof(rl_slice))
+        self._view = rl_ring_view(
+            &self._ring, &self._hasher, <size_t>self._ranks.shape[0], &self._ranks[0],
+            self._ids_are_positions,
+        )
 
     cdef Table _successor(self, tuple nodes, Py_ssize_t position, uint32_t[::1] counts):
         """A table without points yet, in which the node at `position` is added, removed or new.
@@ -537,11 +550,6 @@ cdef class Table:
     def capsule(self):
         """The `const rl_ring_view *` of this table, for other kernels; keep the table alive."""
         self._check_points()
-        self._view.ring = &self._ring
-        self._view.hasher = &self._hasher
-        self._view.id_bound = <size_t>self._ranks.shape[0]
-        self._view.ranks = &self._ranks[0]
-        self._view.ids_are_positions = self._ids_are_positions
         return self._capsule
 
     @property
@@ -552,6 +560,8 @@ cdef class Table:
             total = self._tokens.nbytes + self._owners.nbytes + self._starts.nbytes
             if self._ring.slice_bits:
                 total += self._slices.nbytes
+            if rl_has_cells(&self._cells):
+                total += <Py_ssize_t>rl_cells_bytes(&self._view)
         return total
 
     def points_at(self, Py_ssize_t position):
@@ -655,15 +665,18 @@ cdef class Table:
         self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
         bint replicas, rl_scratch *scratch, uint64_t *seen,
     ) noexcept:
+        cdef const uint8_t *cells = NULL
+        if not replicas:
+            cells = rl_cells_for(&self._cells, &self._view, hi - lo)
         # For a few keys, releasing the GIL would cost more than the lookups.
         if keys.needs_gil or (keys.is_words and hi - lo <= RL_BLOCK_KEYS):
-            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
+            return self._blocks(keys, width, out, lo, hi, replicas, cells, scratch, seen)
         with nogil:
-            return self._blocks(keys, width, out, lo, hi, replicas, scratch, seen)
+            return self._blocks(keys, width, out, lo, hi, replicas, cells, scratch, seen)
 
     cdef bint _blocks(
         self, const rl_keys *keys, size_t width, uint32_t *out, size_t lo, size_t hi,
-        bint replicas, rl_scratch *scratch, uint64_t *seen,
+        bint replicas, const uint8_t *cells, rl_scratch *scratch, uint64_t *seen,
     ) noexcept nogil:
         """Look up owners, a block at a time. False if a key cannot be decoded."""
         cdef uint64_t buffer[RL_BLOCK_KEYS]
@@ -680,6 +693,8 @@ cdef class Table:
                     return False
                 if replicas:
                     rl_hash_words(&self._hasher, words, size, buffer)
+                elif cells:
+                    rl_cells_word_owners(&self._view, cells, words, size, to)
                 else:
                     rl_ring_word_owners(&self._ring, &self._hasher, words, size, to)
             else:
@@ -687,11 +702,13 @@ cdef class Table:
                 if size == 0:
                     return False
                 rl_hash_spans(&self._hasher, spans, size, buffer)
-                if not replicas:
+                if cells:
+                    rl_cells_owners(&self._view, cells, buffer, size, to)
+                elif not replicas:
                     rl_ring_owners(&self._ring, buffer, size, to)
             if replicas:
                 rl_ring_walks(&self._ring, buffer, size, width, to, seen)
-            if not self._ids_are_positions:
+            if not (cells or self._ids_are_positions):  # the cells hold positions
                 rl_map_u32(to, size * width, &self._ranks[0])
             at += size
         return True

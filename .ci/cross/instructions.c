@@ -7,6 +7,7 @@
 #include "md5.h"
 #include "multiprobe.h"
 #include "rendezvous.h"
+#include "ring_build.h"
 #include "simd.h"
 #include "xxh3.h"
 
@@ -26,7 +27,9 @@ static void build(rl_ring *ring, uint32_t points, uint32_t start_bits, uint32_t 
     ring->owners = calloc(ring->count + RL_OWNERS_PAD, 4);
     ring->starts = calloc(((size_t)1 << start_bits) + 1, 4);
     ring->slices = aligned_alloc(sizeof(rl_slice), sizeof(rl_slice) << slice_bits);
-    rl_ring_build(ring, numbers(ring->count, 1), counts);
+    const rl_ring_nodes nodes = {NODES, counts, .tokens = numbers(ring->count, 1)};
+    rl_ring_build(ring, ring->count + RL_TOKENS_PAD, &nodes,
+                  malloc(rl_ring_scratch_bytes(ring, NODES)));
 }
 
 static const rl_placer *multiprobe(void) {

@@ -24,10 +24,6 @@ cdef extern from "ring.h" nogil:
         int ids_are_positions
     uint32_t rl_ring_start_bits(size_t count) noexcept
     uint32_t rl_ring_slice_bits(size_t count, size_t id_bound) noexcept
-    void rl_ring_node_tokens(
-        const rl_hasher *hasher, uint64_t node_hash, uint64_t first, size_t count, uint64_t *tokens
-    ) noexcept
-    void rl_ring_build(rl_ring *ring, uint64_t *tokens, const uint32_t *counts) noexcept
     void rl_ring_insert(
         rl_ring *ring, const rl_ring *old, const uint64_t *changes, size_t change_count,
         uint32_t id, const uint32_t *ranks

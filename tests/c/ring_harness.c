@@ -1,10 +1,10 @@
-/* csrc/ring.c against a model, a sorted list, on hand-made tokens that no hash can be made to give:
+/* csrc/ring*.c against a model, a sorted list, on hand-made tokens that no hash can be made to give:
  * duplicates, crowds in one bucket, 0 and 2**64-1, tokens that share their first bits with a
  * slice's fractions.  Each round draws histories of changes; every ring in them, built, patched or
  * with recycled slices, is compared on every instruction level.
  *
  *     cc -std=c11 -g -O1 -UNDEBUG -fsanitize=address,undefined -Icsrc -o /tmp/ring_harness \
- *         tests/c/ring_harness.c csrc/ring.c csrc/hash.c csrc/xxh3.c csrc/simd.c
+ *         tests/c/ring_harness.c csrc/{ring*,hash,xxh3*,md5,crc,simd}.c
  *     /tmp/ring_harness [ROUNDS [SEED]]
  *
  * Every buffer has exactly the size that ring.h asks for, so that AddressSanitizer sees the first
@@ -13,7 +13,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "ring.h"
+#include "ring_build.h"
+#include "ring_cells.h"
 #include "simd.h"
 #include "xxh3_words.h"
 
@@ -157,7 +158,16 @@ static rl_ring ring_built(uint32_t start_bits, uint32_t slice_bits) {
         for (size_t i = 0; i < nodes[n].count; i++) tokens[at++] = nodes[n].tokens[i];
     }
     rl_ring ring = ring_alloc(point_count, start_bits, slice_bits);
-    rl_ring_build(&ring, tokens, counts);
+    /* With more room, the partitions may fit at the first attempt. */
+    const size_t token_room = point_count + RL_TOKENS_PAD + (below(2) ? 0 : below(point_count));
+    ring.tokens = realloc(ring.tokens, token_room * sizeof *ring.tokens);
+    void *scratch = malloc(rl_ring_scratch_bytes(&ring, node_count));
+    CHECK(ring.tokens && scratch, "memory");
+    const rl_ring_nodes given = {.count = node_count, .point_counts = counts, .tokens = tokens};
+    rl_simd_force((int)below((size_t)rl_simd_supported() + 1));
+    rl_ring_build(&ring, token_room, &given, scratch);
+    ring.tokens = realloc(ring.tokens, (point_count + RL_TOKENS_PAD) * sizeof *ring.tokens);
+    free(scratch);
     free(tokens);
     free(counts);
     return ring;
@@ -304,6 +314,12 @@ static void check_ring(const rl_ring *ring, int ids_are_ranks) {
         words[i] = word_of(keys, hashes[i]);
         CHECK(rl_xxh3_word(keys, words[i]) == hashes[i], "word_of %016" PRIx64, hashes[i]);
     }
+    uint32_t positions[NODES_MAX + 1]; /* not the ids, so that a missing translation shows */
+    for (uint32_t id = 0; id <= NODES_MAX; id++) positions[id] = 254 - id;
+    const rl_ring_view view = {.ring = ring, .hasher = &hasher, .id_bound = 255, .ranks = positions};
+    uint8_t *cells = malloc(rl_cells_bytes(&view));
+    CHECK(cells, "memory");
+    rl_cells_fill(&view, cells);
     for (int level = RL_SIMD_SCALAR; level <= rl_simd_supported(); level++) {
         rl_simd_force(level);
         for (size_t i = 0; i < hash_count; i++)
@@ -324,11 +340,23 @@ static void check_ring(const rl_ring *ring, int ids_are_ranks) {
         rl_ring_word_owners(ring, &hasher, copy, count, out);
         for (size_t i = 0; i < count; i++)
             CHECK(out[i] == want[from + i], "level %d: owner of word %016" PRIx64, level, copy[i]);
+        memset(out, 0xEE, count * sizeof *out);
+        rl_cells_word_owners(&view, cells, copy, count, out);
+        for (size_t i = 0; i < count; i++)
+            CHECK(out[i] == positions[want[from + i]], "level %d: cell of word %016" PRIx64, level,
+                  copy[i]);
+        memcpy(copy, hashes + from, count * sizeof *copy);
+        memset(out, 0xEE, count * sizeof *out);
+        rl_cells_owners(&view, cells, copy, count, out);
+        for (size_t i = 0; i < count; i++)
+            CHECK(out[i] == positions[want[from + i]], "level %d: cell of %016" PRIx64, level,
+                  copy[i]);
         free(copy);
         free(out);
         rl_ring_owners(ring, hashes, hash_count, got);
         CHECK(memcmp(got, want, hash_count * sizeof *got) == 0, "level %d", level);
     }
+    free(cells);
     check_walks(ring, ids_are_ranks);
     check_arcs(ring, ids_are_ranks);
 }

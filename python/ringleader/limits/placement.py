@@ -28,8 +28,8 @@ FORK_WAIT_S_MAX: Final = 10
 # --- rings ----------------------------------------------------------------------------------
 #: Positions are uint32, and 2**32-1 stands for "no node".
 NODES_MAX: Final = 2**32 - 1
-#: Points (virtual nodes) of one ring. A ring of this size takes 2.3 GB: 3.5 GB while it is built,
-#: up to 4.6 GB after a change.
+#: Points (virtual nodes) of one ring. A ring of this size takes 2.3 GB, and up to 4.6 GB after a
+#: change.
 POINTS_MAX: Final = 2**26
 #: Virtual nodes of a node with weight 1.
 VNODES_MAX: Final = 2**20

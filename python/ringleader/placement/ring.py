@@ -159,6 +159,7 @@ class HashRing(PointRing):
     **Memory**: a ring takes 29 to 38 bytes per point. A change takes twice as much while it runs.
     A ring of up to 65,536 nodes keeps that second buffer, which makes the next change faster. After
     a change, a balanced ring without a policy also keeps about 60 bytes per point of working data.
+    A ring of up to 255 nodes that looks up many columns adds a table of at most 256 KiB.
 
     Raises:
         DuplicateNode, NodeError, NodeTypeError, WeightError: a name is given twice, or a node is

@@ -1,0 +1,167 @@
+/* There is no gather here, and no AVX-512.  On a Skylake, both were slower than plain loads. */
+#include "ring_cells.h"
+
+#include "halves.h"
+#include "simd.h"
+#include "xxh3_words.h"
+
+enum {
+    OPEN = 255,          /* so positions are below it */
+    BITS_PER_POINT = 5,  /* there are at least 2**5 cells for each point, */
+    CELL_BITS_MAX = 18,  /* as far as they fit a second-level cache */
+    START_BITS_MAX = 15, /* with more points, too many cells would be open */
+    FILL_STEP = 64,      /* so many cells are filled with one write */
+    BLOCK = 512,         /* so many keys are looked up together */
+};
+
+static uint32_t cell_bits(const rl_ring *ring) {
+    const uint32_t bits = ring->start_bits + BITS_PER_POINT;
+    return bits < CELL_BITS_MAX ? bits : CELL_BITS_MAX;
+}
+
+size_t rl_cells_bytes(const rl_ring_view *view) {
+    if (view->id_bound > OPEN || view->ring->start_bits > START_BITS_MAX) return 0;
+    return ((size_t)1 << cell_bits(view->ring)) + FILL_STEP;
+}
+
+void rl_cells_fill(const rl_ring_view *view, uint8_t *RL_RESTRICT cells) {
+    const rl_ring *ring = view->ring;
+    const uint32_t bits = cell_bits(ring);
+    size_t filled = 0;
+    for (size_t i = 0; i < ring->count; i++) {
+        const size_t cell = (size_t)(ring->tokens[i] >> (64 - bits));
+        const int position = (int)view->ranks[ring->owners[i]];
+        /* A write of a fixed size needs no call.  The next point overwrites its excess. */
+        do {
+            memset(cells + filled, position, FILL_STEP);
+            filled += FILL_STEP;
+        } while (filled < cell);
+        cells[cell] = OPEN;
+        filled = cell + 1;
+    }
+    memset(cells + filled, (int)view->ranks[ring->owners[0]], ((size_t)1 << bits) - filled);
+}
+
+/* --- keys in open cells --------------------------------------------------------------------- */
+
+/* The keys of a block whose cells are open.  The pad lets vector code go past their end. */
+enum { OPEN_PAD = 8 };
+typedef struct open_keys {
+    size_t count;
+    uint16_t places[BLOCK + OPEN_PAD];
+    uint64_t hashes[BLOCK + OPEN_PAD];
+} open_keys;
+
+static void ask_the_ring(const rl_ring_view *view, open_keys *open, uint32_t *out) {
+    uint32_t ids[BLOCK + OPEN_PAD];
+    memset(open->hashes + open->count, 0, OPEN_PAD * sizeof *open->hashes);
+    rl_ring_owners(view->ring, open->hashes, (open->count + OPEN_PAD - 1) / OPEN_PAD * OPEN_PAD, ids);
+    for (size_t i = 0; i < open->count; i++) out[open->places[i]] = view->ranks[ids[i]];
+}
+
+#if RL_X86_64
+/* A bit for each of 32 results that is OPEN. */
+RL_TARGET_AVX2 RL_INLINE uint64_t open_among(const uint32_t *out) {
+    const __m256i *vectors = (const __m256i *)out;
+    const __m256i first =
+        _mm256_packus_epi32(_mm256_loadu_si256(vectors), _mm256_loadu_si256(vectors + 1));
+    const __m256i last =
+        _mm256_packus_epi32(_mm256_loadu_si256(vectors + 2), _mm256_loadu_si256(vectors + 3));
+    const __m256i bytes = _mm256_permutevar8x32_epi32(_mm256_packus_epi16(first, last),
+                                                      _mm256_setr_epi32(0, 4, 1, 5, 2, 6, 3, 7));
+    return (uint32_t)_mm256_movemask_epi8(_mm256_cmpeq_epi8(bytes, _mm256_set1_epi8((char)OPEN)));
+}
+
+/* List the places that are OPEN among the results of a whole block. */
+RL_TARGET_AVX2 RL_INLINE void find_open_avx2(const uint32_t *out, open_keys *open) {
+    size_t count = 0;
+    for (size_t i = 0; i < BLOCK; i += 64) {
+        uint64_t left = open_among(out + i) | open_among(out + i + 32) << 32;
+        uint16_t *place = open->places + count;
+        count += (size_t)_mm_popcnt_u64(left);
+        /* Four are listed whether or not there are so many, so the branch is mostly predicted. */
+        do {
+            for (int j = 0; j < 4; j++, left &= left - 1) *place++ = (uint16_t)(i + _tzcnt_u64(left));
+        } while (left != 0);
+    }
+    open->count = count;
+}
+#endif
+
+/* --- lookups -------------------------------------------------------------------------------- */
+
+static void block_of_hashes(const rl_ring_view *view, const uint8_t *cells, const uint64_t *hashes,
+                            size_t count, uint32_t *RL_RESTRICT out) {
+    const uint32_t shift = 64 - cell_bits(view->ring);
+    open_keys open;
+    size_t open_count = 0;
+    RL_UNROLL(4)
+    for (size_t i = 0; i < count; i++) {
+        const uint32_t cell = cells[hashes[i] >> shift];
+        out[i] = cell;
+        open.places[open_count] = (uint16_t)i;
+        open_count += (cell + 1) >> 8; /* 1 for OPEN */
+    }
+    open.count = open_count;
+    for (size_t i = 0; i < open.count; i++) open.hashes[i] = hashes[open.places[i]];
+    ask_the_ring(view, &open, out);
+}
+
+void rl_cells_owners(const rl_ring_view *view, const uint8_t *cells, const uint64_t *hashes,
+                     size_t count, uint32_t *out) {
+    for (size_t i = 0; i < count; i += BLOCK)
+        block_of_hashes(view, cells, hashes + i, count - i < BLOCK ? count - i : BLOCK, out + i);
+}
+
+#if RL_X86_64
+/* The cells of eight words.  XXH3's last step leaves the top 28 bits as they are, so it is left out,
+ * and so is the low half of the last product. */
+RL_TARGET_AVX2 RL_INLINE void cells_of_words(rl_xxh3_word_keys keys, __m256i shift,
+                                             const uint64_t *words, uint32_t *indexes) {
+    const __m256i *vectors = (const __m256i *)words;
+    const __m256i first = rl_xxh3_words_rotated_avx2(keys, _mm256_loadu_si256(vectors));
+    const __m256i last = rl_xxh3_words_rotated_avx2(keys, _mm256_loadu_si256(vectors + 1));
+    rl_halves x = rl_halves_product(first, last, RL_XXH3_WORD_MULTIPLIER);
+    const __m256i shifted = _mm256_add_epi32(_mm256_srli_epi32(x.high, 3), _mm256_set1_epi32(8));
+    x.low = _mm256_xor_si256(x.low, shifted);
+    const __m256i high = rl_halves_in_order(rl_halves_high_product(x, RL_XXH3_WORD_MULTIPLIER));
+    _mm256_storeu_si256((__m256i *)indexes, _mm256_srlv_epi32(high, shift));
+}
+
+/* A whole block of words under XXH3.  The vector units hash ahead while the other units load. */
+RL_TARGET_AVX2 static void block_of_xxh3_avx2(const rl_ring_view *view, const uint8_t *cells,
+                                              const uint64_t *words, uint32_t *RL_RESTRICT out) {
+    enum { STEP = 8, AHEAD = 64 };
+    const rl_xxh3_word_keys keys = rl_xxh3_word_keys_init(view->hasher->seed);
+    const __m256i shift = _mm256_set1_epi32(32 - (int)cell_bits(view->ring));
+    /* Or the compiler would assemble vectors from single bytes, which is slower. */
+    volatile uint32_t *one_by_one = out;
+    uint32_t indexes[BLOCK];
+    for (size_t i = 0; i < AHEAD; i += STEP) cells_of_words(keys, shift, words + i, indexes + i);
+    for (size_t i = 0; i < BLOCK; i += STEP) {
+        if (i + AHEAD < BLOCK) cells_of_words(keys, shift, words + i + AHEAD, indexes + i + AHEAD);
+        rl_prefetch_beyond(words + i, BLOCK * sizeof *words);
+        rl_prefetch_beyond(out + i, BLOCK * sizeof *out);
+        for (size_t j = i; j < i + STEP; j++) one_by_one[j] = cells[indexes[j]];
+    }
+    open_keys open;
+    find_open_avx2(out, &open);
+    for (size_t i = 0; i < open.count; i++) open.hashes[i] = rl_xxh3_word(keys, words[open.places[i]]);
+    ask_the_ring(view, &open, out);
+}
+#endif
+
+void rl_cells_word_owners(const rl_ring_view *view, const uint8_t *cells, const uint64_t *words,
+                          size_t count, uint32_t *out) {
+    size_t i = 0;
+#if RL_X86_64
+    if (view->hasher->kind == RL_HASH_XXH3 && rl_simd() >= RL_SIMD_AVX2)
+        for (; count - i >= BLOCK; i += BLOCK) block_of_xxh3_avx2(view, cells, words + i, out + i);
+#endif
+    uint64_t hashes[BLOCK];
+    for (; i < count; i += BLOCK) {
+        const size_t size = count - i < BLOCK ? count - i : BLOCK;
+        rl_hash_words(view->hasher, words + i, size, hashes);
+        block_of_hashes(view, cells, hashes, size, out + i);
+    }
+}

@@ -1,0 +1,28 @@
+/* A direct lookup table for many keys on a small ring (ring.h).
+ *
+ * It has one byte, a *cell*, for each value of a hash's top bits.  A cell holds the position of the
+ * node that owns all its hashes.  If a token lies in a cell, the cell is *open*, and its keys are
+ * looked up in the ring.  These are at most one key in 32, and up to one in eight on the largest
+ * rings that have cells.
+ *
+ * The cells are derived from a ring that does not change any more.  The caller owns their memory. */
+#ifndef RL_RING_CELLS_H
+#define RL_RING_CELLS_H
+
+#include "ring.h"
+
+/* The size of a ring's cells, or 0 if the ring is too large to have any. */
+size_t rl_cells_bytes(const rl_ring_view *view);
+
+/* Fill the cells of a ring that may have them. */
+void rl_cells_fill(const rl_ring_view *view, uint8_t *cells);
+
+/* out[i] = the position of the owner of hashes[i]. */
+void rl_cells_owners(const rl_ring_view *view, const uint8_t *cells, const uint64_t *hashes,
+                     size_t count, uint32_t *out);
+
+/* The same for words, which are hashed here. */
+void rl_cells_word_owners(const rl_ring_view *view, const uint8_t *cells, const uint64_t *words,
+                          size_t count, uint32_t *out);
+
+#endif
