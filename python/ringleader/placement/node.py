@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from itertools import filterfalse, pairwise, repeat
+from itertools import filterfalse, pairwise
 from operator import attrgetter
 
-from ringleader import limits
+from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import DuplicateNode, LimitError, NodeError, NodeTypeError, WeightError
 from ringleader.placement.values import decimal_as_float, read_only
@@ -222,13 +222,6 @@ class Node:
 _set_name, _set_weight, _set_dc, _set_zone, _set_address, _set_tags = (
     vars(Node)[name].__set__ for name in Node.__match_args__
 )
-_DEFAULTS = (
-    (_set_weight, 1.0),
-    (_set_dc, ""),
-    (_set_zone, ""),
-    (_set_address, ""),
-    (_set_tags, _NO_TAGS),
-)
 _values = attrgetter(*Node.__match_args__)
 _name_of = attrgetter("name")
 
@@ -248,16 +241,9 @@ def replaced(node: Node, /, **changes: typing.Any) -> Node:
     return replace(node, **changes)
 
 
-def _plain_nodes(names: list[str]) -> list[Node]:
-    """`Node(name)` for each name, but faster: the defaults need no checks, and the loops are C."""
-    longest = max(map(len, names), default=0)
-    if not all(names) or longest > limits.NODE_NAME_BYTES_MAX or not "".join(names).isascii():
-        return [Node(name) for name in names]
-    nodes = list(map(object.__new__, repeat(Node, len(names))))
-    any(map(_set_name, nodes, names))  # each call returns None, so `any` makes them all
-    for set_field, default in _DEFAULTS:
-        any(map(set_field, nodes, repeat(default)))
-    return nodes
+def node_maker() -> kernels.nodes.NodeMaker:
+    """The kernel that makes many nodes at once."""
+    return kernels.nodes.NodeMaker(Node, _NO_TAGS)
 
 
 def _bare(nodes: Iterable[Node]) -> list[Node]:
@@ -280,13 +266,17 @@ def _of_weights(weights: Mapping[str, float], known: Iterable[Node]) -> list[Nod
 
 
 def _of_members(members: list[typing.Any], known: Iterable[Node]) -> list[Node]:
-    if set(map(type, members)) != {str}:
+    types = set(map(type, members))
+    if types == {Node}:
+        return members
+    if types != {str}:
         return [as_node(member) for member in members]
+    maker = node_maker()
     plain = {node.name: node for node in _bare(known) if node.weight == 1.0}
     if not plain:
-        return _plain_nodes(members)
+        return maker.named(members)
     new = list(filterfalse(plain.__contains__, members))
-    plain.update(zip(new, _plain_nodes(new), strict=True))
+    plain.update(zip(new, maker.named(new), strict=True))
     return list(map(plain.__getitem__, members))
 
 

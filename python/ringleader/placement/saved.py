@@ -45,7 +45,7 @@ from ringleader.errors import (
     VersionError,
 )
 from ringleader.hashing import HASHES, resolve_hash
-from ringleader.placement.node import Node
+from ringleader.placement.node import Node, node_maker
 from ringleader.placement.topology import SPREADS, Replicas
 
 MAGIC = b"RLRG"
@@ -199,27 +199,8 @@ class Reader:
             raise FormatError(
                 f"the saved {self.what} is too short for the {node_count} nodes it claims"
             )
-        nodes: list[Node] = []
-        for _ in range(node_count):
-            name = self.text()
-            if nodes and name <= nodes[-1].name:
-                raise FormatError(
-                    f"the saved {self.what}'s nodes are not in the order of their names"
-                )
-            (weight,) = self.take(_WEIGHT)
-            dc, zone, address = self.text(), self.text(), self.text()
-            (tag_count,) = self.take(_LENGTH)
-            tags: dict[str, str] = {}
-            last = None
-            for _ in range(tag_count):
-                tag = self.text()
-                if last is not None and tag <= last:
-                    raise FormatError("the tags of a saved node are not in order")
-                tags[tag] = self.text()
-                last = tag
-            fields = name, weight, dc, zone, address
-            nodes.append(Node(*fields, tags) if tags else Node(*fields))  # the default is shared
-        return tuple(nodes)
+        nodes, self.at = node_maker().read(self.data, self.at, self.end, node_count, self.what)
+        return nodes
 
 
 def frame(kind: int, body: Writer) -> bytes:

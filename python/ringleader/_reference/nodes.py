@@ -1,0 +1,77 @@
+"""Makes many `Node` objects at once, in plain Python. Each goes through the constructor."""
+
+from __future__ import annotations
+
+import struct
+from typing import Any
+
+from ringleader.errors import FormatError
+
+
+class _Fields:
+    """Reads the fields of data[at:end] in order, and never past the end."""
+
+    def __init__(self, data: bytes, at: int, end: int, what: str) -> None:
+        if not 0 <= at <= end <= len(data):
+            raise ValueError("the range lies outside the data")
+        self._data, self.at, self._end, self._what = data, at, end, what
+
+    def _take(self, size: int, part: str) -> bytes:
+        if self._end - self.at < size:
+            raise FormatError(f"the saved {self._what} ends in the middle of a {part}")
+        self.at += size
+        return self._data[self.at - size : self.at]
+
+    def length(self) -> int:
+        return int.from_bytes(self._take(2, "field"), "little")
+
+    def weight(self) -> float:
+        weight: float = struct.unpack("<d", self._take(8, "field"))[0]
+        return weight
+
+    def text(self) -> str:
+        try:
+            return self._take(self.length(), "text").decode()
+        except UnicodeDecodeError:
+            raise FormatError(f"a text of the saved {self._what} is not UTF-8") from None
+
+    def tags(self) -> dict[str, str]:
+        tags: dict[str, str] = {}
+        last = None
+        for _ in range(self.length()):
+            tag = self.text()
+            if last is not None and tag <= last:
+                raise FormatError("the tags of a saved node are not in order")
+            tags[tag] = self.text()
+            last = tag
+        return tags
+
+
+class NodeMaker:
+    """Makes objects of `node_type`, which is `Node`. Those without tags share `no_tags`."""
+
+    def __init__(self, node_type: type, no_tags: object, /) -> None:
+        self._type, self._no_tags = node_type, no_tags
+
+    def named(self, names: list[str], /) -> list[Any]:
+        """`Node(name)` for each name."""
+        return [self._type(name) for name in names]
+
+    def read(
+        self, data: bytes, at: int, end: int, count: int, what: str, /
+    ) -> tuple[tuple[Any, ...], int]:
+        """Read `count` saved nodes from data[at:end]. Returns them, and the place after them.
+
+        Raises:
+            FormatError: the bytes are truncated or invalid. The message calls them `what`.
+            NodeError, WeightError: a node has no name, or an invalid weight.
+        """
+        fields = _Fields(data, at, end, what)
+        nodes: list[Any] = []
+        for _ in range(count):
+            name = fields.text()
+            if nodes and name <= nodes[-1].name:
+                raise FormatError(f"the saved {what}'s nodes are not in the order of their names")
+            values = name, fields.weight(), fields.text(), fields.text(), fields.text()
+            nodes.append(self._type(*values, fields.tags() or self._no_tags))
+        return tuple(nodes), fields.at

@@ -1,0 +1,161 @@
+# cython: binding=False, embedsignature=True, embedsignature.format=clinic
+"""Makes many `Node` objects at once, from their names or from their saved form."""
+
+cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING
+from cpython.object cimport Py_TYPE, PyTypeObject
+from cpython.unicode cimport PyUnicode_Compare, PyUnicode_DecodeUTF8
+from libc.math cimport INFINITY
+from libc.stdint cimport uint8_t
+
+from ringleader.errors import FormatError
+from ringleader.limits import NODE_NAME_BYTES_MAX
+
+cdef extern from *:
+    """
+    static PyObject *rl_instance_of(PyTypeObject *type) { return type->tp_alloc(type, 0); }
+    /* The descriptor checks the type of `instance`. */
+    static int rl_set_slot(PyObject *descriptor, PyObject *instance, PyObject *value) {
+        return Py_TYPE(descriptor)->tp_descr_set(descriptor, instance, value);
+    }
+    """
+    object rl_instance_of(type kind)
+    int rl_set_slot(object descriptor, object instance, object value) except -1
+
+cdef extern from "Python.h":
+    bint PyUnicode_IS_ASCII(object text) noexcept
+    double PyFloat_Unpack8(const char *data, int is_little_endian) except? -1.0
+    PyTypeObject PyMemberDescr_Type
+
+cdef Py_ssize_t name_bytes_max = NODE_NAME_BYTES_MAX
+
+
+@cython.final
+@cython.no_gc
+@cython.auto_pickle(False)
+cdef class _Fields:
+    """Reads the fields of data[at:end] in order, and never past the end."""
+
+    cdef bytes _data
+    cdef Py_ssize_t at, _end
+    cdef str _what
+
+    def __cinit__(self, bytes data not None, Py_ssize_t at, Py_ssize_t end, str what not None):
+        if not 0 <= at <= end <= len(data):
+            raise ValueError("the range lies outside the data")
+        self._data, self.at, self._end, self._what = data, at, end, what
+
+    cdef const char *_take(self, Py_ssize_t size, str part) except NULL:
+        if self._end - self.at < size:
+            raise FormatError(f"the saved {self._what} ends in the middle of a {part}")
+        self.at += size
+        return PyBytes_AS_STRING(self._data) + self.at - size
+
+    cdef Py_ssize_t length(self) except -1:
+        cdef const uint8_t *field = <const uint8_t *>self._take(2, "field")
+        return field[0] | field[1] << 8
+
+    cdef double weight(self) except? -1.0:
+        return PyFloat_Unpack8(self._take(8, "field"), True)
+
+    cdef str text(self):
+        cdef Py_ssize_t size = self.length()
+        if size == 0:
+            return ""
+        cdef const char *data = self._take(size, "text")
+        try:
+            return PyUnicode_DecodeUTF8(data, size, NULL)
+        except UnicodeDecodeError:
+            raise FormatError(f"a text of the saved {self._what} is not UTF-8") from None
+
+    cdef dict tags(self, Py_ssize_t count):
+        cdef dict tags = {}
+        cdef str last = None
+        for _ in range(count):
+            tag = self.text()
+            if last is not None and PyUnicode_Compare(tag, last) <= 0:
+                raise FormatError("the tags of a saved node are not in order")
+            tags[tag] = self.text()
+            last = tag
+        return tags
+
+
+@cython.final
+@cython.auto_pickle(False)
+cdef class NodeMaker:
+    """Makes objects of `node_type`, which is `Node`. Those without tags share `no_tags`.
+
+    It sets the slots of a node whose values need no check. Any other node goes through the
+    constructor, which raises its errors.
+    """
+
+    cdef type _type
+    cdef object _name, _weight, _dc, _zone, _address, _tags  # the descriptors of the slots
+    cdef object _no_tags
+
+    def __cinit__(self, type node_type not None, no_tags, /):
+        self._type = node_type
+        self._name, self._weight = _slot(node_type, "name"), _slot(node_type, "weight")
+        self._dc, self._zone = _slot(node_type, "dc"), _slot(node_type, "zone")
+        self._address, self._tags = _slot(node_type, "address"), _slot(node_type, "tags")
+        self._no_tags = no_tags
+
+    cdef object _unchecked(self, name, weight, dc, zone, address):
+        node = rl_instance_of(self._type)
+        rl_set_slot(self._name, node, name)
+        rl_set_slot(self._weight, node, weight)
+        rl_set_slot(self._dc, node, dc)
+        rl_set_slot(self._zone, node, zone)
+        rl_set_slot(self._address, node, address)
+        rl_set_slot(self._tags, node, self._no_tags)
+        return node
+
+    def named(self, list names not None, /):
+        """`Node(name)` for each name."""
+        return [
+            self._unchecked(name, 1.0, "", "", "") if _is_plain(name) else self._type(name)
+            for name in names
+        ]
+
+    def read(self, data, Py_ssize_t at, Py_ssize_t end, Py_ssize_t count, what, /):
+        """Read `count` saved nodes from data[at:end]. Returns them, and the place after them.
+
+        Raises:
+            FormatError: the bytes are truncated or invalid. The message calls them `what`.
+            NodeError, WeightError: a node has no name, or an invalid weight.
+        """
+        cdef _Fields fields = _Fields(data, at, end, what)
+        cdef list nodes = []
+        cdef str last = None
+        cdef double weight
+        cdef Py_ssize_t tag_count
+        for _ in range(count):
+            name = fields.text()
+            if last is not None and PyUnicode_Compare(name, last) <= 0:
+                raise FormatError(f"the saved {what}'s nodes are not in the order of their names")
+            weight = fields.weight()
+            dc = fields.text()
+            zone = fields.text()
+            address = fields.text()
+            tag_count = fields.length()
+            # A text that was saved is within its limit, and has no surrogate.
+            if tag_count:
+                node = self._type(name, weight, dc, zone, address, fields.tags(tag_count))
+            elif name and 0 < weight < INFINITY:
+                node = self._unchecked(name, weight, dc, zone, address)
+            else:
+                node = self._type(name, weight, dc, zone, address)
+            nodes.append(node)
+            last = name
+        return tuple(nodes), fields.at
+
+
+cdef object _slot(type node_type, str name):
+    descriptor = getattr(node_type, name)
+    if Py_TYPE(descriptor) != &PyMemberDescr_Type:
+        raise TypeError(f"{node_type.__name__}.{name} is not a slot")
+    return descriptor
+
+
+cdef inline bint _is_plain(name) except -1:
+    return type(name) is str and PyUnicode_IS_ASCII(name) and 0 < len(<str>name) <= name_bytes_max

@@ -1,0 +1,105 @@
+"""The kernel that makes nodes gives the nodes and the errors of its reference."""
+
+from __future__ import annotations
+
+import random
+import struct
+
+import pytest
+from support.scale import seeds
+
+from ringleader import Node
+from ringleader._native import nodes as native
+from ringleader._reference import nodes as reference
+from ringleader.errors import RingleaderError
+from ringleader.placement.saved import Writer
+
+NO_TAGS = Node("any").tags
+NODES = (
+    Node("a"),
+    Node("b", 0, "eu", "eu-a", "10.0.0.1:80"),
+    Node("bb", 2.5, tags={"": "", "rack": "7", "é": "日本"}),
+    Node("c\0", 5e-324, zone="z"),
+    Node("é", 1e308),
+    Node("🜁", dc="ü"),
+)
+
+
+class Name(str):
+    pass
+
+
+def saved(nodes) -> bytes:
+    """The nodes without their count."""
+    writer = Writer()
+    writer.nodes(nodes)
+    return bytes(writer.data[4:])
+
+
+def outcome(kernel, method: str, *arguments):
+    """The result with the types of all values, or the error with its message."""
+    try:
+        result = getattr(kernel.NodeMaker(Node, NO_TAGS), method)(*arguments)
+    except RingleaderError as error:
+        return type(error), str(error)
+    nodes = result[0] if method == "read" else result
+    return repr(result), [(type(node.name), node.tags is NO_TAGS) for node in nodes]
+
+
+def same(method: str, *arguments):
+    result = outcome(native, method, *arguments)
+    assert result == outcome(reference, method, *arguments)
+    return result
+
+
+@pytest.mark.parametrize(
+    "name", ["a", "é", "", "x" * 65_535, "x" * 65_536, "é" * 32_768, "\ud800", Name("n"), 7, None],
+    ids=lambda name: ascii(name)[:8],
+)  # fmt: skip
+def test_names(name):
+    same("named", ["first", name, "last"])
+
+
+@pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
+def test_saved_nodes_are_read_from_their_range(kernel):
+    maker, data = kernel.NodeMaker(Node, NO_TAGS), b"xyz" + saved(NODES) + b"rest"
+    assert maker.read(data, 3, len(data), len(NODES), "ring") == (NODES, len(data) - 4)
+    assert maker.read(b"", 0, 0, 0, "ring") == ((), 0)
+    for at, end in (-1, 5), (6, 5), (0, len(data) + 1):
+        with pytest.raises(ValueError, match="outside"):
+            maker.read(data, at, end, 1, "ring")
+
+
+@pytest.mark.parametrize("weight", [-0.0, -1.0, float("inf"), float("-inf"), float("nan")])
+def test_unusual_weights(weight):
+    data = saved([Node("a")]).replace(struct.pack("<d", 1), struct.pack("<d", weight))
+    said = str(same("read", data, 0, len(data), 1, "ring"))
+    assert ("weight=0.0" if weight == 0 else "WeightError") in said
+
+
+def test_every_truncation_is_refused():
+    data = saved(NODES)
+    for end in range(len(data)):
+        assert "ends in the middle" in same("read", data, 0, end, len(NODES), "ring")[1]
+
+
+@pytest.mark.parametrize("seed", seeds([1, 2], soak=20))
+def test_fuzzed_bytes(seed):
+    chance, whole, results = random.Random(seed), saved(NODES), set()
+    for _ in range(1000):
+        data = bytearray(whole)
+        for _ in range(chance.randint(1, 3)):
+            at = chance.randrange(len(data))
+            byte = chance.choice([0, 1, 2, 0x61, 0x7F, 0x80, 0xED, 0xFF, chance.randrange(256)])
+            data[at : at + chance.choice([0, 1, 1, 1, 2])] = [byte]
+        count = chance.choice([1, len(NODES), len(NODES), len(NODES) + 1])
+        results.add(same("read", bytes(data), 0, len(data), count, "ring")[0])
+    assert len(results) > 20, "many of the changed bytes are still nodes"
+
+
+def test_a_class_without_the_slots_is_refused():
+    class Plain:
+        name = weight = dc = zone = address = tags = None
+
+    with pytest.raises(TypeError, match=r"Plain\.name is not a slot"):
+        native.NodeMaker(Plain, NO_TAGS)
