@@ -60,6 +60,7 @@ HOT_PATHS = Section(
 )
 #: The README's words for some of them.
 PATHS_IN_README = {
+    "lookup/array[10]": "Look up an array, 10 nodes",
     "lookup/array[1000]": "Look up an array, 1,000 nodes",
     "vnodes/build[1000]": "Place their virtual nodes",
     "log/append_array[rows]": "Raft log: append an array",

@@ -9,7 +9,7 @@ from bench.lookups import columns
 from bench.page.contents import REFERENCE
 from bench.support import yardstick
 from bench.support.cases import ring, scaled, verify_owners, words
-from bench.support.harness import Case, Compare, Contestant
+from bench.support.harness import Case, Compare, Contestant, Faster
 from ringleader._reference.keys import Column
 from ringleader._reference.ring import Table
 
@@ -17,10 +17,10 @@ KEYS = scaled(1_000_000, 2_000)
 REFERENCE_KEYS = 2_000
 
 
-@pytest.mark.parametrize("size", [100, 1_000, 10_000])
-@pytest.mark.headline("1000")
+@pytest.mark.parametrize("size", [3, 10, 100, 1_000, 10_000])
+@pytest.mark.headline("10", "1000")
 def test_array(compare: Compare, size: int) -> None:
-    on, keys = ring(scaled(size, size // 50)), words(KEYS)
+    on, keys = ring(scaled(size, 1 + size // 50)), words(KEYS)
     tokens, owners = on.tokens, on.token_owners
     out, few = np.empty(KEYS, np.uint32), np.empty(REFERENCE_KEYS, np.uint32)
     table = Table(0, 0, 0, on.nodes, np.bincount(owners), tokens[np.argsort(owners)])
@@ -40,4 +40,5 @@ def test_array(compare: Compare, size: int) -> None:
         yardstick.ring_sized(keys, on.point_count),
     ]
     title = f"Look up an array of {KEYS:,} integers, {len(on):,} nodes"
-    compare(Case(title, "key", contestants, in_cpu_time=True))
+    goals = [Faster(1.5, peer.name) for peer in columns.NUMBA_BUCKETS if size <= 100]
+    compare(Case(title, "key", contestants, goals, in_cpu_time=True))

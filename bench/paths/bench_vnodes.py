@@ -2,7 +2,7 @@
 
 The NumPy peers hash and sort the points, but build no index for lookups, and check no name. The
 faster one also gives up 16 bits of each token. The baseline only sorts as many hashes. The slow
-contestants take part only in the smallest ring.
+contestants take part only with 1,000 nodes.
 """
 
 from __future__ import annotations
@@ -16,12 +16,13 @@ import pytest
 from bench.lookups import rings
 from bench.page.contents import REFERENCE
 from bench.support.cases import SEED, VNODES, names, scaled
-from bench.support.harness import Absent, Case, Compare, Contestant, Kind, Within
+from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Kind, Within
 from ringleader import HashRing
 from ringleader._reference.ring import Table
 
-SIZES = 1_000, 10_000, 50_000
+SIZES = 100, 1_000, 10_000, 50_000
 PACKED = "NumPy sort without an index"
+BUILDING = "building it from the names"
 
 
 def tokens_of(nodes: list[str]) -> np.ndarray:
@@ -79,27 +80,38 @@ def slow_ones(nodes: list[str]) -> list[Contestant | Absent]:
 @pytest.mark.parametrize("size", SIZES)
 @pytest.mark.headline("1000")
 def test_build(compare: Compare, size: int) -> None:
-    nodes = names(scaled(size, size // 200))
+    nodes = names(scaled(size, 1 + size // 200))
     points = len(nodes) * VNODES
     contestants = [
         ours(lambda: HashRing(nodes), points),
         Contestant(PACKED, lambda: with_packed_owners(nodes), points),
         Contestant("NumPy with argsort", lambda: with_argsort(nodes), points),
-        *(slow_ones(nodes) if size == SIZES[0] else ()),
+        *(slow_ones(nodes) if size == 1_000 else ()),
         only_sorting(points),
     ]
     title = f"Place the virtual nodes of {len(nodes):,} nodes"
-    compare(Case(title, "point", contestants, in_cpu_time=True))
+    goal = Within(1.1, PACKED) if size < 1_000 else Faster(1.3, PACKED)
+    compare(Case(title, "point", contestants, [goal], in_cpu_time=True))
 
 
 @pytest.mark.parametrize("size", SIZES)
 def test_load(compare: Compare, size: int) -> None:
-    built = HashRing(names(scaled(size, size // 200)))
+    nodes = names(scaled(size, 1 + size // 200))
+    built = HashRing(nodes)
     saved, points = built.to_bytes(), built.point_count
     assert np.array_equal(HashRing.from_bytes(saved).tokens, built.tokens)
-    contestants = [ours(lambda: HashRing.from_bytes(saved), points), only_sorting(points)]
+    contestants = [
+        ours(lambda: HashRing.from_bytes(saved), points),
+        Contestant(
+            BUILDING,
+            lambda: HashRing(nodes),
+            points,
+            "floor",
+            answers=lambda: HashRing(nodes).tokens,
+        ),
+    ]
     title = f"Load a saved ring of {len(built):,} nodes"
-    compare(Case(title, "point", contestants, in_cpu_time=True))
+    compare(Case(title, "point", contestants, [Within(1.5, BUILDING)], in_cpu_time=True))
 
 
 def test_set_nodes(compare: Compare) -> None:

@@ -11,7 +11,8 @@ with the quartiles of both, and the share of the CPUs that other processes took 
 that is large even ratios are to be doubted, those of threads above all.
 
 A turn is one lap or more: as many as fill `TURN_SECONDS`.  A contestant in another process is timed
-by that process.  Garbage collection is off during turns.
+by that process.  Garbage collection is off during turns.  A turn of several laps follows some laps
+that are not timed, so that no contestant pays for the caches or the clock that another has left.
 Every contestant's answers are summed up before the first turn and after the last one, and have to
 agree: what is measured is work that was really done.
 """
@@ -42,6 +43,8 @@ CASE_SECONDS = 3.0 if IS_BRIEF else 6.0
 #: A lap of this length is not repeated to find out how many fill a turn.
 LONG_LAP_SECONDS = 0.5 if IS_BRIEF else 2.0
 TURN_SECONDS = 0.0 if SMALL else 0.05 if IS_BRIEF else 0.1
+#: A Skylake keeps the lower clock of AVX-512 for about 10 ms, also for the code that follows.
+UNTIMED_SECONDS = 0.02
 LAPS_MAX = 1_000
 
 Kind = Literal["ours", "peer", "floor"]
@@ -243,6 +246,8 @@ def measure(case: Case) -> Result:
             gc.disable()
             for turn in range(len(entered)):
                 at = (turn + round_number) % len(entered)
+                if laps[at] > 1:
+                    _turn(entered[at], ceil(laps[at] * UNTIMED_SECONDS / TURN_SECONDS))
                 seconds = _turn(entered[at], laps[at], case.in_cpu_time)
                 times[at].append(seconds / laps[at] / entered[at].ops * 1e9)
             gc.enable()
