@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SEVENTH, SIXTH, release
+from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SEVENTH, SIXTH, TENTH, release
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
@@ -62,6 +62,7 @@ def surface(source: Path) -> set[str]:
         (SEVENTH, "ringleader install --no-start"),
         (EIGHTH, "ringleader import --journal"),
         (NINTH, "ringleader cluster split --force"),
+        (TENTH, "ringleader.HashRing.set_nodes"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

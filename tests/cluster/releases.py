@@ -26,6 +26,8 @@ SEVENTH = "172f0573"
 EIGHTH = "8da516cc"
 #: The seventh release.  It knows level 9.
 NINTH = "63fb26fa"
+#: The eighth release.  It knows level 10.
+TENTH = "671bf445"
 
 
 def unpack(archive: bytes, folder: Path) -> None:

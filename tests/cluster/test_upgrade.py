@@ -20,7 +20,18 @@ from cluster.directories import SHARDS, contents, unpack
 from cluster.history import Load
 from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
-from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SEVENTH, SIXTH, THIRD, release
+from cluster.releases import (
+    EIGHTH,
+    FIFTH,
+    FIRST,
+    FOURTH,
+    NINTH,
+    SEVENTH,
+    SIXTH,
+    TENTH,
+    THIRD,
+    release,
+)
 
 from ringleader._internal import features
 from ringleader.cli.app import app
@@ -120,7 +131,33 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
-@pytest.mark.ci("raft-7056923-1", "raft-63fb26fa-9", "paxos-63fb26fa-9")
+@pytest.mark.ci("raft")
+def test_the_last_release_needs_no_new_level(tmp_path: Path, consensus: str) -> None:
+    """So each node can go back to that release at any time, with the data that it has written."""
+    last = release(TENTH, tmp_path / "last")
+    with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
+        for node in cluster.nodes.values():
+            node.release = last
+        cluster.start()
+        wait_until(lambda: levels(cluster) == {NEWEST}, "its level is in force")
+
+        def run(name: str, code: Path | None) -> None:
+            assert cluster.stop(name) == {name: 0}
+            cluster.nodes[name].release = code
+            cluster.start(name)
+            load.wait_for_progress()
+
+        with Load(cluster, 1, clients=4) as load:
+            load.wait_for_progress()
+            for name in cluster.nodes:
+                run(name, None)
+            code, said = upgrade(cluster, "--finish")
+            assert code == 0, said
+            run("eu-1", last)
+            run("eu-2", last)
+        load.verify()
+
+
 @pytest.mark.parametrize(
     ("consensus", "commit", "level"),
     [

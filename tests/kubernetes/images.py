@@ -27,7 +27,7 @@ from ringleader import __version__
 
 #: The name of the image in the guide and in the manifest, without its version.
 NAME = "registry.example.com/ringleader"
-RELEASED_COMMIT, RELEASED_VERSION = releases.NINTH, "0.7.0"
+RELEASED_COMMIT, RELEASED_VERSION = releases.TENTH, "0.8.0"
 _STORAGE = """
 [storage]
 driver = "overlay"

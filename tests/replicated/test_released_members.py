@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import EIGHTH, FIFTH, NINTH, SEVENTH, SIXTH, release
+from cluster.releases import EIGHTH, FIFTH, NINTH, SEVENTH, SIXTH, TENTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 
@@ -120,9 +120,9 @@ def program(
             process.kill()
 
 
-@pytest.mark.ci("63fb26fa-raft")
+@pytest.mark.ci("671bf445-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH])
+@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH])
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
     old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}

@@ -1,4 +1,4 @@
-"""The entries and snapshots of feature levels 8 and 9 keep their recorded bytes and meaning."""
+"""The entries and snapshots of feature levels 8 to 10 keep their recorded bytes and meaning."""
 
 from __future__ import annotations
 
@@ -27,6 +27,15 @@ def recorded(level: int, source: str) -> Store:
             replies = finish(store.applying(index, bytes.fromhex(step["entry"])))
             assert pack(replies).hex() == step["replies"], name
     return store
+
+
+@pytest.mark.parametrize("source", ["log", "snapshot"])
+def test_the_bytes_of_level_10_give_the_recorded_state(source: str) -> None:
+    store = recorded(10, source)
+    last = bytes.fromhex([*vectors(10)["steps"].values()][-1]["entry"])
+    repeated = b"\xc1C\0" + store.last_batch + bytes(range(16)) + last[35:]
+    assert finish(store.applying(store.applied + 1, repeated)) == [[4]]
+    assert store.read([b"LRANGE", b"q", b"0", b"-1"]) == [b"1", b"2", b"3", b"4"]
 
 
 @pytest.mark.parametrize("source", ["log", "snapshot"])
