@@ -6,7 +6,8 @@ Everything static lives in pyproject.toml.  These switches are read from the env
     RINGLEADER_PURE=1      compile nothing: the reference implementations need no compiler
     RINGLEADER_PURE=cores  compile only the kernels: the other modules run from their source
     RINGLEADER_JOBS        how many compilers run at once; by default, as the CPUs and memory allow
-    RINGLEADER_CACHE       a folder where builds of the same sources share generated C and objects
+    RINGLEADER_CACHE       a folder where builds of the same sources share generated C and objects;
+                           the kernels and the other modules each have a key of their own
 
 The package remembers RINGLEADER_PURE in the file `pure.txt`, which kernels.py reads. `skip` is for
 an editable install beside a build in place: it neither compiles nor touches that file.
@@ -27,9 +28,9 @@ import sys
 import tempfile
 import time
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, as_completed
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -63,6 +64,8 @@ BUILDS = BUILD != "skip" and any(
 #: The memory to allow for one compiler, and for pip and this process, in which Cython runs.
 COMPILER_BYTES = 256 * 2**20
 RESERVED_BYTES = 512 * 2**20
+#: An entry of RINGLEADER_CACHE goes when no build has used it for so long.
+CACHE_DAYS = 14
 #: Compiled once; each kernel takes out of it what it needs.
 C_SOURCES = sorted(path.as_posix() for path in Path("csrc").glob("*.c"))
 #: The public header of the C API, which is installed with the package.
@@ -228,9 +231,39 @@ def changed_at(path: str) -> float:
     return max([os.path.getmtime(path), *headers])
 
 
+def matching(*patterns: str) -> list[str]:
+    return [path.as_posix() for pattern in patterns for path in sorted(Path().glob(pattern))]
+
+
+def digest(*inputs: object, sources: Iterable[str] = ()) -> str:
+    contents = [(name, Path(name).read_bytes()) for name in sources]
+    return hashlib.sha256(repr([inputs, contents]).encode()).hexdigest()
+
+
+def source_keys() -> tuple[str, str]:
+    """Digests of all that decides the generated C of the kernels, and of the compiled Python."""
+    of_numpy = Path(numpy.__file__).with_name("__init__.cython-30.pxd").read_bytes()
+    declarations = matching("pyx/**/*.pxd", "python/ringleader/_native/*.pxd")
+    for_all = digest(Cython.__version__, sources=["setup.py", *C_HEADERS, *declarations])
+    modules = [f"python/{name.replace('.', '/')}.py" for name in compiled_modules()]
+    return (
+        digest(for_all, as_kernel, of_numpy, sources=matching("pyx/*.pyx")),
+        digest(for_all, as_python, PURE, sources=[*modules, *matching("python/**/*.pxd")]),
+    )
+
+
+def drop_unused(cache: Path) -> None:
+    """Delete the cache's entries that no build has used for a long time, and nothing else."""
+    for entry in cache.iterdir():
+        with suppress(FileNotFoundError):  # another build was first
+            is_old = entry.stat().st_mtime < time.time() - CACHE_DAYS * 24 * 3600
+            if is_old and re.fullmatch(r"[0-9a-f]{64}(\.[0-9]+)?", entry.name):
+                shutil.rmtree(entry)
+
+
 @contextmanager
-def shared(folder: str, *tools: object) -> Iterator[None]:
-    """What the block makes in `folder` is made once for the same sources and `tools`.
+def shared(folder: str, key: str) -> Iterator[None]:
+    """What the block makes in `folder` is made once for each `key`.
 
     pip builds in a new folder each time, with new paths of Cython's and NumPy's headers.  The
     caches of Cython and of ccache take those for changes, so this one looks at contents alone.
@@ -238,14 +271,11 @@ def shared(folder: str, *tools: object) -> Iterator[None]:
     if not os.environ.get("RINGLEADER_CACHE") or BUILD == "trace":
         yield
         return
-    sources = ["setup.py", *C_SOURCES, *C_HEADERS]
-    sources += [f"python/{name.replace('.', '/')}.py" for name in compiled_modules()]
-    for pattern in ("pyx/*.pyx", "pyx/**/*.pxd", "python/**/*.pxd"):
-        sources += sorted(path.as_posix() for path in Path().glob(pattern))
-    inputs = [Cython.__version__, tools, [(name, Path(name).read_bytes()) for name in sources]]
-    kept = Path(os.environ["RINGLEADER_CACHE"], hashlib.sha256(repr(inputs).encode()).hexdigest())
-    if kept.exists() and not os.path.exists(folder):
-        shutil.copytree(kept, folder, copy_function=shutil.copy)  # newer than their sources
+    kept = Path(os.environ["RINGLEADER_CACHE"], key)
+    if kept.exists():
+        os.utime(kept)
+        if not os.path.exists(folder):
+            shutil.copytree(kept, folder, copy_function=shutil.copy)  # newer than their sources
     yield
     if not kept.exists() and os.path.exists(folder):
         draft = shutil.copytree(folder, kept.with_suffix(f".{os.getpid()}"))
@@ -253,6 +283,8 @@ def shared(folder: str, *tools: object) -> Iterator[None]:
             os.rename(draft, kept)
         except OSError:  # another build was first
             shutil.rmtree(draft)
+        os.utime(kept)
+        drop_unused(kept.parent)
 
 
 def remember(package: Path) -> None:
@@ -325,14 +357,17 @@ class BuildExt(build_ext):
                     compile_one(output, source, *rest)
 
             self.compiler._compile = compile_changed
+        kernels, cores = source_keys()
         command = getattr(self.compiler, "compiler_so", None)
-        of_numpy = Path(numpy.__file__).with_name("__init__.cython-30.pxd").read_bytes()
-        names = [ext.name for ext in self.extensions]
+        tools = build_base, command, sys.version, self.plat_name
+        objects = f"{self.build_temp}/{generated}"
         # The objects are fetched last, so that they are newer than their C.
         with (
-            shared(f"{generated}/pyx", as_kernel, of_numpy),
-            shared(f"{generated}/python", as_python, names),
-            shared(self.build_temp, build_base, command, sys.version, self.plat_name),
+            shared(f"{generated}/pyx", kernels),
+            shared(f"{generated}/python", cores),
+            shared(f"{self.build_temp}/csrc", digest(tools, sources=[*C_SOURCES, *C_HEADERS])),
+            shared(f"{objects}/pyx", digest(tools, kernels)),
+            shared(f"{objects}/python", digest(tools, cores)),
         ):
             compilers = ThreadPoolExecutor(self.parallel)
             try:

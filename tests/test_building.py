@@ -91,6 +91,28 @@ def test_the_cache_spares_cython_and_the_compiler(package):
     }
 
 
+def test_the_kernels_stay_cached_when_python_changes(package):
+    for path in package.cache.rglob("kernel.c"):
+        path.write_bytes(path.read_bytes() + b"#error cached\n")
+    package.edit("python/ringleader/core.py", "NUMBER", "NUMBER\nNUMBER += 1")
+    package.build()
+    assert package.number() == 2
+    (generated,) = package.folder.glob("build/**/kernel.c")
+    assert b"#error cached" in generated.read_bytes()
+
+
+def test_the_cache_drops_only_its_own_unused_entries(package):
+    (package.cache / "notes").mkdir()
+    before = {*package.cache.iterdir()}
+    for path in before:
+        os.utime(path, (0, 0))
+    package.edit("python/ringleader/core.py", "NUMBER", "NUMBER\nNUMBER += 1")
+    package.build()
+    after = {*package.cache.iterdir()}
+    assert (len(before - after), len(after - before)) == (2, 2), "the core's C and its object"
+    assert package.cache / "notes" in after
+
+
 def test_an_edit_compiles_only_what_depends_on_it(package):
     package.build()
     for name, old, new, compiled, number in [
