@@ -24,12 +24,26 @@ def test_the_lowest_versions_of_all_dependencies():
     check(".ci/lowest", ".venv/bin/python")
 
 
-def test_the_long_cases_under_the_sanitizers():
-    check(".ci/sanitize", "-m", "soak")
+@pytest.mark.parametrize("tiers", ["not soak", "soak"])
+def test_the_kernels_under_the_sanitizers(tiers):
+    check(".ci/sanitize", "-m", tiers)
 
 
-def test_installing_on_other_pythons():
-    check(".ci/pythons")
+def test_the_public_api_in_plain_python():
+    check(".ci/plain")
+
+
+def test_replicated_objects_on_the_newest_python():
+    check(".ci/newest")
+
+
+def test_the_frameworks_with_several_shards():
+    check(".ci/frameworks", "--shards", "3")
+
+
+@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13"])
+def test_each_way_to_install(version):
+    check(".ci/pythons", version)
 
 
 def test_other_platforms():

@@ -28,6 +28,8 @@ EIGHTH = "8da516cc"
 NINTH = "63fb26fa"
 #: The eighth release.  It knows level 10.
 TENTH = "671bf445"
+#: .ci/run compares the kernels with those of this release.
+LAST = TENTH
 
 
 def unpack(archive: bytes, folder: Path) -> None:
