@@ -11,8 +11,9 @@
 #
 #   PYTHON=python3.12   selects another interpreter (3.11 or newer)
 #   ARGS="-k ring"      passes arguments to pytest, to the demo or to the benchmarks
-#   WORKERS=0           runs the tests in one process instead of four
+#   WORKERS=0           runs the tests in one process instead of several
 #   MINUTES=10          ends a soak after that time; the next one goes on where it stopped
+#   PROGRESS=FILE       keeps the results of the soak there, and not in ~/.local/state
 #   SCALE=10 SEED=7     makes a search ten times as long, and repeats the search of that seed
 #
 # RINGLEADER_BUILD selects what `make build` compiles:
@@ -28,6 +29,8 @@ VENV    ?= .venv
 ARGS    ?=
 # Tests that start servers mostly wait, so four workers keep two cores busy.
 WORKERS ?= 4
+# But the soak's clusters are larger. More than two at a time lose their leaders for lack of CPU.
+soak search: WORKERS = 2
 MINUTES ?=
 SCALE   ?= 1
 SEED    ?= $(shell date +%s)
@@ -48,8 +51,9 @@ SOURCES := setup.py $(KERNELS) $(CORES:%=python/%.py) \
 	$(wildcard python/ringleader/pure.txt)
 TOOLS   := $(VENV)/.tools
 BUILT   := $(VENV)/.built
-# The results of the soak so far. A new version begins without any.
-PROGRESS := build/soak-$(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml).jsonl
+VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
+# The results of the soak so far, which outlast this clone. A new version begins without any.
+PROGRESS ?= $(or $(XDG_STATE_HOME),$(HOME)/.local/state)/ringleader-soak/$(VERSION).jsonl
 BENCH   := .venv-bench
 BENCH_READY := $(BENCH)/.ready
 # Only these runs of the benchmarks get an environment of their own, which has all peers.
@@ -59,7 +63,7 @@ ALL_PEERS ?= $(filter --all --page --only --only=% --small,$(ARGS))
 INSTALL := $(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --no-compile
 # An editable install that compiles nothing: pip would compile from scratch each time.
 EDITABLE := RINGLEADER_BUILD=skip $(INSTALL) --no-build-isolation --editable
-PYTEST  := $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-loadscope-reorder
+PYTEST   = $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Packages are downloaded while the extensions compile.
 SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
 
@@ -80,10 +84,10 @@ test: build
 
 # Without the equals sign, pytest would take an existing file for a test, and miss the plugins.
 soak: soak-set-up
-	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --progress=$(PROGRESS) $(MINUTES:%=--minutes %) $(ARGS)
+	RINGLEADER_SOAK=0 PYTHONHASHSEED=0 $(PYTEST) -m soak --progress="$(PROGRESS)" $(MINUTES:%=--minutes %) $(ARGS)
 
 search: soak-set-up
-	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) -m "daily or ci or soak" \
+	RINGLEADER_SOAK=$(SCALE) RINGLEADER_SEED=$(SEED) $(PYTEST) -m "daily or ci or soak or search" \
 		-o faulthandler_timeout=0 $(ARGS)
 
 soak-set-up: build

@@ -51,7 +51,8 @@ def surface(source: Path) -> set[str]:
     return set(subprocess.check_output(command, env=environment, encoding="utf-8").splitlines())
 
 
-@pytest.mark.ci
+@pytest.mark.soak
+@pytest.mark.ci(f"{TENTH}-ringleader.HashRing.set_nodes")
 @pytest.mark.parametrize(
     ("commit", "sample"),
     [

@@ -8,16 +8,19 @@ from pathlib import Path
 
 import pytest
 from support.history import git
-from support.tiers import CI, SOAK, UNKNOWN
+from support.soak import LONGEST
+from support.tiers import CI, REAL, SEARCH, SOAK, UNKNOWN
 
 TESTS = Path(__file__).parent
-#: The folders whose tests start nodes or members as real processes.
-REAL = ("cluster/", "frameworks/", "replicated/")
 
 
 def test_each_id_in_a_mark_names_a_case(pytestconfig):
     if "::" not in "".join(pytestconfig.args):
         assert pytestconfig.stash[UNKNOWN] == [], "Correct or delete these ids."
+
+
+def test_the_longest_files_of_the_soak_exist():
+    assert [path for path in LONGEST if not (TESTS.parent / path).exists()] == []
 
 
 def runs_in_ci(path):
@@ -77,7 +80,9 @@ PIECE = ("-m", SOAK, "--progress", "build/soak.jsonl")
 class Project:
     def __init__(self, folder: Path):
         self.folder, self.said = folder, ""
-        (folder / "pytest.ini").write_text("[pytest]\nmarkers =\n daily\n ci\n soak\n", "utf-8")
+        (folder / "pytest.ini").write_text(
+            "[pytest]\nmarkers =\n daily\n ci\n soak\n search\n", "utf-8"
+        )
         (folder / "test_some.py").write_text(SOURCE, "utf-8")
         (folder / ".gitignore").write_text("ran\nbuild\n__pycache__\n", "utf-8")
 
@@ -112,6 +117,33 @@ def test_each_case_runs_in_one_tier_and_a_named_file_runs_whole(project):
     assert in_ci == ["large[0]", "large[2]", "large[3]"]
     assert soak == ["grid[b c]", "grid[d]", "old", "not_allowed"]
     assert sorted(project.run("test_some.py")) == sorted(daily + in_ci + soak)
+
+
+TWINS = """
+@pytest.mark.soak("paxos-2")
+@pytest.mark.search("raft-3")
+@pytest.mark.parametrize("size", [1, 2, 3])
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_twin(consensus, size): pass
+"""
+
+
+@pytest.mark.ci
+def test_paxos_twins_of_real_processes_wait_for_a_search_unless_they_are_named(project):
+    for folder in "cluster", "sim":
+        (project.folder / folder).mkdir()
+        (project.folder / f"{folder}/test_{folder}.py").write_text(SOURCE + TWINS, "utf-8")
+    searched = project.run("-m", SEARCH, "cluster")
+    assert searched == ["twin[raft-3]", "twin[paxos-1]", "twin[paxos-3]"]
+    assert project.run("-m", SEARCH, "sim") == ["twin[raft-3]"]
+
+
+@pytest.mark.ci
+def test_the_soak_begins_with_its_longest_files(project):
+    (project.folder / LONGEST[0]).parent.mkdir(parents=True)
+    (project.folder / LONGEST[0]).write_text(SOURCE.replace("test_old", "test_long"), "utf-8")
+    ran = project.run(*PIECE)
+    assert ran.index("long") < ran.index("old")
 
 
 @pytest.mark.ci

@@ -76,6 +76,7 @@ def test_a_dead_holder_expires_though_each_leader_stalls(cell: CellCluster) -> N
     raise AssertionError("the session still lives after four timeouts")
 
 
+@pytest.mark.soak("paxos")
 def test_the_death_of_the_leader_disturbs_no_client_of_another_node(cell: CellCluster) -> None:
     leader, *others = cell.whole()
     clients = [cell.client(others[number % 2]) for number in range(100)]

@@ -15,6 +15,7 @@ from support.scale import SEED, scaled
 pytestmark = pytest.mark.soak
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 def test_kill_9_under_load(tmp_path: Path, consensus: str) -> None:
     rng = random.Random(SEED)

@@ -202,6 +202,7 @@ def locking(cluster: Cluster) -> Iterator[None]:
 EVERY_STEP = SOAK >= 10
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.soak
 @pytest.mark.ci("raft")
 def test_all_nodes_are_replaced(tmp_path: Path, consensus: str) -> None:

@@ -34,6 +34,7 @@ def has_logged(cluster: Cluster, name: str, event: str) -> bool:
     return event in cluster.nodes[name].log.read_text("utf-8")
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 def test_what_two_of_three_acknowledged_survives_a_lost_disk(
     tmp_path: Path, consensus: str

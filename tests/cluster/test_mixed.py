@@ -84,6 +84,7 @@ def test_versions_are_mixed(tmp_path: Path, consensus: str) -> None:
         print(*nemesis.story, sep="\n")
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 def test_a_mixed_cluster_joins_moves_splits_and_refetches(tmp_path: Path, consensus: str) -> None:
     old = with_fast_crc(release(FOURTH, tmp_path / "fourth"))

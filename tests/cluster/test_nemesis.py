@@ -20,6 +20,7 @@ BALLAST_BYTES = 100_000
 ROUND_TRIP_MS = 2.0
 
 
+@pytest.mark.soak("paxos")
 def test_kills_and_stops(tmp_path: Path, consensus: str) -> None:
     """Needs no rights.  So much is written that logs are cut and snapshots are sent; one node has
     no replica, and only passes commands on."""

@@ -72,6 +72,7 @@ def test_one_command_recovers_from_a_dead_and_a_damaged_node(
         assert read_all(cluster, survivor, ["later"]) == [b"v of later"]
 
 
+@pytest.mark.soak("paxos")
 def test_the_most_advanced_survivor_takes_over(tmp_path: Path, consensus: str) -> None:
     settings = {"consensus": consensus, "shards": 1, "replicas": 5}
     with Cluster(tmp_path / "c", {"eu": 5}, settings) as cluster:

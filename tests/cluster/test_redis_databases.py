@@ -98,6 +98,7 @@ def test_without_a_majority_no_database_is_created_or_called_empty(tmp_path: Pat
             assert client.incr("a") == 1
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_writes_take_effect_once_while_leaders_are_killed(tmp_path: Path, consensus: str) -> None:
     with Cluster(tmp_path, settings={"shards": 1, "consensus": consensus}) as cluster:

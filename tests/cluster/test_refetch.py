@@ -28,6 +28,7 @@ def damage(directory: Path) -> str:
     return path.name
 
 
+@pytest.mark.soak("damaged-True-paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize(
     ("loss", "has_map"),

@@ -78,6 +78,7 @@ def has_running_job(cluster: Cluster) -> bool:
     return any(job["state"] == "running" for job in jobs)
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 def test_transfers_keep_their_total_through_kills_and_splits(
     tmp_path: Path, consensus: str

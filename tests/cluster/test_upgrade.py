@@ -131,6 +131,7 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 def test_the_last_release_needs_no_new_level(tmp_path: Path, consensus: str) -> None:
     """So each node can go back to that release at any time, with the data that it has written."""
@@ -158,6 +159,7 @@ def test_the_last_release_needs_no_new_level(tmp_path: Path, consensus: str) -> 
         load.verify()
 
 
+@pytest.mark.soak("paxos-7056923-1", "paxos-63fb26fa-9")
 @pytest.mark.parametrize(
     ("consensus", "commit", "level"),
     [
@@ -234,7 +236,6 @@ def test_node_by_node_under_load(tmp_path: Path, consensus: str, commit: str, le
         print(load.tally)
 
 
-@pytest.mark.ci("raft")
 def test_the_second_release_gets_databases_lists_and_scripts(
     tmp_path: Path, consensus: str
 ) -> None:
@@ -293,7 +294,7 @@ def test_the_second_release_gets_databases_lists_and_scripts(
         assert not (tmp_path / "backup").exists()
 
 
-@pytest.mark.ci("raft")
+@pytest.mark.soak("paxos")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 def test_directories_of_the_first_release_open_and_grow(tmp_path: Path, consensus: str) -> None:
     expected = unpack(f"first-{consensus}", tmp_path / "c")

@@ -90,6 +90,7 @@ def test_latencies_in_the_leaders_datacenter(tmp_path: Path, consensus: str) -> 
         assert cluster.call("us-1", "GET", "k") == b"v"
 
 
+@pytest.mark.soak("paxos")
 def test_the_leaders_datacenter_is_cut_off(tmp_path: Path, consensus: str) -> None:
     nearest_ms = 80.0
     with ExitStack() as stack:

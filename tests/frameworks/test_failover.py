@@ -46,9 +46,10 @@ def test_every_client_works_again_and_loses_no_write(tmp_path: Path, fault: str)
 
 
 @pytest.mark.soak
+@pytest.mark.search("2", "3", "4")
 @pytest.mark.parametrize("part", ["short", "1", "2", "3", "4"])
 def test_no_job_is_lost_while_the_workers_node_fails(tmp_path: Path, part: str) -> None:
-    """The soak has its 100 faults in four parts, so that none reaches the time limit of a test."""
+    """The soak has 25 faults, and a search 100. No part reaches the time limit of a test."""
     faults, names = (2, ("celery", "sidekiq")) if part == "short" else (25, redelivery.QUEUES)
     require(names)
     for name, jobs in redelivery.run(tmp_path, faults, names).items():

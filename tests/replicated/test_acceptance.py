@@ -20,6 +20,7 @@ ITEMS = 1_000_000
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
+@pytest.mark.soak("20-paxos")
 @pytest.mark.ci("20-raft")
 @both
 @pytest.mark.parametrize("count", [20, 200])
@@ -130,6 +131,7 @@ def test_a_million_plain_records_miss_no_deadline_and_cause_no_election(tmp_path
         assert leaderships(cluster, others) == second
 
 
+@pytest.mark.soak("paxos")
 @both
 def test_an_upgrade_and_a_replacement_fail_no_call_of_a_client(
     tmp_path: Path, consensus: str

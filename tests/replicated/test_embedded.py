@@ -151,6 +151,7 @@ def test_an_address_of_another_machine_suggests_bind(error: OSError, suggests_bi
     assert ("set bind to" in str(raised.value)) == suggests_bind
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 @pytest.mark.parametrize("consensus", BOTH)
 def test_members_join_replace_and_leave_and_the_programs_still_start(

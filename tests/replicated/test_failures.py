@@ -62,6 +62,7 @@ def skew(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, int]]:
     SKEW.clear()
 
 
+@pytest.mark.soak("paxos")
 @pytest.mark.ci("raft")
 @BOTH
 def test_commands_apply_once_across_leader_changes(tmp_path: Path, consensus: str) -> None:

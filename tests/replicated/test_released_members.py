@@ -120,6 +120,7 @@ def program(
             process.kill()
 
 
+@pytest.mark.soak("671bf445-paxos")
 @pytest.mark.ci("671bf445-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH])

@@ -27,7 +27,7 @@ def preferring(
 
 
 @pytest.mark.soak
-@pytest.mark.ci("3-crash", "7-crash", "7-network,crash,disk", "8-network,crash,disk")
+@pytest.mark.ci("7-crash", "7-network,crash,disk")
 @pytest.mark.parametrize("faults", ["network", "crash", "network,crash,disk"])
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_leadership_settles_where_it_is_wanted(faults: str, seed: int) -> None:

@@ -99,6 +99,7 @@ def test_seeds(consensus: str) -> None:
     reach(MUST_REACH_OF[consensus], further, total)
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize(
     ("consensus", "seed"),
     [

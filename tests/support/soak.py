@@ -20,6 +20,18 @@ from support.history import git
 
 PASSED, FAILED, SKIPPED = "passed", "failed", "skipped"
 TIME_IS_OVER = "The time is over. The next `make soak` goes on with these."
+#: These files and folders begin first, so that no worker runs one of them alone at the end.
+LONGEST = (
+    "tests/test_other_environments.py",
+    "tests/kubernetes/",
+    "tests/cluster/test_compose.py",
+    "tests/frameworks/",
+    "tests/test_bench.py",
+    "tests/cluster/test_upgrade.py",
+    "tests/replicated/",
+    "tests/sim/scenarios/",
+    "tests/cluster/",
+)
 
 
 class Result(NamedTuple):
@@ -66,6 +78,11 @@ def _fault(results: list[Result]) -> str:
     return f"{ran[-1].test} {what} on {ran[-1].commit}."
 
 
+def _rank(test: str) -> int:
+    """Return the place of a test's file among the longest, or the place after them."""
+    return next((at for at, path in enumerate(LONGEST) if test.startswith(path)), len(LONGEST))
+
+
 class Selector:
     """Leaves out the tests that have passed, and ends a piece of the soak."""
 
@@ -92,7 +109,7 @@ class Selector:
             (left if has_passed and not is_named else kept).append(item)
         self._config.hook.pytest_deselected(items=left)
         # The tests that have never run go first, so that a failing one holds up no piece.
-        items[:] = sorted(kept, key=lambda item: bool(self._results[item.nodeid]))
+        items[:] = sorted(kept, key=lambda it: (bool(self._results[it.nodeid]), _rank(it.nodeid)))
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_setup(self) -> None:

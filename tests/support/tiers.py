@@ -4,9 +4,11 @@
     @pytest.mark.daily("raft-1")       but the case with this id runs in `make test`
     @pytest.mark.daily(every=10)       or every tenth case of a large grid does
     pytestmark = pytest.mark.soak      the tests of this file run in `make soak`
+    @pytest.mark.search("4")           but this case runs only in `make search`
 
 A mark for some cases counts before a mark for all, and a test's mark before that of its file.
-A test without a mark is daily.
+A test without a mark is daily. Where a test of real processes would run with Paxos in the soak, it
+runs only in a search, unless a mark names that case.
 
 With `-m`, that expression alone selects. Without it, a folder runs its daily tests, and a file or a
 test that the command names runs whole.
@@ -19,7 +21,9 @@ from pathlib import Path
 
 import pytest
 
-DAILY, CI, SOAK = TIERS = ("daily", "ci", "soak")
+DAILY, CI, SOAK, SEARCH = TIERS = ("daily", "ci", "soak", "search")
+#: The folders whose tests start nodes or members as real processes.
+REAL = ("cluster/", "frameworks/", "replicated/")
 #: The ids in marks that name no case.
 UNKNOWN = pytest.StashKey[list[str]]()
 
@@ -32,6 +36,13 @@ def _marks(item: pytest.Item) -> list[pytest.Mark]:
     return [mark for mark in item.iter_markers() if mark.name in TIERS]
 
 
+def _is_paxos_twin(item: pytest.Item) -> bool:
+    """Return whether this case repeats a test of real processes with Paxos."""
+    parameters = item.callspec.params if hasattr(item, "callspec") else {}
+    is_real = item.nodeid.removeprefix("tests/").startswith(REAL)
+    return is_real and parameters.get("consensus") == "paxos"
+
+
 def _tier(item: pytest.Item, place: int) -> str:
     """Return the tier of a test's case, which has this place among its cases."""
     marks = _marks(item)
@@ -39,7 +50,8 @@ def _tier(item: pytest.Item, place: int) -> str:
         every = mark.kwargs.get("every")
         if _id(item) in mark.args or (every and place % every == every // 2):
             return mark.name
-    return next((mark.name for mark in marks if not mark.args and not mark.kwargs), DAILY)
+    tier = next((mark.name for mark in marks if not mark.args and not mark.kwargs), DAILY)
+    return SEARCH if tier == SOAK and _is_paxos_twin(item) else tier
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

@@ -53,7 +53,7 @@ def test_two_nodes_with_single_replicas_form_a_cluster_although_one_is_lost() ->
 
 
 @pytest.mark.soak
-@pytest.mark.ci("1-6", "2-1")
+@pytest.mark.ci("1-6")
 @pytest.mark.parametrize("level", [1, 4, 5, 6])
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=12))
 def test_an_upgrade_is_finished_under_faults(seed: int, level: int) -> None:

@@ -58,6 +58,7 @@ class FullDisks:
                 yield f"{node.id} has not recovered"
 
 
+@pytest.mark.soak("2")
 @pytest.mark.parametrize("seed", seeds([1, 2], soak=24))
 def test_the_store_and_the_lock_service_go_on(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     class Scenario(ClusterScenario):
@@ -74,6 +75,7 @@ def test_the_store_and_the_lock_service_go_on(seed: int, monkeypatch: pytest.Mon
     sound(settings(seed, faults="none", nodes=3, clients=2), Scenario)
 
 
+@pytest.mark.soak("5")
 @pytest.mark.parametrize("seed", seeds([2, 5], soak=24))
 def test_replicated_objects_go_on(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     class Scenario(MemberScenario):

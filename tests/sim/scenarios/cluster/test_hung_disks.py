@@ -30,6 +30,7 @@ def test_the_job_ends_whenever_the_disk_begins_to_hang(
     assert coverage["disks hung for good"] == coverage[f"jobs done: {kind}"] == 1
 
 
+@pytest.mark.soak("2")
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_leader_with_a_hung_disk_hands_over_an_idle_shard_that_moves(seed: int) -> None:

@@ -164,11 +164,13 @@ def test_a_move_ends_whoever_dies_at_any_step(step: MoveStep, role: str, consens
     assert "moves undone" not in coverage
 
 
+@pytest.mark.soak("2")
 @pytest.mark.parametrize("seed", seeds(range(1, 3), soak=24))
 def test_a_node_without_its_directory_waits_and_is_fetched_again(seed: int) -> None:
     assert sound(settings(seed, faults="none"), Unmounted).coverage["losses noticed"] == 1
 
 
+@pytest.mark.soak("5")
 @pytest.mark.parametrize("seed", seeds(range(4, 6), soak=24))
 def test_lost_replicas_rejoin_their_groups_before_there_is_a_map(seed: int) -> None:
     assert sound(settings(seed, faults="none"), FirstRelease).coverage["losses noticed"] == 2
@@ -189,6 +191,7 @@ def test_the_status_tells_of_a_broken_replica(scenario: Subject, seed: int) -> N
     assert coverage["safe to stop"]
 
 
+@pytest.mark.soak("4")
 @pytest.mark.parametrize("seed", [1, 4])
 def test_orders_of_an_old_term_change_nothing(seed: int) -> None:
     coverage = sound(settings(seed, faults="none"), OldOrders).coverage

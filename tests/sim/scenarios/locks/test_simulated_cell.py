@@ -131,6 +131,7 @@ def test_five_nodes_far_apart_and_one_alone(seed: int) -> None:
     sound(settings(seed, nodes=1))
 
 
+@pytest.mark.soak("2")
 @pytest.mark.parametrize("seed", [1, 2])
 def test_without_faults_nobody_is_disturbed(seed: int) -> None:
     coverage = sound(settings(seed, faults="none")).coverage
@@ -166,6 +167,7 @@ def test_a_leader_without_a_quorum_expires_nobody(consensus: str) -> None:
     assert not cluster.checker.coverage["cell: sessions expired"]
 
 
+@pytest.mark.soak("2-3")
 @pytest.mark.daily("3-1")
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 3), (3, 1)])
 def test_a_dead_holder_loses_its_lock_though_the_leader_stalls_or_changes(
@@ -182,6 +184,7 @@ def test_the_rules_hold_when_containers_go_early(monkeypatch: pytest.MonkeyPatch
     reach(["cell: containers reaped"], runs)
 
 
+@pytest.mark.soak("4")
 @pytest.mark.parametrize("seed", [1, 4])
 def test_waits_end_though_a_fault_stays(seed: int) -> None:
     assert hang_the_disk(seed).workload.world.replicas[1].cell.shared.closed["limits.patience_ms"]
@@ -191,6 +194,7 @@ def test_waits_end_though_a_fault_stays(seed: int) -> None:
     assert cluster.workload.world.replicas[1].cell.shared.closed["no leader"]
 
 
+@pytest.mark.soak("2", "3", "4")
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_the_rules_hold_with_tiny_slices(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ringleader.services.locks.throttler.CELL_INFLIGHT_OPERATIONS", 3)

@@ -72,6 +72,7 @@ def test_the_invariants_hold_and_everything_happens() -> None:
     assert total.coverage["operations checked"] > 30 * total.runs
 
 
+@pytest.mark.soak("2", "137000744")
 @pytest.mark.daily("1")
 @pytest.mark.parametrize("seed", seeds([1, 2, 137000744], soak=60))
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
@@ -132,6 +133,7 @@ def test_an_element_is_pushed_back_after_a_long_outage() -> None:
     reach(["cut off", "elements pushed back"], cut_off)
 
 
+@pytest.mark.soak("2")
 @pytest.mark.parametrize("seed", [1, 2])
 def test_an_unconfirmed_element_returns_after_all_nodes_have_crashed(seed: int) -> None:
     assert sound(settings(seed), Unconfirmed).coverage["crashes"] > 3

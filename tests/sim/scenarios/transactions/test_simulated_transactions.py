@@ -78,7 +78,7 @@ def test_the_invariants_hold_and_everything_happens(chosen: range, events: tuple
     assert total.coverage["commits"] > 20 * total.runs
 
 
-@pytest.mark.ci
+@pytest.mark.soak
 @pytest.mark.daily("137000785")
 @pytest.mark.parametrize("seed", seeds([1, 137000764, 137000785], soak=60))
 def test_the_invariants_hold_under_all_faults(seed: int) -> None:
