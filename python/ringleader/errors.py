@@ -236,6 +236,13 @@ class MisuseError(RingleaderError, RuntimeError):
     """The caller called methods in the wrong order. No peer can cause this error."""
 
 
+class CoreInvariantError(RingleaderError, RuntimeError):
+    """A consensus core was about to break one of its invariants, which is a bug in ringleader.
+
+    The core then stores, sends and applies nothing more, so its stored data stays as it was.
+    """
+
+
 class StorageError(RingleaderError, OSError):
     """Stored data is damaged or belongs to another node, or a write failed.
 

@@ -272,6 +272,7 @@ COMPILED = (
     "ringleader.consensus.ready",
     "ringleader.consensus.message",
     "ringleader.consensus.progress",
+    "ringleader.consensus.pointers",
     "ringleader.consensus.core",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",

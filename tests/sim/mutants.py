@@ -345,8 +345,9 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "if index > self.commit and index >= self.term_start:\n            self._commit_to",
-                "if index > self.commit:\n            self._commit_to",
+                "if index > self._pointers.commit and index >= self.term_start:\n"
+                "            self._commit_to",
+                "if index > self._pointers.commit:\n            self._commit_to",
             ),
         ),
     ),
@@ -391,9 +392,9 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "if message.commit > self.commit and matched > self.commit:\n"
+                "if message.commit > self._pointers.commit and matched > self._pointers.commit:\n"
                 "            self._commit_to(min(message.commit, matched))",
-                "if message.commit > self.commit:\n"
+                "if message.commit > self._pointers.commit:\n"
                 "            self._commit_to(min(message.commit, self._last))",
             ),
         ),
@@ -409,8 +410,9 @@ MUTANTS: tuple[Mutant, ...] = (
             CORE,
             (
                 "        try:\n            found = self.log._c_try_append(",
-                "        if block is None and message.commit > self.commit:\n"
-                "            self._commit_to(max(self.commit, min(message.commit, self._last)))\n"
+                "        if block is None and message.commit > self._pointers.commit:\n"
+                "            self._commit_to(max(self._pointers.commit, min(message.commit, "
+                "self._last)))\n"
                 "        try:\n            found = self.log._c_try_append(",
             ),
         ),
@@ -490,8 +492,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "a leader counts itself for entries that its own disk does not have yet",
         "dissertation §10.2.1 (what that optimisation must not do)",
         (
-            *_in(CORE, ("acked[self.id] = self.stable", "acked[self.id] = self._last")),
-            *_in(CORE_BASE, ("self.commit, self.stable, False", "self.commit, self._last, False")),
+            *_in(CORE, ("acked[self.id] = self._pointers.stable", "acked[self.id] = self._last")),
+            *_in(
+                CORE_BASE,
+                (
+                    "self._pointers.commit, self._pointers.stable, False",
+                    "self._pointers.commit, self._last, False",
+                ),
+            ),
         ),
     ),
     _mutant(
@@ -517,7 +525,13 @@ MUTANTS: tuple[Mutant, ...] = (
         {6},
         "committed entries are applied though the own disk does not have them yet",
         "ringleader.consensus.ready (rule 3); " + OWN,
-        _in(CORE_BASE, ("ceiling = min(self.commit, self.stable)", "ceiling = self.commit")),
+        _in(
+            CORE_BASE,
+            (
+                "ceiling = min(self._pointers.commit, self._pointers.stable)",
+                "ceiling = self._pointers.commit",
+            ),
+        ),
     ),
     _mutant(
         "old leader drops its tail",
@@ -528,11 +542,11 @@ MUTANTS: tuple[Mutant, ...] = (
             CORE_BASE,
             (
                 '        """Drop leader state, but keep the log: its entries may still commit."""',
-                "        if self._last > self.commit:\n"
-                "            self.log.truncate(self.commit + 1)\n"
-                "            self._last = self.commit\n"
-                "            self._forget_stable(self.commit)\n"
-                "            self._drop_memberships(self.commit + 1)",
+                "        if self._last > self._pointers.commit:\n"
+                "            self.log.truncate(self._pointers.commit + 1)\n"
+                "            self._last = self._pointers.commit\n"
+                "            self._truncated_after(self._pointers.commit)\n"
+                "            self._drop_memberships(self._pointers.commit + 1)",
             ),
         ),
     ),
@@ -613,7 +627,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        if index <= self.commit:\n            # The snapshot is obsolete.",
+                "        if index <= self._pointers.commit:\n"
+                "            # The snapshot is obsolete.",
                 "        if index < self._base:\n            # The snapshot is obsolete.",
             ),
         ),
@@ -664,7 +679,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        if self.commit < self.term_start:\n"
+                "        if self._pointers.commit < self.term_start:\n"
                 '            raise ProposalRefused("nothing',
                 '        if False:\n            raise ProposalRefused("nothing',
             ),
@@ -678,7 +693,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        if self.membership_index > self.commit:\n            raise",
+                "        if self.membership_index > self._pointers.commit:\n            raise",
                 "        if False:\n            raise",
             ),
         ),
@@ -697,7 +712,7 @@ MUTANTS: tuple[Mutant, ...] = (
                     "        self._use_membership(since, membership)\n\n"
                     "    def _drop_memberships",
                     "        for since, membership in self.memberships:\n"
-                    "            if since <= max(self.last_applied, self._base):\n"
+                    "            if since <= max(self._pointers.applied, self._base):\n"
                     "                self._use_membership(since, membership)\n\n"
                     "    def _drop_memberships",
                 ),
@@ -705,12 +720,12 @@ MUTANTS: tuple[Mutant, ...] = (
             *_in(
                 CORE_BASE,
                 (
-                    "        self.last_applied = index\n\n    def _forget_stable",
-                    "        self.last_applied = index\n"
+                    "        self._pointers.applied_to(index)\n\n    def _truncated_after",
+                    "        self._pointers.applied_to(index)\n"
                     "        for since, membership in self.memberships:\n"
                     "            if self.membership_index < since <= index:\n"
                     "                self._use_membership(since, membership)\n\n"
-                    "    def _forget_stable",
+                    "    def _truncated_after",
                 ),
             ),
         ),
@@ -774,7 +789,7 @@ MUTANTS: tuple[Mutant, ...] = (
                 "        else:\n"
                 "            # Only a round that starts after the read proves leadership.\n"
                 "            self._reads.append("
-                "(self.round + 1, self.commit, context, requester))\n"
+                "(self.round + 1, self._pointers.commit, context, requester))\n"
                 "            self._round_wanted = True\n",
                 "",
             ),
@@ -976,8 +991,11 @@ MUTANTS: tuple[Mutant, ...] = (
         OWN,
         _in(
             CORE_BASE,
-            ("        self.last_applied = start\n", "        self.last_applied = base\n"),
-            ("        self.applying = start\n", "        self.applying = base\n"),
+            (
+                "        self._shown = HardState(",
+                "        self._pointers.applied = self._pointers.applying = base\n"
+                "        self._shown = HardState(",
+            ),
         ),
     ),
     # --- lost disks, groups at rest
@@ -1064,7 +1082,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        last = self.stable\n        for peer in self._peers:\n"
+                "        last = self._pointers.stable\n        for peer in self._peers:\n"
                 "            if peer.full",
                 "        last = self._last\n        for peer in self._peers:\n"
                 "            if peer.full",

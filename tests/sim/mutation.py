@@ -58,8 +58,17 @@ UNDECIDED = -1
 _BROKEN = ("NameError", "UnboundLocalError", "AttributeError", "ImportError", "SyntaxError")
 
 
+#: The cores stop at some bugs by themselves. Without that, the simulator has to find them.
+UNCHECKED = changes_in(
+    "consensus/pointers.py",
+    ("        if self.failure is None:\n", "        return\n        if self.failure is None:\n"),
+)
+
+
 def run(changes: Changes, setting: Setting, seed: int) -> Outcome:
     """Run one seed of the simulator with `changes` made."""
+    if any(file == REFERENCE_LOG or file.startswith("consensus/") for file, _, _ in changes):
+        changes += UNCHECKED
     module = load(ringleader.sim.cluster, changes)
     chosen = PROFILES[setting.profile]
     config = replace(

@@ -212,8 +212,10 @@ MUTANTS: tuple[Mutant, ...] = (
                 "            ballot <= self.term and message.probe\n        ):\n",
             ),
             (
-                "        if ballot > self.term:\n            if message.commit < self.commit:\n",
-                "        if ballot != self.term:\n            if message.commit < self.commit:\n",
+                "        if ballot > self.term:\n"
+                "            if message.commit < self._pointers.commit:\n",
+                "        if ballot != self.term:\n"
+                "            if message.commit < self._pointers.commit:\n",
             ),
             (
                 "            self._become_follower(ballot, None)\n"
@@ -262,7 +264,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        for slot in [slot for slot in self.found if slot <= self.commit]:\n"
+                "        for slot in [slot for slot in self.found if slot <= "
+                "self._pointers.commit]:\n"
                 "            del self.found[slot]\n",
                 "        self.found = {}\n",
             ),
@@ -277,7 +280,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        for block in self._report(self.commit, self.ballot):\n",
+                "        for block in self._report(self._pointers.commit, self.ballot):\n",
                 "        for block in ():\n",
             ),
         ),
@@ -292,8 +295,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        self.term_start = max(self.found, default=self.commit)\n",
-                "        self.term_start = self.commit\n"
+                "        self.term_start = max(self.found, default=self._pointers.commit)\n",
+                "        self.term_start = self._pointers.commit\n"
                 "        while self.term_start + 1 in self.found:\n"
                 "            self.term_start += 1\n"
                 "        for slot in [slot for slot in self.found if slot > self.term_start]:\n"
@@ -339,7 +342,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "            if message.commit < self.commit:\n                # It would ask for",
+                "            if message.commit < self._pointers.commit:\n"
+                "                # It would ask for",
                 "            if False:\n                # It would ask for",
             ),
             (
@@ -405,8 +409,14 @@ MUTANTS: tuple[Mutant, ...] = (
         "a leader counts itself for entries that its own disk does not have yet",
         "Paxos Made Simple §2.5",
         (
-            *_in(CORE_BASE, ("self.commit, self.stable, False", "self.commit, self._last, False")),
-            *_in(CORE, ("held[self.id] = self.stable", "held[self.id] = self._last")),
+            *_in(
+                CORE_BASE,
+                (
+                    "self._pointers.commit, self._pointers.stable, False",
+                    "self._pointers.commit, self._last, False",
+                ),
+            ),
+            *_in(CORE, ("held[self.id] = self._pointers.stable", "held[self.id] = self._last")),
         ),
         setting=_ALL,
     ),
@@ -577,8 +587,8 @@ MUTANTS: tuple[Mutant, ...] = (
             CORE,
             (
                 "        if self._holds_run(self.term):\n"
-                "            if self._run_start <= self.commit + 1:\n",
-                "        if self._last > self.commit:\n            if True:\n",
+                "            if self._run_start <= self._pointers.commit + 1:\n",
+                "        if self._last > self._pointers.commit:\n            if True:\n",
             ),
         ),
         setting=_ALL,
@@ -592,7 +602,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "            if self._run_start <= self.commit + 1:\n",
+                "            if self._run_start <= self._pointers.commit + 1:\n",
                 "            if True:\n",
             ),
         ),
@@ -606,10 +616,11 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "            block = self.log.block(at, self.commit + 1, self._max_block_bytes)\n"
-                "            self._early.append(Learn(",
+                "            block = self.log.block(at, self._pointers.commit + 1, "
+                "self._max_block_bytes)\n"
+                "            self._early.append(",
                 "            block = self.log.block(at, self._last + 1, self._max_block_bytes)\n"
-                "            self._early.append(Learn(",
+                "            self._early.append(",
             ),
         ),
         setting=_ALL,
@@ -637,7 +648,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        if index <= self.commit:\n            if self._incoming is not None",
+                "        if index <= self._pointers.commit:\n"
+                "            if self._incoming is not None",
                 "        if index <= self._base:\n            if self._incoming is not None",
             ),
         ),

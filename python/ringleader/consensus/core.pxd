@@ -12,6 +12,7 @@ from ringleader.consensus.message cimport (
     TimeoutNow,
 )
 from ringleader.consensus.progress cimport CoreProgress
+from ringleader.consensus.pointers cimport LogPointers
 from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
@@ -27,8 +28,7 @@ cdef class CoreBase:
     cdef readonly kernel.Log log
     cdef readonly int64_t term
     cdef readonly object vote
-    cdef readonly int64_t commit
-    cdef readonly int64_t last_applied
+    cdef LogPointers _pointers
     cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
@@ -95,9 +95,6 @@ cdef class CoreBase:
     cdef int64_t _block_first
     cdef int64_t _block_last
     cdef bint _block_fits
-    cdef readonly int64_t stable
-    cdef int64_t _handed
-    cdef readonly int64_t applying
     cdef HardState _shown
     cdef readonly object founding
     cdef bint _founding_dirty
@@ -192,8 +189,9 @@ cdef class CoreBase:
     cpdef persisted(self, Ready ready)
     cdef _on_durable(self, Ready ready)
     cpdef applied(self, int64_t index)
+    cdef _truncated_after(self, int64_t index)
     @cython.locals(ready=Ready)
-    cdef _forget_stable(self, int64_t index)
+    cdef _cut_pending_writes(self, int64_t index)
     cdef _on_abstention(self)
     cdef _step_repair(self, message)
     cdef bint _knows_voter(self, node) except -1

@@ -48,6 +48,7 @@ from ringleader.consensus.message import (
     TimeoutNow,
 )
 from ringleader.consensus.nobody import Nobody as Nobody
+from ringleader.consensus.pointers import LogPointers
 from ringleader.consensus.progress import CoreProgress
 from ringleader.consensus.quorum import QuorumSystem
 from ringleader.consensus.ready import (
@@ -107,9 +108,6 @@ class CoreBase:
                     reveals it.
     log             Invariant: never changes at or below `commit`. `_last` is its last index,
                     `_base` the index before its first.
-    commit          highest index known to be committed. Never decreases. Invariant: <= log.last.
-    last_applied    highest index that the caller has reported as applied.  Invariant: <= commit.
-    stable          end of the log's durable prefix. Invariant: <= log.last.
     leader          the leader of `term`, if known.
     slack_ticks     added to `Config.election_ticks` for elections and the quorum check, to allow
                     for slow round trips. May change at any time and differ between nodes: leader
@@ -180,8 +178,7 @@ class CoreBase:
         self._founding_dirty = True
         self._founders = Membership()
         start = snapshot.index if snapshot is not None else 0
-        self.commit = max(start, min(hard_state.commit, self.log.last))
-        self.last_applied = start
+        self._pointers = LogPointers(start, hard_state.commit, self._last)
         self.role_number = FOLLOWER
         self.leader: NodeId | None = None
         self.snapshot = snapshot
@@ -255,10 +252,7 @@ class CoreBase:
         self._block: Block | None = None
         self._block_first = self._block_last = 0
         self._block_fits = False
-        self.stable = self.log.last
-        self._handed = self.log.last
-        self.applying = start
-        self._shown = HardState(self.term, self.vote, self.commit)
+        self._shown = HardState(self.term, self.vote, self._pointers.commit)
         #: A commit index to write to the hard state as soon as possible.
         self._commit_to_persist = 0
         self._ready_number = 0
@@ -287,9 +281,29 @@ class CoreBase:
         return self._roles[self.role_number]
 
     @property
+    def commit(self) -> int:
+        """The highest index known to be committed. It never falls."""
+        return self._pointers.commit
+
+    @property
+    def applying(self) -> int:
+        """The highest index that a `Ready` has handed over to be applied."""
+        return self._pointers.applying
+
+    @property
+    def last_applied(self) -> int:
+        """The highest index that the caller has reported as applied."""
+        return self._pointers.applied
+
+    @property
+    def stable(self) -> int:
+        """The end of the log's durable prefix."""
+        return self._pointers.stable
+
+    @property
     def uncommitted_bytes(self) -> int:
         """Size of the entries after `commit`."""
-        return self._bytes_between(self.commit, self._last)
+        return self._bytes_between(self._pointers.commit, self._last)
 
     def _bytes_between(self, after: int, last: int) -> int:
         """Size of the entries `after` + 1 ... `last`."""
@@ -304,6 +318,7 @@ class CoreBase:
             and self.config.lease
             and not self._lease_lost
             and self._knows_all()
+            and self._pointers.failure is None
             and self.now - self._lease_from <= self._lease_ticks
         )
 
@@ -329,9 +344,9 @@ class CoreBase:
             "term": self.term,
             "leader": self.leader,
             "membership": self.membership,
-            "commit": self.commit,
-            "last_applied": self.last_applied,
-            "stable": self.stable,
+            "commit": self._pointers.commit,
+            "last_applied": self._pointers.applied,
+            "stable": self._pointers.stable,
             "first": self.log.first,
             "last": self._last,
             "last_term": self.log.last_term,
@@ -635,7 +650,7 @@ class CoreBase:
 
     def _majority_match(self) -> int:
         """The highest index stored on a majority, or `commit` if that is higher."""
-        return self._majority_reached(self.commit, self.stable, False)
+        return self._majority_reached(self._pointers.commit, self._pointers.stable, False)
 
     def _majority_round(self) -> int:
         """The highest round that a majority has answered, or `round_acked` if that is higher."""
@@ -694,10 +709,10 @@ class CoreBase:
             MisuseError: the snapshot covers unapplied entries or is older than the last one, or
                 `keep_from` would drop entries that it does not cover.
         """
-        if not self._base <= snapshot.index <= self.last_applied:
+        if not self._base <= snapshot.index <= self._pointers.applied:
             raise MisuseError(
                 f"a snapshot at {snapshot.index} is outside the applied part of the log, "
-                f"{self._base} ... {self.last_applied}: take it after applied()"
+                f"{self._base} ... {self._pointers.applied}: take it after applied()"
             )
         if self.snapshot is not None and snapshot.index < self.snapshot.index:
             raise MisuseError(f"there is a newer snapshot already, at {self.snapshot.index}")
@@ -718,7 +733,7 @@ class CoreBase:
             raise MisuseError(f"keep_from={keep_from} would drop entries after {snapshot.index}")
         self.snapshot = snapshot
         # Keep entries that have not been handed to storage yet.
-        wanted = max(self._base, min(keep_from - 1, self._handed))
+        wanted = max(self._base, min(keep_from - 1, self._pointers.handed_over))
         unneeded = max(self._base, self._unneeded(wanted))
         kept_bytes_max = self._retention_bytes(snapshot)
         drop = unneeded if self._bytes_between(unneeded, wanted) <= kept_bytes_max else wanted
@@ -784,13 +799,11 @@ class CoreBase:
         """Replace the log with the snapshot that was just received."""
         self._install = Snapshot(index, term, membership, Received(), checksum)
         self._end_receiving()
+        self._pointers.restore(index)
         self.log.restore(index, term)
         self._last = self._base = index
         self._keep_block(None, 0, 0, False)
-        self._forget_stable(0)
-        self._handed = index
-        self.commit = index
-        self.applying = index
+        self._cut_pending_writes(0)
 
     # --- 4  reads and transfer: D§6.4, D§3.10, leader priority -------------------------------
 
@@ -830,16 +843,16 @@ class CoreBase:
         if not self._knows_all():
             self._reads_early.append((context, requester))
         elif self.has_lease or not self._peers:
-            self._answer_read(context, requester, self.commit)
+            self._answer_read(context, requester, self._pointers.commit)
         else:
             # Only a round that starts after the read proves leadership.
-            self._reads.append((self.round + 1, self.commit, context, requester))
+            self._reads.append((self.round + 1, self._pointers.commit, context, requester))
             self._round_wanted = True
 
     def _knows_all(self) -> bool:
         """Leader: whether the commit index covers all that earlier terms committed. Until it does,
         a read could miss a committed entry (D§6.4, step 1; figure 8 of the Raft paper)."""
-        return self.commit >= self.term_start
+        return self._pointers.commit >= self.term_start
 
     def _begin_early_reads(self) -> None:
         """Start the reads that waited for this term's first commit."""
@@ -955,7 +968,7 @@ class CoreBase:
                 priorities.get(peer.id, 0) > above
                 and (peer.active or not is_heard)
                 and (is_up is None or is_up(peer.id))
-                and peer.match >= self.commit
+                and peer.match >= self._pointers.commit
                 and self._follows(peer)
                 and self._may_lead(peer.id)
             ):
@@ -1032,10 +1045,11 @@ class CoreBase:
             return first
         self._last = first + count - 1
         # Entries that are not yet durable and applied here count too: they cannot be compacted.
-        done = min(self.commit, self.stable, self.last_applied)
+        done = min(self._pointers.commit, self._pointers.stable, self._pointers.applied)
         if first - 1 > done and (
             self._bytes_between(done, self._last) > self._max_uncommitted_bytes
         ):
+            self._truncated_after(first - 1)
             self.log.truncate(first)  # nobody has seen it
             self._last = first - 1
             raise ProposalRefused(
@@ -1122,8 +1136,8 @@ class CoreBase:
             or self._round_wanted
             or self._early
             or self._waiting
-            or self._handed < self._last
-            or (self.applying < self.commit and self.applying < self.stable)
+            or self._pointers.handed_over < self._last
+            or self._pointers.has_entries_to_apply()
             or self._shown.term != self.term
             or self._shown.vote != self.vote
             or self._owes_commit()
@@ -1131,14 +1145,15 @@ class CoreBase:
             or self._placed
             or self._chunks
             or self._install is not None
+            or self._pointers.failure is not None
         )
 
     def _owes_commit(self) -> bool:
         """Whether a commit index must be persisted, and its entries are durable."""
         return bool(
             self._shown.commit < self._commit_to_persist
-            and self._commit_to_persist <= self.commit
-            and self._commit_to_persist <= self.stable
+            and self._commit_to_persist <= self._pointers.commit
+            and self._commit_to_persist <= self._pointers.stable
         )
 
     def ready(self) -> Ready:
@@ -1146,7 +1161,10 @@ class CoreBase:
 
         Raises:
             MisuseError: `has_ready` is False.
+            CoreInvariantError: an earlier call has raised this error, and so has stopped the core.
         """
+        if self._pointers.failure is not None:
+            raise self._pointers.failure
         if not self._has_ready():
             raise MisuseError("ready() without has_ready: there is nothing to do")
         self._ready_number += 1
@@ -1162,14 +1180,17 @@ class CoreBase:
             ready.snapshot = self._install
             self._install = None
         last = self._last
-        if self._handed < last:
-            if self._block_first == self._handed + 1 and self._block_last == last:
+        if self._pointers.handed_over < last:
+            if self._block_first == self._pointers.handed_over + 1 and self._block_last == last:
                 ready.block = self._block
-                self._handed = last
+                self._pointers.hand_over_to(last, last)
             else:
-                block = log._c_block(self._handed + 1, last + 1, BLOCK_BYTES_MAX, False)
-                ready.block, self._handed = block, block.last
-        ready.last = self._handed
+                block = log._c_block(
+                    self._pointers.handed_over + 1, last + 1, BLOCK_BYTES_MAX, False
+                )
+                ready.block = block
+                self._pointers.hand_over_to(block.last, last)
+        ready.last = self._pointers.handed_over
         shown = self._shown
         if (
             shown.term != self.term
@@ -1178,7 +1199,7 @@ class CoreBase:
             or (self._founding_dirty and (ready.block is not None or ready.snapshot is not None))
         ):
             # Never record a commit beyond `stable`: after a crash, other entries may be there.
-            durable = self.commit if self.commit < self.stable else self.stable
+            durable = min(self._pointers.commit, self._pointers.stable)
             if self._founding_dirty or self.founding is None:
                 self.founding = self._present_founding()
                 self._founding_dirty = False
@@ -1191,7 +1212,7 @@ class CoreBase:
         self._early = []
         ready.early = len(messages)
         # Replies wait until every entry that they acknowledge is handed to storage.
-        if self._waiting and self._handed == last:
+        if self._waiting and self._pointers.handed_over == last:
             if messages:
                 messages.extend(self._waiting)
                 self._waiting.clear()
@@ -1201,13 +1222,17 @@ class CoreBase:
                 ready.early = len(messages)
         ready.messages = messages
 
-        ceiling = min(self.commit, self.stable)
-        if self.applying < ceiling and self._witness:
-            self.applying = self.last_applied = ceiling  # a witness has no state machine
-        elif self.applying < ceiling:
-            entries = log._c_entries(self.applying + 1, ceiling + 1, self._max_apply_bytes)
+        ceiling = min(self._pointers.commit, self._pointers.stable)
+        if self._pointers.applying < ceiling and self._witness:
+            self._pointers.applying_to(ceiling)
+            self._pointers.applied_to(ceiling)  # a witness has no state machine
+        elif self._pointers.applying < ceiling:
+            entries = log._c_entries(
+                self._pointers.applying + 1, ceiling + 1, self._max_apply_bytes
+            )
             ready.committed = entries
-            self.applying = ready.applies = entries.last
+            ready.applies = entries.last
+            self._pointers.applying_to(ready.applies)
         if self._read_states:
             ready.reads = self._read_states
             self._read_states = []
@@ -1271,11 +1296,11 @@ class CoreBase:
         self._disk_since = self.now
         if ready.snapshot is not None:
             self.snapshot = ready.snapshot
-            if self.last_applied < ready.snapshot.index:
-                self.last_applied = ready.snapshot.index
-        if ready.last > self.stable:
-            self.stable = ready.last
-            if self.role_number == LEADER and self.stable > self.commit:
+            if self._pointers.applied < ready.snapshot.index:
+                self._pointers.applied_to(ready.snapshot.index)
+        if ready.last > self._pointers.stable:
+            self._pointers.stable_to(ready.last)
+            if self.role_number == LEADER and self._pointers.stable > self._pointers.commit:
                 self._advance_commit()
         if (
             self.role_number == CANDIDATE
@@ -1292,22 +1317,23 @@ class CoreBase:
             MisuseError: `index` was never handed over, or is below an earlier report.
         """
         snapshot = self.snapshot
-        if index < self.last_applied and snapshot is not None and index <= snapshot.index:
+        if index < self._pointers.applied and snapshot is not None and index <= snapshot.index:
             return  # overtaken by an installed snapshot
-        if not self.last_applied <= index <= self.applying:
+        if not self._pointers.applied <= index <= self._pointers.applying:
             raise MisuseError(
-                f"applied({index}): entries were handed over up to {self.applying} and applied up "
-                f"to {self.last_applied}"
+                f"applied({index}): entries were handed over up to {self._pointers.applying} and "
+                f"applied up to {self._pointers.applied}"
             )
-        self.last_applied = index
+        self._pointers.applied_to(index)
 
-    def _forget_stable(self, index: int) -> None:
+    def _truncated_after(self, index: int) -> None:
+        """Call whenever the log's entries after `index` are removed or replaced."""
+        self._pointers.truncate_after(index)
+        self._cut_pending_writes(index)
+
+    def _cut_pending_writes(self, index: int) -> None:
         """Entries after `index` were replaced, so pending writes count only up to `index`. Checking
         index and term on completion is not enough: two truncations can restore both."""
-        if index < self._handed:
-            self._handed = index
-        if index < self.stable:
-            self.stable = index
         for ready in self._outstanding:
             if ready.last > index:
                 ready.last = index
@@ -1372,7 +1398,7 @@ class CoreBase:
         self._stir()
         if not peer.repairing:
             self.losses[peer.id] = self.losses.get(peer.id, 0) + 1
-        peer.forget(self.commit, self._last)
+        peer.forget(self._pointers.commit, self._last)
         peer.match_round = self.round
         peer.counts_from = NEVER
         peer.check_round = self.round + 1
@@ -1421,10 +1447,10 @@ class CoreBase:
                 self._suspend(peer)  # repeat step 3, now with all voters
             is_told = peer.nonce or not self.announces_loss
             if peer.check_round and is_told and self._others_answered(peer):
-                peer.forget(self.commit, self._last)
+                peer.forget(self._pointers.commit, self._last)
                 peer.check_round = 0
                 peer.counts_from = self.round + 1
-                peer.repair_index = max(self.commit, self.term_start)
+                peer.repair_index = max(self._pointers.commit, self.term_start)
                 if not self._knows_all_voters():
                     peer.repair_index = INDEX_MAX
                 self._round_wanted = True
@@ -1483,7 +1509,7 @@ class CoreBase:
         reply = self._repair
         if reply is None or self._awaits_repair():
             return
-        if min(self.commit, self.stable) >= reply.index:
+        if min(self._pointers.commit, self._pointers.stable) >= reply.index:
             self.repairing = False
             self.vote = reply.sender  # it may have voted in this term, so it must not again
 

@@ -18,12 +18,14 @@ class Core(Protocol):
     leader: NodeId | None
     now: int
     seed: int
-    commit: int
-    last_applied: int
     log: Log
     #: Whether an entry keeps, in every log, the term in which it was proposed.
     terms_stay: bool
 
+    @property
+    def commit(self) -> int: ...
+    @property
+    def last_applied(self) -> int: ...
     @property
     def has_ready(self) -> bool: ...
     @property

@@ -235,7 +235,7 @@ class MultiPaxos(CoreBase):
         self._ceiling = 0
 
         # The learner: the highest slot known to be chosen, and where and when to fetch it.
-        self.known = self.commit
+        self.known = self._pointers.commit
         self._fetch_from: NodeId | None = None
         self._fetch_commit = -1
         self._fetch_due = 0
@@ -247,7 +247,7 @@ class MultiPaxos(CoreBase):
 
         self._find_run()
         self._find_controls(start + 1)
-        self._adopt_memberships(self.commit)
+        self._adopt_memberships(self._pointers.commit)
         self._use_memberships()
         self._check_founding(given)
         self._absorb()
@@ -259,7 +259,7 @@ class MultiPaxos(CoreBase):
     def pending_membership(self) -> Membership | None:
         """The membership that is chosen but not yet in force, if any."""
         first, membership = self.memberships[-1]
-        return membership if first > self.commit + 1 else None
+        return membership if first > self._pointers.commit + 1 else None
 
     @property
     def is_membership_durable(self) -> bool:
@@ -272,12 +272,12 @@ class MultiPaxos(CoreBase):
         ranges that members hold beyond gaps."""
         if self.role_number != LEADER:
             return ()
-        edges = {self.commit + 1, self.stable + 1, self._last + 1}
+        edges = {self._pointers.commit + 1, self._pointers.stable + 1, self._last + 1}
         for peer in self._peers:
             edges.add(peer.match + 1)
             for first, last in peer.beyond:
                 edges |= {first, last + 1}
-        slots = sorted(edge for edge in edges if self.commit < edge <= self._last + 1)
+        slots = sorted(edge for edge in edges if self._pointers.commit < edge <= self._last + 1)
         chosen: list[tuple[int, int]] = []
         for first, after in pairwise(slots):
             holders = {
@@ -285,7 +285,7 @@ class MultiPaxos(CoreBase):
                 for peer in self._peers
                 if peer.match >= first or any(a <= first <= b for a, b in peer.beyond)
             }
-            if self.stable >= first:
+            if self._pointers.stable >= first:
                 holders.add(self.id)
             if self._quorum_at(first).has_quorum(holders):
                 if chosen and chosen[-1][1] == first - 1:
@@ -314,7 +314,7 @@ class MultiPaxos(CoreBase):
     def __repr__(self) -> str:
         return (
             f"<MultiPaxos {self.id!r}: {self.role} of ballot {describe(self.term)}, commit "
-            f"{self.commit}, log {self.log.first}..{self._last}>"
+            f"{self._pointers.commit}, log {self.log.first}..{self._last}>"
         )
 
     # --- time --------------------------------------------------------------------------------
@@ -487,7 +487,7 @@ class MultiPaxos(CoreBase):
             if voter != self.id:
                 self._asked.add(voter)
                 request = Prepare(
-                    self.id, voter, self.ballot, self.commit, self.attempt, pre, asked_in
+                    self.id, voter, self.ballot, self._pointers.commit, self.attempt, pre, asked_in
                 )
                 if pre:
                     self._early.append(request)
@@ -499,12 +499,14 @@ class MultiPaxos(CoreBase):
         """On a non-voter without a leader, send the commit index to the known voters. If all their
         predecessors have left, they may have no other way to learn that they are voters. Stop once
         a phase-1 quorum is informed."""
-        if self._voter or not self.commit or self.quorum.can_elect(self._informed):
+        if self._voter or not self._pointers.commit or self.quorum.can_elect(self._informed):
             return
         ballot = next_ballot(max(self._seen, self.term), self.number)
         for voter in self._acceptors():
             if voter != self.id:
-                self._early.append(Prepare(self.id, voter, ballot, self.commit, self.attempt, True))
+                self._early.append(
+                    Prepare(self.id, voter, ballot, self._pointers.commit, self.attempt, True)
+                )
 
     def _acceptors(self) -> list[NodeId]:
         """The voters of every membership in force in the window after the commit index."""
@@ -515,22 +517,27 @@ class MultiPaxos(CoreBase):
         """Phase 1b."""
         ballot = message.term
         if ballot < self.term or (ballot == self.term and message.probe):
-            self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
+            self._reply(Nack(self.id, message.sender, self.term, ballot, self._pointers.commit))
             return
         if ballot > self.term:
-            if message.commit < self.commit:
+            if message.commit < self._pointers.commit:
                 # It would ask for chosen slots, which may be compacted here. This also tells a
                 # removed node of its removal, even while there is a leader.
-                self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
+                self._reply(Nack(self.id, message.sender, self.term, ballot, self._pointers.commit))
                 return
             # D§4.2.3: ignore candidates while there is a leader, unless it asked for the transfer.
             if message.asked_in != self.term and self._hears_leader():
-                if message.commit == self.commit and message.sender not in self._acceptors():
+                if (
+                    message.commit == self._pointers.commit
+                    and message.sender not in self._acceptors()
+                ):
                     # Tell a removed node that its removal is known; see `_hand_over`.
-                    self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
+                    self._reply(
+                        Nack(self.id, message.sender, self.term, ballot, self._pointers.commit)
+                    )
                 return
             if message.probe:
-                if message.commit > self.commit and not self._voter:
+                if message.commit > self._pointers.commit and not self._voter:
                     # This node may have become a voter, with nobody else left to tell it.
                     self.known = max(self.known, message.commit)
                     if self.now >= self._fetch_due:
@@ -545,9 +552,9 @@ class MultiPaxos(CoreBase):
                 self.vote = message.sender
         elif self.now < self._sworn_until and self.config.check_quorum:
             return  # the previous leader may hold a lease; the sender will retry
-        elif message.commit < self.commit:
+        elif message.commit < self._pointers.commit:
             # The leader asks a voter of a pending membership, and this voter is ahead of it.
-            self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
+            self._reply(Nack(self.id, message.sender, self.term, ballot, self._pointers.commit))
             return
         if self.repairing:  # its report would lack what it has forgotten
             self._reply(Abstention(self.id, message.sender, ballot))
@@ -651,14 +658,14 @@ class MultiPaxos(CoreBase):
         return True
 
     def _knows_all_voters(self) -> bool:
-        if self.commit < self.term_start and (
+        if self._pointers.commit < self.term_start and (
             self._last < self.term_start or self._change_pending()
         ):
             return False  # an inherited slot may hold a membership that is in force elsewhere
         return self._can_elect(self.promised_by)
 
     def _follows(self, peer: CoreProgress) -> bool:
-        return self.progress[peer.id].held() >= self.commit
+        return self.progress[peer.id].held() >= self._pointers.commit
 
     def _may_lead(self, node: NodeId) -> bool:
         return self._votes(node)
@@ -669,7 +676,7 @@ class MultiPaxos(CoreBase):
     def _take_report(self, block: Block) -> None:
         """PMS §2.2: for each slot, keep the value of the highest-numbered proposal."""
         # Slots up to `done` are chosen, or already proposed in this ballot.
-        done = self._last if self.role_number == LEADER else self.commit
+        done = self._last if self.role_number == LEADER else self._pointers.commit
         found = self.found
         for slot in range(max(block.first, done + 1), block.last + 1):
             ballot = block.term(slot)
@@ -694,7 +701,7 @@ class MultiPaxos(CoreBase):
             self._become_follower(self.term, None)
 
     def _on_nack(self, message: Nack) -> None:
-        if not self._voter and message.commit >= self.commit:
+        if not self._voter and message.commit >= self._pointers.commit:
             self._informed.add(message.sender)
         if message.ballot != (self.term if self.role_number == LEADER else self.ballot):
             return  # refuses an earlier ballot
@@ -705,7 +712,7 @@ class MultiPaxos(CoreBase):
             if message.ballot == self.term and message.term > self.term:
                 # Preempted by a higher ballot.
                 self._become_follower(self.term, None)
-            elif message.ballot == self.term and message.commit > self.commit:
+            elif message.ballot == self.term and message.commit > self._pointers.commit:
                 # A later membership has chosen slots without this node. Its voters will not promise
                 # until this node has learned them.
                 self._become_follower(self.term, None)
@@ -717,7 +724,7 @@ class MultiPaxos(CoreBase):
         if not self._votes(message.sender):
             self._reject("refusal of a non-voter")
             return
-        if message.term <= message.ballot and message.commit > self.commit:
+        if message.term <= message.ballot and message.commit > self._pointers.commit:
             # Learn the chosen slots before trying again.
             self._become_follower(self.term, None)
             self.known = max(self.known, message.commit)
@@ -729,7 +736,7 @@ class MultiPaxos(CoreBase):
     def _become_leader(self) -> None:
         """A phase-1 quorum has promised. For each slot after the commit index, propose the value of
         the highest ballot again, and fill the gaps with no-ops."""
-        for block in self._report(self.commit, self.ballot):
+        for block in self._report(self._pointers.commit, self.ballot):
             if block is not None:
                 self._take_report(block)
         self._become(LEADER)
@@ -738,21 +745,21 @@ class MultiPaxos(CoreBase):
         self._parts = {}
         self.round = self.round_acked = 0
         self._lease_lost = False
-        for slot in [slot for slot in self.found if slot <= self.commit]:
+        for slot in [slot for slot in self.found if slot <= self._pointers.commit]:
             del self.found[slot]
-        self.term_start = max(self.found, default=self.commit)
+        self.term_start = max(self.found, default=self._pointers.commit)
         old_last = self._last
-        kept = self._tail(self.commit)
-        if old_last > self.commit:
-            self.log.truncate(self.commit + 1)
-            self._last = self.commit
+        kept = self._tail(self._pointers.commit)
+        if old_last > self._pointers.commit:
+            self._truncated_after(self._pointers.commit)
+            self.log.truncate(self._pointers.commit + 1)
+            self._last = self._pointers.commit
             self._keep_block(None, 0, 0, False)
-            self._forget_stable(self.commit)
         self._run_start = self._last + 1
         self._adopt_progress()
         self._update_ceiling()
         self._refill()
-        if self._last < old_last or self._bytes_between(self.commit, self._last) > (
+        if self._last < old_last or self._bytes_between(self._pointers.commit, self._last) > (
             BLOCK_BYTES_MAX // 2
         ):
             # One write will not replace all old entries. Keep them aside until it is done.
@@ -804,7 +811,7 @@ class MultiPaxos(CoreBase):
         """Phase 2b."""
         ballot = message.term
         if ballot < self.term:
-            self._reply(Nack(self.id, message.sender, self.term, ballot, self.commit))
+            self._reply(Nack(self.id, message.sender, self.term, ballot, self._pointers.commit))
             return
         if ballot > self.term:
             self._keep_oath()
@@ -821,13 +828,21 @@ class MultiPaxos(CoreBase):
         block = message.block
         if block is not None and self._take(block):  # if aside is full, the leader resends
             first, last = block.first, block.last
-        if message.commit > self.commit:
+        if message.commit > self._pointers.commit:
             self._learn_from_leader(message.commit, message.sender)
         if first == 0 and message.round != 0 and self._holds_run(ballot):
             first, last = self._run_start, self._last
         if first or message.round != 0:
             self._reply(
-                accepted(self.id, message.sender, ballot, first, last, self.commit, message.round)
+                accepted(
+                    self.id,
+                    message.sender,
+                    ballot,
+                    first,
+                    last,
+                    self._pointers.commit,
+                    message.round,
+                )
             )
 
     def _on_accepted(self, message: Accepted) -> None:
@@ -855,19 +870,19 @@ class MultiPaxos(CoreBase):
         if moved or learned:
             peer.match_round = self.round
         if round >= peer.mark_round > 0:
-            if max(peer.match, self.commit) < peer.mark:
+            if max(peer.match, self._pointers.commit) < peer.mark:
                 self._send_again(peer)
             peer.mark_round = 0
         if peer.next <= self._last:
             self._send_wanted = True
-        if moved and peer.match > self.commit:
+        if moved and peer.match > self._pointers.commit:
             self._advance_commit()
         elif (moved or learned) and message.sender == self.transferee:
             self._try_transfer()
 
     def _send_again(self, peer: Progress) -> None:
         """Resend the slots that were sent before an answered round and did not arrive."""
-        for first, last in peer.gaps(self.commit, peer.mark):
+        for first, last in peer.gaps(self._pointers.commit, peer.mark):
             at = first
             while at <= last:
                 block = self.log.block(at, last + 1, self._max_block_bytes)
@@ -881,11 +896,11 @@ class MultiPaxos(CoreBase):
                 index = self._majority_match()
             else:
                 held = {peer.id: peer.match for peer in self._peers}
-                held[self.id] = self.stable
+                held[self.id] = self._pointers.stable
                 index = self.quorum.committed(held)
             if index >= self._coming:
                 index = self._coming - 1  # the last slot of the current membership
-            if index <= self.commit:
+            if index <= self._pointers.commit:
                 return
             is_boundary = index + 1 == self._coming
             self._commit_to(index)
@@ -907,7 +922,9 @@ class MultiPaxos(CoreBase):
             peer.next = block.last + 1
             self._accept_to(peer, block)
         if peer.round_sent < self.round or (
-            self._eager_commit and peer.commit < self.commit and peer.commit < peer.next - 1
+            self._eager_commit
+            and peer.commit < self._pointers.commit
+            and peer.commit < peer.next - 1
         ):
             self._accept_to(peer, None)
 
@@ -925,18 +942,18 @@ class MultiPaxos(CoreBase):
             peer.mark = peer.next - 1
             peer.mark_round = round
         peer.round_sent = self.round
-        peer.commit = self.commit
-        self._early.append(accept(self.id, peer.id, self.term, self.commit, round, block))
+        peer.commit = self._pointers.commit
+        self._early.append(accept(self.id, peer.id, self.term, self._pointers.commit, round, block))
 
     # --- 3  the log and aside: the acceptor's state ------------------------------------------
 
     def _take(self, block: Block) -> bool:
         """Accept `block`, which is all in ballot `term`. Return False if aside is full."""
         first, last = block.first, block.last
-        if last <= self.commit:
+        if last <= self._pointers.commit:
             return True  # already chosen, so the values are the same
-        if first <= self.commit:
-            first = self.commit + 1
+        if first <= self._pointers.commit:
+            first = self._pointers.commit + 1
             block = cut(block, first, last)
         if first > self._last + 1:
             if self._aside_bytes + block.nbytes > self.config.max_aside_bytes:
@@ -973,8 +990,8 @@ class MultiPaxos(CoreBase):
         if replaces:
             for tail in self._tail(last):
                 self._set_aside(tail)
+            self._truncated_after(first - 1)
             self.log.truncate(first)
-            self._forget_stable(first - 1)
         continues = self.log._c_last_term() == ballot
         self.log._c_append_block(block)
         self._last = last
@@ -984,7 +1001,7 @@ class MultiPaxos(CoreBase):
             self._run_start = first
             if block.term(first) != ballot:
                 self._find_run()
-        if self._handed == first - 1:
+        if self._pointers.handed_over == first - 1:
             self._keep_block(block, first, last, False)
         else:
             self._keep_block(None, 0, 0, False)
@@ -1076,28 +1093,28 @@ class MultiPaxos(CoreBase):
             self._fetch_from = sender  # in case the leader falls silent
         is_under_way = self._last < commit
         if self._holds_run(self.term):
-            if self._run_start <= self.commit + 1:
+            if self._run_start <= self._pointers.commit + 1:
                 index = commit if commit < self._last else self._last
-                if index > self.commit:
+                if index > self._pointers.commit:
                     self._commit_to(index)
-                if commit <= self.commit:
+                if commit <= self._pointers.commit:
                     return
             else:
                 is_under_way = False
-        if self._fetch_commit != self.commit:
+        if self._fetch_commit != self._pointers.commit:
             # Wait a heartbeat if the missing entries may still be in flight.
-            self._fetch_commit = self.commit
+            self._fetch_commit = self._pointers.commit
             self._fetch_due = self.now + (self.config.heartbeat_ticks if is_under_way else 0)
         if self.now >= self._fetch_due:
             self._fetch(sender)
 
     def _fetch(self, sender: NodeId) -> None:
         """Ask `sender` for the chosen slots that this node lacks."""
-        if self._install is not None or self.known <= self.commit:
+        if self._install is not None or self.known <= self._pointers.commit:
             return
         self._fetch_from = sender
         self._fetch_blocks = 0
-        self._fetch_commit = self.commit
+        self._fetch_commit = self._pointers.commit
         self._fetch_due = self.now + self.config.election_ticks // 2 + 1
         index = checksum = 0
         if self._incoming is not None:
@@ -1105,12 +1122,12 @@ class MultiPaxos(CoreBase):
             self._fetch_end = self._incoming_bytes + (
                 self.config.snapshot_chunk_bytes * self.config.max_inflight_chunks
             )
-        wanted = self.commit + 1, index, checksum, self._incoming_bytes
+        wanted = self._pointers.commit + 1, index, checksum, self._incoming_bytes
         self._early.append(Fetch(self.id, sender, self.term, *wanted))
 
     def _fetch_elsewhere(self) -> None:
         """If a Fetch timed out and there is no leader, ask a random member."""
-        if self.known <= self.commit or self.now < self._fetch_due:
+        if self.known <= self._pointers.commit or self.now < self._fetch_due:
             return
         nodes = [node for node in self._acquaintances() if node != self.id]
         if nodes:
@@ -1132,7 +1149,7 @@ class MultiPaxos(CoreBase):
 
     def _on_fetch(self, message: Fetch) -> None:
         """Serve chosen entries to any node. A removed one must learn of its removal."""
-        if message.first > self.commit:
+        if message.first > self._pointers.commit:
             return
         if message.first <= self._base:
             self._send_parts(message)
@@ -1140,10 +1157,12 @@ class MultiPaxos(CoreBase):
         self._serve(message.sender, message.first - 1, None)
         at = message.first
         for _ in range(self.config.max_inflight_chunks):
-            if at > self.commit:
+            if at > self._pointers.commit:
                 break
-            block = self.log.block(at, self.commit + 1, self._max_block_bytes)
-            self._early.append(Learn(self.id, message.sender, self.term, self.commit, block))
+            block = self.log.block(at, self._pointers.commit + 1, self._max_block_bytes)
+            self._early.append(
+                Learn(self.id, message.sender, self.term, self._pointers.commit, block)
+            )
             at = block.last + 1
 
     def _on_learn(self, message: Learn) -> None:
@@ -1152,7 +1171,7 @@ class MultiPaxos(CoreBase):
         if message.commit > self.known:
             self.known = message.commit
         block = message.block
-        if block.last > self.commit and block.first <= self.commit + 1:
+        if block.last > self._pointers.commit and block.first <= self._pointers.commit + 1:
             self._learn(block)
             self._put_off()
         if message.sender == self._fetch_from:
@@ -1163,11 +1182,11 @@ class MultiPaxos(CoreBase):
     def _learn(self, block: Block) -> None:
         """Store and commit a block of chosen slots that starts at or before commit + 1."""
         first, last = block.first, block.last
-        if first <= self.commit:
-            first = self.commit + 1
+        if first <= self._pointers.commit:
+            first = self._pointers.commit + 1
             block = cut(block, first, last)
         # A stamp means "chosen in this ballot or earlier", so raising it is safe.
-        floor = self.log.term(self.commit)
+        floor = self.log.term(self._pointers.commit)
         if block.term(first) < floor:
             block = restamped(block, floor)
         if block.last_term > self.term:
@@ -1187,7 +1206,7 @@ class MultiPaxos(CoreBase):
         self._commit_to(last)
 
     def _commit_to(self, index: int) -> None:
-        self.commit = index
+        self._pointers.commit_to(index, self._last)
         if self._informed:
             self._informed = set()
         if index > self.known:
@@ -1228,7 +1247,7 @@ class MultiPaxos(CoreBase):
             return
         catch_up = served[3] if served is not None and served[2] is None else None
         if snapshot is None and catch_up is None:
-            catch_up = CatchUp(after, self.commit)
+            catch_up = CatchUp(after, self._pointers.commit)
         self._served[node] = (self.now, after, snapshot, catch_up)
 
     def _unneeded(self, index: int) -> int:
@@ -1236,7 +1255,9 @@ class MultiPaxos(CoreBase):
         transfer. That snapshot is not replaced, so the transfer can finish."""
         since = self.now - self.config.election_ticks - self.slack_ticks
         for node, (asked, after, _, catch_up) in list(self._served.items()):
-            if asked < since or (catch_up is not None and not catch_up.goes_on(after, self.commit)):
+            if asked < since or (
+                catch_up is not None and not catch_up.goes_on(after, self._pointers.commit)
+            ):
                 del self._served[node]
             elif after < index:
                 index = after
@@ -1271,8 +1292,8 @@ class MultiPaxos(CoreBase):
         index = message.index
         if self.role_number == LEADER or self._install is not None:
             return
-        if index <= self.commit:
-            if self._incoming is not None and self._incoming[0] <= self.commit:
+        if index <= self._pointers.commit:
+            if self._incoming is not None and self._incoming[0] <= self._pointers.commit:
                 self._end_receiving()
             return
         if index > self.known:
@@ -1327,7 +1348,7 @@ class MultiPaxos(CoreBase):
         self._require_leader("change the membership")
         if self._change_pending():
             raise ProposalRefused("another change is not in force yet; try again later")
-        if self.commit < self.term_start:
+        if self._pointers.commit < self.term_start:
             raise ProposalRefused("earlier leaders' values are not chosen yet; try again later")
         if self.transferee is not None:
             raise ProposalRefused(f"leadership is being handed to {self.transferee!r}")
@@ -1362,9 +1383,13 @@ class MultiPaxos(CoreBase):
             self._advance_commit()
 
     def _change_pending(self) -> bool:
-        if self.memberships[-1][0] > self.commit + 1:
+        if self.memberships[-1][0] > self._pointers.commit + 1:
             return True
-        index = self._control_from if self._control_from > self.commit else self.commit + 1
+        index = (
+            self._control_from
+            if self._control_from > self._pointers.commit
+            else self._pointers.commit + 1
+        )
         while index <= self._last:
             index = self.log.find_control(index)
             if not index:
@@ -1408,7 +1433,7 @@ class MultiPaxos(CoreBase):
 
     def _in_force(self) -> list[tuple[int, Membership]]:
         """The membership of the next slot, and the pending one, if any."""
-        slot = self.commit + 1
+        slot = self._pointers.commit + 1
         at = len(self.memberships) - 1
         while at > 0 and self.memberships[at][0] > slot:
             at -= 1
@@ -1462,7 +1487,7 @@ class MultiPaxos(CoreBase):
                 if node != self.id and node not in self.progress:
                     peer = before.get(node)
                     if peer is None:
-                        peer = Progress(node, self.commit)
+                        peer = Progress(node, self._pointers.commit)
                         peer.heard = self.now
                     self.progress[node] = peer
         self._peers = list(self.progress.values())
@@ -1480,7 +1505,7 @@ class MultiPaxos(CoreBase):
             successor: Progress | None = None
             for peer in self._peers:
                 self._accept_to(peer, None)
-                if peer.held() >= self.commit and peer.id in in_force[0][1].voters:
+                if peer.held() >= self._pointers.commit and peer.id in in_force[0][1].voters:
                     successor = peer
             if successor is not None:
                 self._early.append(TimeoutNow(self.id, successor.id, self.term))
@@ -1492,10 +1517,10 @@ class MultiPaxos(CoreBase):
     def _update_ceiling(self) -> None:
         """Set the last slot that may be proposed: within the window, and before any membership that
         has not completed phase 1."""
-        ceiling = self.commit + self._window
+        ceiling = self._pointers.commit + self._window
         for first, membership in self._in_force():
             if not self._quorum_of(membership).can_elect(self.promised_by):
-                ceiling = min(ceiling, max(first - 1, self.commit))
+                ceiling = min(ceiling, max(first - 1, self._pointers.commit))
         self._ceiling = ceiling
 
     def _prepare_newcomers(self) -> None:
@@ -1507,7 +1532,7 @@ class MultiPaxos(CoreBase):
                 if voter not in self.promised_by:
                     self._asked.add(voter)
                     self._early.append(
-                        Prepare(self.id, voter, self.term, self.commit, self.attempt)
+                        Prepare(self.id, voter, self.term, self._pointers.commit, self.attempt)
                     )
 
     def _newcomer_promised(self) -> None:
@@ -1529,7 +1554,9 @@ class MultiPaxos(CoreBase):
     def _try_transfer(self) -> None:
         assert self.transferee is not None
         peer = self.progress[self.transferee]
-        if peer.held() == self._last == self.commit:  # an open slot would end as "unknown"
+        if (
+            peer.held() == self._last == self._pointers.commit
+        ):  # an open slot would end as "unknown"
             # The transferee may now campaign at any time: no lease for the rest of the ballot.
             self._lease_lost = True
             # Send the commit index first, so that its Prepare is not refused as outdated.
@@ -1543,7 +1570,7 @@ class MultiPaxos(CoreBase):
     def _begin_read(self, context: bytes, requester: NodeId) -> None:
         """The read index 0 means a refusal. So a read in a new group waits until the first slot is
         chosen, and that gets a no-op unless something is proposed for it."""
-        if self.commit > 0:
+        if self._pointers.commit > 0:
             CoreBase._begin_read(self, context, requester)
         else:
             self._stir()
@@ -1553,9 +1580,9 @@ class MultiPaxos(CoreBase):
     def _knows_all(self) -> bool:
         """Values found in phase 1 may already be chosen and applied elsewhere. So may the slots of
         a current membership that has not promised yet."""
-        if self.commit == 0 and self._reads_early:
+        if self._pointers.commit == 0 and self._reads_early:
             return False  # see `_begin_read`
-        return self.commit >= self.term_start and self._ceiling > self.commit
+        return self._pointers.commit >= self.term_start and self._ceiling > self._pointers.commit
 
     def _check_proposal(self, count: int) -> None:
         if self._last + count > self._ceiling or self._last < self.term_start:
@@ -1575,8 +1602,8 @@ class MultiPaxos(CoreBase):
         stale = self._aside_disk_bytes - self._aside_bytes
         if (
             stale
-            and self.stable >= self._aside_dropped
-            and self._handed == self._last
+            and self._pointers.stable >= self._aside_dropped
+            and self._pointers.handed_over == self._last
             and (not self.aside or stale > self._aside_bytes + ASIDE_SLACK_BYTES)
         ):
             ready.aside = list(self.aside)

@@ -220,7 +220,7 @@ class Raft(CoreBase):
 
     def __repr__(self) -> str:
         return (
-            f"<Raft {self.id!r}: {self.role} of term {self.term}, commit {self.commit}, "
+            f"<Raft {self.id!r}: {self.role} of term {self.term}, commit {self._pointers.commit}, "
             f"log {self.log.first}..{self._last}>"
         )
 
@@ -236,7 +236,7 @@ class Raft(CoreBase):
             peer.late += config.heartbeat_ticks
             self._watch_snapshot(peer)
         if self._repairs_peers:  # so that it waits for no removed voter after a restart
-            self._commit_to_persist = min(self.membership_index, self.commit)
+            self._commit_to_persist = min(self.membership_index, self._pointers.commit)
         CoreBase._on_leader_deadline(self)
 
     def _watch_snapshot(self, peer: Progress) -> None:
@@ -334,8 +334,8 @@ class Raft(CoreBase):
                 return "a second leader in one term"
             if (
                 message.term >= self.term
-                and message.index > self.commit
-                and message.index_term < self.log.term(self.commit)
+                and message.index > self._pointers.commit
+                and message.index_term < self.log.term(self._pointers.commit)
             ):
                 return "impossible snapshot"
             if not self._is_usable(message.membership):
@@ -385,10 +385,10 @@ class Raft(CoreBase):
             return None
         if block.has_control and not self._controls_are_valid(block):
             return "unknown control entry"
-        if message.prev_index < self.commit and message.term >= self.term:
+        if message.prev_index < self._pointers.commit and message.term >= self.term:
             # Leader Completeness: the leader has every entry that is committed here.
             for index in range(
-                max(message.prev_index + 1, self._base), min(block.last, self.commit) + 1
+                max(message.prev_index + 1, self._base), min(block.last, self._pointers.commit) + 1
             ):
                 if block.term(index) != self.log.term(index):
                     return "conflicts with what is committed"
@@ -445,7 +445,7 @@ class Raft(CoreBase):
             return True
         # D§4.2.2: a removed voter may have to lead until its removal commits, because it may have
         # the longest log. Its own vote does not count then.
-        if self.membership_index <= self.commit or len(self.memberships) < 2:
+        if self.membership_index <= self._pointers.commit or len(self.memberships) < 2:
             return False
         before = self.memberships[-2][1]
         return before.is_voter(self.id) and not before.is_witness(self.id)
@@ -570,15 +570,17 @@ class Raft(CoreBase):
             self._request_repair(message.round)
             return
         block = message.block
-        if message.prev_index < self.commit:
+        if message.prev_index < self._pointers.commit:
             last = block.last if block is not None else message.prev_index
-            if last <= self.commit:
+            if last <= self._pointers.commit:
                 # Delayed or duplicate: all its entries are committed here.
                 self._reply(
-                    AppendReply(self.id, message.sender, self.term, self.commit, message.round)
+                    AppendReply(
+                        self.id, message.sender, self.term, self._pointers.commit, message.round
+                    )
                 )
                 return
-            if block is not None and not repeats(self.log, block, self.commit):
+            if block is not None and not repeats(self.log, block, self._pointers.commit):
                 self._reject("block that contradicts what is committed")
                 return
         try:
@@ -605,13 +607,13 @@ class Raft(CoreBase):
                     self._keep_block(block, written, self._last, False)
                 else:
                     self._keep_block(None, 0, 0, False)
-                self._forget_stable(written - 1)
+                self._truncated_after(written - 1)
                 self._drop_memberships(written)
                 if block.has_control:
                     self._adopt_memberships(written)
         # "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new
         # entry)"
-        if message.commit > self.commit and matched > self.commit:
+        if message.commit > self._pointers.commit and matched > self._pointers.commit:
             self._commit_to(min(message.commit, matched))
         if message.round != 0 or block is not None:
             self._reply(accepted(self.id, message.sender, self.term, matched, message.round))
@@ -633,7 +635,7 @@ class Raft(CoreBase):
             self._ignore(peer, message.round)
             return
         if message.refused and peer.shows_loss(message) and message.sender in self.progress:
-            self._commit_to_persist = min(self.membership_index, self.commit)
+            self._commit_to_persist = min(self.membership_index, self._pointers.commit)
             self._on_loss(peer)
             return
         self._heard(peer, message.round)
@@ -652,7 +654,7 @@ class Raft(CoreBase):
             self._send_wanted = True
         if moved:
             peer.match_round = self.round
-            if peer.match > self.commit:
+            if peer.match > self._pointers.commit:
                 self._advance_commit()
             if self.transferee is not None and message.sender == self.transferee:
                 self._try_transfer()
@@ -670,8 +672,8 @@ class Raft(CoreBase):
             self.role_number != FOLLOWER
             or term != self.term
             or prev_index != self._last
-            or prev_index != self.commit  # committed, so the terms match too
-            or prev_index != self.stable
+            or prev_index != self._pointers.commit  # committed, so the terms match too
+            or prev_index != self._pointers.stable
             or commit != prev_index
             or round == 0
             or self.quiesced
@@ -679,6 +681,7 @@ class Raft(CoreBase):
             or self._shown.term != term
             or self._outstanding
             or self.repairing
+            or self._pointers.failure is not None
         ):
             return False
         self.deadline = self.now + self._timeout()
@@ -728,13 +731,13 @@ class Raft(CoreBase):
             index = self._majority_match()
         else:
             acked = {peer.id: peer.match for peer in self._peers}
-            acked[self.id] = self.stable
+            acked[self.id] = self._pointers.stable
             index = self.quorum.committed(acked)
-        if index > self.commit and index >= self.term_start:
+        if index > self._pointers.commit and index >= self.term_start:
             self._commit_to(index)
 
     def _commit_to(self, index: int) -> None:
-        self.commit = index
+        self._pointers.commit_to(index, self._last)
         if self.role_number != LEADER:
             return
         self._send_wanted = True
@@ -762,7 +765,7 @@ class Raft(CoreBase):
          3. one full voter of each configuration that excludes this leader. Witnesses alone may be a
             quorum, and the payloads must not leave with the leader.
         """
-        last = self.stable
+        last = self._pointers.stable
         for peer in self._peers:
             if peer.full and peer.in_step and peer.match < last:
                 last = peer.match
@@ -773,7 +776,7 @@ class Raft(CoreBase):
                     self.progress[voter].match for voter in voters if self.progress[voter].full
                 ]
                 last = min(last, max(stored, default=last))
-        return max(last, self.commit)
+        return max(last, self._pointers.commit)
 
     def _replicate(self, peer: Progress) -> None:
         """Send `peer` the entries it lacks, up to its flow-control window."""
@@ -797,7 +800,9 @@ class Raft(CoreBase):
             self._append_to(peer, block)
             peer.next = block.last + 1
         if peer.round_sent < self.round or (
-            self._eager_commit and peer.commit < self.commit and peer.commit < peer.next - 1
+            self._eager_commit
+            and peer.commit < self._pointers.commit
+            and peer.commit < peer.next - 1
         ):
             self._append_to(peer, None)
 
@@ -817,10 +822,12 @@ class Raft(CoreBase):
         prev = peer.next - 1
         round = 0 if block is None and peer.round_sent == self.round else self.round
         peer.round_sent = self.round
-        peer.commit = self.commit
+        peer.commit = self._pointers.commit
         prev_term = self.term if prev >= self.term_start else self.log._c_term(prev)
         self._early.append(
-            append_entries(self.id, peer.id, self.term, prev, prev_term, self.commit, round, block)
+            append_entries(
+                self.id, peer.id, self.term, prev, prev_term, self._pointers.commit, round, block
+            )
         )
 
     # --- 3  snapshots: §7 --------------------------------------------------------------------
@@ -873,7 +880,9 @@ class Raft(CoreBase):
         peer.round_sent = self.round
         base, term = self._base, self.log.base_term
         self._early.append(
-            AppendEntries(self.id, peer.id, self.term, base, term, self.commit, self.round, None)
+            AppendEntries(
+                self.id, peer.id, self.term, base, term, self._pointers.commit, self.round, None
+            )
         )
 
     def _send_chunks(self, peer: Progress) -> None:
@@ -920,13 +929,13 @@ class Raft(CoreBase):
         if self._install is not None:
             return  # the previous snapshot still waits for `ready()`
         index = message.index
-        if index > self.commit and self.log.match(index, message.index_term):
+        if index > self._pointers.commit and self.log.match(index, message.index_term):
             # §7: "if existing log entry has same index and term as snapshot's last included entry,
             # retain log entries following it".
             self._commit_to(index)
-        if index <= self.commit:
+        if index <= self._pointers.commit:
             # The snapshot is obsolete.
-            if self._incoming is not None and self._incoming[0] <= self.commit:
+            if self._incoming is not None and self._incoming[0] <= self._pointers.commit:
                 self._end_receiving()
             self._reply(
                 SnapshotReply(self.id, message.sender, self.term, index, 0, True, message.round)
@@ -996,7 +1005,7 @@ class Raft(CoreBase):
                 elif peer.match >= peer.snapshot.index:
                     peer.become_probe(peer.match + 1)  # compacted since: it needs a newer one
             self._send_wanted = True
-            if moved and peer.match > self.commit:
+            if moved and peer.match > self._pointers.commit:
                 self._advance_commit()
             if moved and message.sender == self.transferee:
                 self._try_transfer()
@@ -1030,11 +1039,11 @@ class Raft(CoreBase):
             MembershipError: the change is invalid for the current membership.
         """
         self._require_leader("change the membership")
-        if self.membership_index > self.commit:
+        if self.membership_index > self._pointers.commit:
             raise ProposalRefused(
                 f"the change at index {self.membership_index} is not committed yet; try again later"
             )
-        if self.commit < self.term_start:
+        if self._pointers.commit < self.term_start:
             raise ProposalRefused("nothing of this term is committed yet; try again later")
         if self.transferee is not None:
             raise ProposalRefused(f"leadership is being handed to {self.transferee!r}")
@@ -1051,7 +1060,7 @@ class Raft(CoreBase):
     @property
     def is_changing(self) -> bool:
         """Whether a membership change is in progress."""
-        return bool(self.membership_index > self.commit or self.membership.joint)
+        return bool(self.membership_index > self._pointers.commit or self.membership.joint)
 
     def write_off(self, node: NodeId) -> None:
         """Drop `node` from quorums of two voters. Read the rule in `consensus.survivor` first."""
@@ -1100,7 +1109,7 @@ class Raft(CoreBase):
         dropped until it requests a vote again."""
         timeout = self.config.election_ticks + self.slack_ticks
         if not self._has_witnesses:
-            self._for_witnesses = self.commit
+            self._for_witnesses = self._pointers.commit
         for peer in list(self._strangers.values()):
             self._replicate(peer)
             if (
@@ -1224,7 +1233,7 @@ class Raft(CoreBase):
         if (
             self.role_number != LEADER
             or self.quiesced
-            or not self.commit == self.last_applied == last
+            or not self._pointers.commit == self._pointers.applied == last
             or self._reads
             or self._reads_early
             or self.transferee is not None
@@ -1271,7 +1280,7 @@ class Raft(CoreBase):
         if self.role_number != FOLLOWER or message.sender != self.leader:
             return
         self.heard = self.now
-        if self._last == message.index == self.commit and not self.repairing:
+        if self._last == message.index == self._pointers.commit and not self.repairing:
             self._rest()
         else:
             self._set_election_deadline()
@@ -1280,8 +1289,8 @@ class Raft(CoreBase):
         """Fast path of `ready()` for heartbeats. If the only work is to send messages at once,
         return them; no `advance()` follows. Otherwise return None: call `ready()`."""
         if (
-            self._handed < self._last
-            or (self.applying < self.commit and self.applying < self.stable)
+            self._pointers.handed_over < self._last
+            or self._pointers.has_entries_to_apply()
             or self._shown.term != self.term
             or self._shown.vote != self.vote
             or self._outstanding
@@ -1289,6 +1298,7 @@ class Raft(CoreBase):
             or self._placed
             or self._chunks
             or self._install is not None
+            or self._pointers.failure is not None
         ):
             return None
         if self.role_number == LEADER:

@@ -19,11 +19,13 @@ class RaftCore(Protocol):
 
     id: NodeId
     term: int
-    commit: int
     log: Log
     membership: Membership
     membership_index: int
     memberships: list[tuple[int, Membership]]
+
+    @property
+    def commit(self) -> int: ...
 
 
 def answer_candidate(core: RaftCore, request: RequestVote) -> Message:

@@ -1,0 +1,111 @@
+# cython: auto_pickle=False
+"""The pointers into a replica's log, which check their invariants whenever they move.
+
+    applied <= applying <= commit <= the log's last index
+               stable <= handed_over <= the log's last index
+
+ 1. `commit` never falls, and never passes the log's end.
+ 2. Nothing beyond `commit` is applied, and `applied` never falls.
+ 3. No entry at or below `commit` is truncated.
+ 4. Only entries that were handed over to storage become stable.
+
+The checks are no assertions, so they also run with `python -O`. A core rejects a peer's bad
+message before it moves a pointer, so only a bug of its own can fail them.
+"""
+
+from __future__ import annotations
+
+from ringleader.errors import CoreInvariantError
+
+
+class LogPointers:
+    """How much of a log is committed, applied and durable, as in etcd's `raftLog`.
+
+    commit          the highest index known to be committed (commitIndex in figure 2).
+    applying        the highest index that was handed over to the state machine.
+    applied         the highest index that the state machine has applied (lastApplied).
+    handed_over     the highest index that was handed over to storage.
+    stable          the end of the log's durable prefix.
+    failure         the error of the first broken invariant, or None.
+
+    Args:
+        applied: the index of the snapshot from which the state machine starts, or 0.
+        commit: the stored commit index.
+        last: the last index of the stored log.
+    """
+
+    __slots__ = ("applied", "applying", "commit", "failure", "handed_over", "stable")
+
+    def __init__(self, applied: int, commit: int, last: int) -> None:
+        self.applied = self.applying = applied
+        self.commit = max(applied, min(commit, last))
+        self.stable = self.handed_over = last
+        self.failure: CoreInvariantError | None = None
+
+    def fail(self, what: str) -> None:
+        """Record and raise the error of a broken invariant. `what` is the forbidden step."""
+        error = CoreInvariantError(
+            f"the replica has stopped, because its consensus core was about to {what}. This is a "
+            "bug in ringleader, so please report it. The replica's stored data is unchanged"
+        )
+        if self.failure is None:
+            self.failure = error
+        raise error
+
+    def commit_to(self, index: int, last: int) -> None:
+        """Commit the entries up to `index`, in a log that ends at `last`."""
+        if index < self.commit:
+            self.fail(f"lower the commit index from {self.commit} to {index}")
+        if index > last:
+            self.fail(f"commit entry {index} of a log that ends at {last}")
+        self.commit = index
+
+    def has_entries_to_apply(self) -> bool:
+        """Whether some entries are committed and stable, and not yet handed over to be applied."""
+        return self.applying < self.commit and self.applying < self.stable
+
+    def applying_to(self, index: int) -> None:
+        """Record that the entries up to `index` are handed over to the state machine."""
+        if index < self.applying:
+            self.fail(f"apply entry {index} again after entry {self.applying}")
+        if index > self.commit:
+            self.fail(f"apply entry {index} beyond the commit index {self.commit}")
+        self.applying = index
+
+    def applied_to(self, index: int) -> None:
+        """Record that the state machine has applied the entries up to `index`."""
+        if not self.applied <= index <= self.applying:
+            self.fail(
+                f"move the applied index to {index}, outside {self.applied} ... {self.applying}"
+            )
+        self.applied = index
+
+    def hand_over_to(self, index: int, last: int) -> None:
+        """Record that storage gets the entries up to `index`, of a log that ends at `last`."""
+        if not self.handed_over <= index <= last:
+            self.fail(f"store entries up to {index}, outside {self.handed_over} ... {last}")
+        self.handed_over = index
+
+    def stable_to(self, index: int) -> None:
+        """Record that the entries up to `index` are durable."""
+        if not self.stable <= index <= self.handed_over:
+            self.fail(
+                f"move the stable index to {index}, outside {self.stable} ... {self.handed_over}"
+            )
+        self.stable = index
+
+    def truncate_after(self, index: int) -> None:
+        """Record that the entries after `index` are removed or replaced."""
+        if index < self.commit:
+            self.fail(f"truncate the log after entry {index}, below the commit index {self.commit}")
+        if index < self.handed_over:
+            self.handed_over = index
+        if index < self.stable:
+            self.stable = index
+
+    def restore(self, index: int) -> None:
+        """Record that a snapshot at `index` replaces the whole log. It is not durable yet."""
+        if index <= self.commit:
+            self.fail(f"install a snapshot at {index}, with the commit index at {self.commit}")
+        self.commit = self.applying = self.handed_over = index
+        self.stable = 0
