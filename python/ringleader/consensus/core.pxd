@@ -41,18 +41,18 @@ cdef class CoreBase:
     cdef public int64_t deadline
     cdef public int64_t heard
     cdef readonly int64_t quorum_due
-    cdef int64_t _excused
+    cdef int64_t _quorum_extended_for
     cdef int64_t _random
     cdef public int64_t slack_ticks
     cdef public int64_t disk_slack_ticks
     cdef public object retention_bytes_max
-    cdef int64_t _lot
-    cdef int64_t _waits
+    cdef int64_t _jitter
+    cdef int64_t _timeout_multiple
     cdef int64_t _last
     cdef bint _voter
     cdef bint _witness
     cdef bint _plain
-    cdef int64_t _sworn_until
+    cdef int64_t _no_votes_until
     cdef readonly int64_t term_start
     cdef readonly int64_t round
     cdef readonly int64_t round_acked
@@ -132,6 +132,10 @@ cdef class CoreBase:
     cdef _step(self, Message message)
     cdef _reject(self, str reason)
     cdef _reply(self, Message message)
+    cdef _enter_term(self, int64_t term)
+    cdef _vote_for(self, node)
+    cdef _abstain(self)
+    cdef _stop_abstaining(self, leader)
     cdef _become(self, int role)
     cdef _become_follower(self, int64_t term, leader)
     cdef _stop_leading(self)

@@ -199,16 +199,18 @@ class CoreBase:
         self.now = 0
         self.deadline = self.quorum_due = NEVER
         self.heard = -NEVER
-        self._excused = -1
+        #: The last contact with a quorum for which the quorum check was extended after a pause.
+        self._quorum_extended_for = -1
         self.slack_ticks = self.disk_slack_ticks = 0
         self.retention_bytes_max: int | None = None
         self.seed = seed
         # Mix in the id, so that nodes with the same seed do not campaign in lockstep.
         mixed = hashing.crc32c(f"{id!r} {seed} {self.term}".encode())
         self._random = mixed % (RANDOM_MODULUS - 1) + 1
-        self._lot, self._waits = 0, 1
+        # The two parts of the randomized election timeout; see `_timeout`.
+        self._jitter, self._timeout_multiple = 0, 1
         # A lease granted before a restart may still be valid (D§6.4.1).
-        self._sworn_until = config.election_ticks if config.lease and self.term > 0 else 0
+        self._no_votes_until = config.election_ticks if config.lease and self.term > 0 else 0
 
         # The leader's bookkeeping.
         self.term_start = self.round = self.round_acked = 0
@@ -403,11 +405,11 @@ class CoreBase:
             self.quorum_due = since + timeout + self.disk_slack_ticks  # replies wait for disks
             if self.quorum_due <= self.now:
                 late = self.now - self.deadline
-                if late == 0 or since == self._excused:
+                if late == 0 or since == self._quorum_extended_for:
                     self._become_follower(self.term, None)
                     return
                 # The process was paused and could not receive. Extend the deadline once.
-                self._excused = since
+                self._quorum_extended_for = since
                 self.quorum_due = self.now + min(late, timeout)
             for peer in self._peers:
                 peer.active = self.now - peer.heard < timeout
@@ -431,14 +433,14 @@ class CoreBase:
 
     def _set_election_deadline(self) -> None:
         """Draw a new election timeout from [ticks, 2 * ticks)."""
-        self._lot = self._draw()
+        self._jitter = self._draw()
         defers = self.config.priorities and self.role_number == FOLLOWER and self._outranked()
-        self._waits = 2 if defers else 1  # nodes of higher priority campaign first
+        self._timeout_multiple = 2 if defers else 1  # nodes of higher priority campaign first
         self.deadline = self.now + self._timeout()
 
     def _timeout(self) -> int:
         ticks = self._election_ticks + self.slack_ticks
-        return self._waits * ticks + self._lot % ticks
+        return self._timeout_multiple * ticks + self._jitter % ticks
 
     def _draw(self) -> int:
         """Return 31 random bits from Lehmer's generator (Park and Miller 1988)."""
@@ -502,6 +504,32 @@ class CoreBase:
 
     # --- 1  roles ----------------------------------------------------------------------------
 
+    # Only the next four methods change `term` and `vote`.
+
+    def _enter_term(self, term: int) -> None:
+        """Begin a later term, in which this node has not voted yet."""
+        if term <= self.term:
+            self._pointers.fail(f"go from term {self.term} to term {term}")
+        self.term = term
+        self.vote = None
+
+    def _vote_for(self, node: NodeId) -> None:
+        """Cast this term's only vote, or cast it again."""
+        if self.vote is not None and self.vote != node:
+            self._pointers.fail(f"vote for {node!r} after {self.vote!r} in term {self.term}")
+        self.vote = node
+
+    def _abstain(self) -> None:
+        """The first exception to one vote in a term: step 2 of a repair replaces any vote."""
+        self.vote = ABSTAINS
+
+    def _stop_abstaining(self, leader: NodeId) -> None:
+        """The second exception: step 4 of a repair records the leader as the vote. This node may
+        have voted in this term, so it must not again."""
+        if self.vote != ABSTAINS:
+            self._pointers.fail(f"end a repair after a vote for {self.vote!r} in term {self.term}")
+        self.vote = leader
+
     def _become(self, role: int) -> None:
         if (self.role_number, role) not in self._transitions:
             raise MisuseError(f"a {self.role} cannot become {self._roles[role]}")
@@ -511,15 +539,14 @@ class CoreBase:
         if self.role_number == LEADER:
             self._stop_leading()
         self._become(FOLLOWER)
-        if term > self.term:
-            self.term = term
-            self.vote = None
+        if term != self.term:
+            self._enter_term(term)
         self.leader = leader
         self._end_election()
         self._set_election_deadline()
         self._repairs_peers = False
         if self.repairing:
-            self.vote = ABSTAINS
+            self._abstain()
 
     def _stop_leading(self) -> None:
         """Drop leader state, but keep the log: its entries may still commit."""
@@ -616,7 +643,7 @@ class CoreBase:
     def _hears_leader(self) -> bool:
         if not self.config.check_quorum:
             return False
-        if self.role_number == LEADER or self.now < self._sworn_until:
+        if self.role_number == LEADER or self.now < self._no_votes_until:
             return True
         # Go by time alone: a lease may depend on it, even if term or leader have changed since.
         return self.now - self.heard < self.config.election_ticks
@@ -1489,7 +1516,7 @@ class CoreBase:
         if not self.repairing:
             self.losses[self.id] = self.losses.get(self.id, 0) + 1
         self.repairing = True
-        self.vote = ABSTAINS
+        self._abstain()
         self._nonce = self._draw()
         self._repair = None
 
@@ -1511,7 +1538,7 @@ class CoreBase:
             return
         if min(self._pointers.commit, self._pointers.stable) >= reply.index:
             self.repairing = False
-            self.vote = reply.sender  # it may have voted in this term, so it must not again
+            self._stop_abstaining(reply.sender)
 
     # --- 8  hooks: methods that each algorithm implements ------------------------------------
 

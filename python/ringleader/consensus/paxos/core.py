@@ -479,8 +479,8 @@ class MultiPaxos(CoreBase):
         if pre:
             self._answers = {self.id: True}
         else:
-            self.term = self.ballot
-            self.vote = self.id
+            self._enter_term(self.ballot)
+            self._vote_for(self.id)
         self.leader = None
         self._set_election_deadline()
         for voter in self._acceptors():
@@ -549,8 +549,8 @@ class MultiPaxos(CoreBase):
                 return
             self._become_follower(ballot, None)
             if not self.repairing:
-                self.vote = message.sender
-        elif self.now < self._sworn_until and self.config.check_quorum:
+                self._vote_for(message.sender)
+        elif self.now < self._no_votes_until and self.config.check_quorum:
             return  # the previous leader may hold a lease; the sender will retry
         elif message.commit < self._pointers.commit:
             # The leader asks a voter of a pending membership, and this voter is ahead of it.
@@ -802,10 +802,10 @@ class MultiPaxos(CoreBase):
         self.deadline = self.now + self._timeout()
         self.heard = self.now
 
-    def _keep_oath(self) -> None:
+    def _protect_lease(self) -> None:
         """Call before the promise rises without a Prepare. The previous leader may hold a lease, so
         answer no Prepare until that has expired (D§6.4.1)."""
-        self._sworn_until = max(self._sworn_until, self.heard + self.config.election_ticks)
+        self._no_votes_until = max(self._no_votes_until, self.heard + self.config.election_ticks)
 
     def _on_accept(self, message: Accept) -> None:
         """Phase 2b."""
@@ -814,10 +814,10 @@ class MultiPaxos(CoreBase):
             self._reply(Nack(self.id, message.sender, self.term, ballot, self._pointers.commit))
             return
         if ballot > self.term:
-            self._keep_oath()
+            self._protect_lease()
             self._become_follower(ballot, message.sender)
             if not self.repairing:
-                self.vote = message.sender
+                self._vote_for(message.sender)
         self._hear_leader(message.sender)
         if self.repairing and self._awaits_repair():
             self._request_repair(message.round)
@@ -1190,7 +1190,7 @@ class MultiPaxos(CoreBase):
         if block.term(first) < floor:
             block = restamped(block, floor)
         if block.last_term > self.term:
-            self._keep_oath()
+            self._protect_lease()
             self._become_follower(block.last_term, None)
         at = first
         log = self.log

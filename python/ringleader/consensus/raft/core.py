@@ -457,8 +457,8 @@ class Raft(CoreBase):
             self.ballots = {self.id: True}
         else:
             self._become(CANDIDATE)
-            self.term += 1
-            self.vote = self.id
+            self._enter_term(self.term + 1)
+            self._vote_for(self.id)
             term = self.term
             self.ballots = {}  # its own vote counts once it is durable
         self.leader = None
@@ -498,7 +498,7 @@ class Raft(CoreBase):
             self._blocks_candidate = True
         if free and up_to_date:
             if not message.pre:
-                self.vote = message.sender
+                self._vote_for(message.sender)
                 self._set_election_deadline()
             self._reply(VoteReply(self.id, message.sender, message.term, True, message.pre))
         else:
