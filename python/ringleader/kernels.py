@@ -273,6 +273,7 @@ COMPILED = (
     "ringleader.consensus.message",
     "ringleader.consensus.progress",
     "ringleader.consensus.pointers",
+    "ringleader.consensus.read_only",
     "ringleader.consensus.core",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",

@@ -438,7 +438,7 @@ MUTANTS: tuple[Mutant, ...] = (
                 ),
                 # Our checks would notice most of them: this is a core without.
                 (
-                    "        if message.round > self.round:\n"
+                    "        if message.round > self._reads.round:\n"
                     '            self._reject("answer to a round that was never sent")\n'
                     "            return\n"
                     "        if not message.refused and message.match > self._last:\n"
@@ -450,12 +450,12 @@ MUTANTS: tuple[Mutant, ...] = (
                 (
                     "        self._heard(peer, message.round)\n        if message.refused:\n",
                     "        self._heard("
-                    "peer, message.round if message.round <= self.round else 0)\n"
+                    "peer, message.round if message.round <= self._reads.round else 0)\n"
                     "        if message.refused:\n",
                 ),
                 (
-                    "        self.round = self.round_acked = 0\n        self._lease_lost = False\n",
-                    "        self.round = self.round_acked = 0\n        self._lease_lost = False\n"
+                    "        self._reads.begin_term()\n",
+                    "        self._reads.begin_term()\n"
                     "        for peer in self._peers:\n"
                     "            peer.round = peer.round_sent = 0\n"
                     "            peer.become_probe(self._last + 1)\n",
@@ -464,8 +464,8 @@ MUTANTS: tuple[Mutant, ...] = (
             *_in(
                 CORE_BASE,
                 (
-                    "        self.progress = {}\n        self._peers = []\n        self._round",
-                    "        self._round",
+                    "        self.progress = {}\n        self._peers = []\n        self._lease",
+                    "        self._lease",
                 ),
             ),
         ),
@@ -787,10 +787,7 @@ MUTANTS: tuple[Mutant, ...] = (
             ("elif self.has_lease or not self._peers:", "else:"),
             (
                 "        else:\n"
-                "            # Only a round that starts after the read proves leadership.\n"
-                "            self._reads.append("
-                "(self.round + 1, self._pointers.commit, context, requester))\n"
-                "            self._round_wanted = True\n",
+                "            self._reads.add(self._pointers.commit, context, requester)\n",
                 "",
             ),
         ),
@@ -806,8 +803,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE_BASE,
             (
-                "        if not self._knows_all():\n            self._reads_early",
-                "        if False:\n            self._reads_early",
+                "        if not self._knows_all():\n            self._reads.postpone",
+                "        if False:\n            self._reads.postpone",
             ),
         ),
     ),
@@ -825,7 +822,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {9, 13},
         "a leader that has told another to campaign goes on serving reads under its lease",
         "dissertation §6.4.1; tikv/raft-rs#234, databendlabs/openraft#1747",
-        _in(CORE, ("            self._lease_lost = True\n", "")),
+        _in(CORE, ("            self._lease.give_up()\n", "")),
         setting=_LEASES,
         budget=400,
     ),

@@ -750,7 +750,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {9, 13},
         "a leader that has told another to campaign goes on serving reads under its lease",
         "dissertation §6.4.1; Paxos Made Live §5.2",
-        _in(CORE, ("            self._lease_lost = True\n", "")),
+        _in(CORE, ("            self._lease.give_up()\n", "")),
         setting=_LEASES,
         budget=300,
     ),

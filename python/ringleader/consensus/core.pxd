@@ -13,6 +13,7 @@ from ringleader.consensus.message cimport (
 )
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.pointers cimport LogPointers
+from ringleader.consensus.read_only cimport Lease, ReadOnly
 from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
@@ -29,6 +30,8 @@ cdef class CoreBase:
     cdef readonly int64_t term
     cdef readonly object vote
     cdef LogPointers _pointers
+    cdef ReadOnly _reads
+    cdef Lease _lease
     cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
@@ -54,12 +57,6 @@ cdef class CoreBase:
     cdef bint _plain
     cdef int64_t _no_votes_until
     cdef readonly int64_t term_start
-    cdef readonly int64_t round
-    cdef readonly int64_t round_acked
-    cdef list _round_ticks
-    cdef int64_t _lease_from
-    cdef bint _lease_lost
-    cdef bint _round_wanted
     cdef bint _send_wanted
     cdef readonly object transferee
     cdef int64_t _transfer_deadline
@@ -68,7 +65,6 @@ cdef class CoreBase:
     cdef int64_t _priority_ticks
     cdef int64_t _gave_way
     cdef int64_t _election_ticks
-    cdef int64_t _lease_ticks
     cdef bint _eager_commit
     cdef int64_t _max_block_bytes
     cdef int64_t _max_inflight_entries
@@ -80,8 +76,6 @@ cdef class CoreBase:
     cdef dict _tickets
     cdef dict _ticket_floors
     cdef int64_t _ticket
-    cdef list _reads_early
-    cdef list _reads
     cdef tuple _incoming
     cdef int64_t _incoming_bytes
     cdef object _incoming_crc
@@ -163,11 +157,11 @@ cdef class CoreBase:
     cdef _on_read_request(self, ReadRequest message)
     cdef _begin_read(self, bytes context, requester)
     cdef bint _knows_all(self) except -1
-    cdef _begin_early_reads(self)
+    cdef _begin_postponed_reads(self)
     cdef _answer_read(self, bytes context, requester, int64_t index)
     cdef _refuse_read(self, bytes context, requester)
     cdef _begin_round(self)
-    @cython.locals(peer=CoreProgress, round=int64_t, answered=Py_ssize_t, of_round=int64_t)
+    @cython.locals(peer=CoreProgress, round=int64_t)
     cdef _count_rounds(self)
     cdef _end_transfer(self)
     cdef _on_timeout_now(self, TimeoutNow message)

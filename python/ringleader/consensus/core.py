@@ -51,6 +51,7 @@ from ringleader.consensus.nobody import Nobody as Nobody
 from ringleader.consensus.pointers import LogPointers
 from ringleader.consensus.progress import CoreProgress
 from ringleader.consensus.quorum import QuorumSystem
+from ringleader.consensus.read_only import Lease, ReadOnly
 from ringleader.consensus.ready import (
     FoundedState,
     HardState,
@@ -148,7 +149,6 @@ class CoreBase:
         self.config = config
         # Copied for the hot path.
         self._election_ticks = config.election_ticks
-        self._lease_ticks = config.lease_ticks
         self._eager_commit = config.eager_commit
         self._max_block_bytes = config.max_block_bytes
         self._max_inflight_entries = config.max_inflight_entries
@@ -213,11 +213,10 @@ class CoreBase:
         self._no_votes_until = config.election_ticks if config.lease and self.term > 0 else 0
 
         # The leader's bookkeeping.
-        self.term_start = self.round = self.round_acked = 0
-        self._round_ticks: list[tuple[int, int]] = []
-        self._lease_from = -NEVER
-        self._lease_lost = False
-        self._round_wanted = self._send_wanted = False
+        self.term_start = 0
+        self._reads = ReadOnly()
+        self._lease = Lease(config.lease_ticks)
+        self._send_wanted = False
         self.transferee: NodeId | None = None
         self._transfer_deadline = NEVER
         self._preferred: NodeId | None = None
@@ -227,11 +226,6 @@ class CoreBase:
         self._tickets: dict[tuple[NodeId, int], set[int]] = {}
         self._ticket_floors: dict[tuple[NodeId, int], int] = {}
         self._ticket = 0
-
-        # Reads that wait for this term's first commit, then reads that wait for a heartbeat round:
-        # (round, index, context, requester).
-        self._reads_early: list[tuple[bytes, NodeId]] = []
-        self._reads: list[tuple[int, int, bytes, NodeId]] = []
 
         # The snapshot being received: its identity, and the bytes so far.
         self._incoming: tuple[int, int, int, int] | None = None
@@ -303,6 +297,16 @@ class CoreBase:
         return self._pointers.stable
 
     @property
+    def round(self) -> int:
+        """The newest round of heartbeats that this node has begun as a leader."""
+        return self._reads.round
+
+    @property
+    def round_acked(self) -> int:
+        """The newest of those rounds that a quorum has answered."""
+        return self._reads.round_acked
+
+    @property
     def uncommitted_bytes(self) -> int:
         """Size of the entries after `commit`."""
         return self._bytes_between(self._pointers.commit, self._last)
@@ -318,10 +322,9 @@ class CoreBase:
         return (
             self.role_number == LEADER
             and self.config.lease
-            and not self._lease_lost
             and self._knows_all()
             and self._pointers.failure is None
-            and self.now - self._lease_from <= self._lease_ticks
+            and self._lease.holds(self.now)
         )
 
     @property
@@ -355,7 +358,7 @@ class CoreBase:
             "log_bytes": self.log.nbytes,
             "snapshot_index": self.snapshot.index if self.snapshot is not None else 0,
             "uncommitted_bytes": self.uncommitted_bytes,
-            "pending_reads": len(self._reads) + len(self._reads_early),
+            "pending_reads": self._reads.count(),
             "has_lease": self.has_lease,
             "transferee": self.transferee,
             "receiving_snapshot_bytes": self._incoming_bytes if self._incoming else 0,
@@ -426,7 +429,7 @@ class CoreBase:
             self.transfer(successor.id)
         self._prefer_leader()
         self.deadline = self.now + config.heartbeat_ticks
-        self._round_wanted = True
+        self._reads.request_round()
         if self._repairs_peers:
             self._announce_losses()
             self._check_repairs()
@@ -550,17 +553,12 @@ class CoreBase:
 
     def _stop_leading(self) -> None:
         """Drop leader state, but keep the log: its entries may still commit."""
-        for context, requester in self._reads_early:
+        for context, requester in self._reads.end_term():
             self._refuse_read(context, requester)
-        for _, _, context, requester in self._reads:
-            self._refuse_read(context, requester)
-        self._reads_early.clear()
-        self._reads.clear()
         self.progress = {}
         self._peers = []
-        self._round_ticks.clear()
-        self._lease_from = -NEVER
-        self._round_wanted = self._send_wanted = False
+        self._lease.end_term()
+        self._send_wanted = False
         self._end_transfer()
         self._preferred = None
         self._tickets.clear()
@@ -670,7 +668,7 @@ class CoreBase:
         peer.heard = self.now
         if round > peer.round:
             peer.round = round
-            if round > self.round_acked:
+            if round > self._reads.round_acked:
                 self._count_rounds()
         if self._repairs_peers:
             self._check_repairs()
@@ -681,7 +679,7 @@ class CoreBase:
 
     def _majority_round(self) -> int:
         """The highest round that a majority has answered, or `round_acked` if that is higher."""
-        return self._majority_reached(self.round_acked, self.round, True)
+        return self._majority_reached(self._reads.round_acked, self._reads.round, True)
 
     def _majority_reached(self, found: int, own: int, rounds: bool) -> int:
         """A fast path for `quorum.committed`. While a majority is beyond `found`, raise it to the
@@ -857,7 +855,7 @@ class CoreBase:
             self._early.append(ReadRequest(self.id, self.leader, self.term, context))
 
     def _reads_are_full(self) -> bool:
-        return len(self._reads) + len(self._reads_early) >= self.config.max_pending_reads
+        return self._reads.count() >= self.config.max_pending_reads
 
     def _on_read_request(self, message: ReadRequest) -> None:
         if self.role_number != LEADER or self._reads_are_full():
@@ -868,25 +866,22 @@ class CoreBase:
     def _begin_read(self, context: bytes, requester: NodeId) -> None:
         self._stir()
         if not self._knows_all():
-            self._reads_early.append((context, requester))
+            self._reads.postpone(context, requester)
         elif self.has_lease or not self._peers:
             self._answer_read(context, requester, self._pointers.commit)
         else:
-            # Only a round that starts after the read proves leadership.
-            self._reads.append((self.round + 1, self._pointers.commit, context, requester))
-            self._round_wanted = True
+            self._reads.add(self._pointers.commit, context, requester)
 
     def _knows_all(self) -> bool:
         """Leader: whether the commit index covers all that earlier terms committed. Until it does,
         a read could miss a committed entry (D§6.4, step 1; figure 8 of the Raft paper)."""
         return self._pointers.commit >= self.term_start
 
-    def _begin_early_reads(self) -> None:
+    def _begin_postponed_reads(self) -> None:
         """Start the reads that waited for this term's first commit."""
-        if self._reads_early and self._knows_all():
-            for context, requester in self._reads_early:
+        if self._reads.postponed and self._knows_all():
+            for context, requester in self._reads.take_postponed():
                 self._begin_read(context, requester)
-            self._reads_early.clear()
 
     def _answer_read(self, context: bytes, requester: NodeId, index: int) -> None:
         if requester == self.id:
@@ -898,10 +893,9 @@ class CoreBase:
         self._answer_read(context, requester, 0)
 
     def _begin_round(self) -> None:
-        self._round_wanted = False
-        self.round += 1
+        self._reads.begin_round()
         if self.config.lease:
-            self._round_ticks.append((self.round, self.now))
+            self._lease.round_sent(self._reads.round, self.now)
         self._send_wanted = True
         self._count_rounds()  # a sole voter is a quorum by itself
 
@@ -911,28 +905,20 @@ class CoreBase:
             round = self._majority_round()
         else:
             acked = {peer.id: peer.round for peer in self._peers}
-            acked[self.id] = self.round
+            acked[self.id] = self._reads.round
             round = self._quorum_round(acked)
-        while self._round_ticks and self._round_ticks[0][0] <= round:
-            self._lease_from = self._round_ticks.pop(0)[1]
-        if round <= self.round_acked:
-            return
-        self.round_acked = round
-        answered = 0
-        for of_round, index, context, requester in self._reads:
-            if of_round > round:
-                break
-            self._answer_read(context, requester, index)
-            answered += 1
-        del self._reads[:answered]
+        self._lease.round_acked(round)
+        if round > self._reads.round_acked:
+            for _, index, context, requester in self._reads.acknowledge(round):
+                self._answer_read(context, requester, index)
 
     def renew_lease(self, asked: dict[NodeId, int]) -> None:
         """Extend the lease. `asked` maps nodes to the send tick of a heartbeat they answered."""
-        self._lease_from = max(self._lease_from, self._quorum_round(asked))
+        self._lease.renew(self._quorum_round(asked))
 
     def limit_lease(self, ticks: int) -> None:
         """Let leases last at most `ticks`, because some member has a shorter election timeout."""
-        self._lease_ticks = min(ticks, self.config.lease_ticks)
+        self._lease.limit(ticks)
 
     def set_priorities(self, priorities: Mapping[NodeId, int]) -> None:
         """Replace `Config.priorities`. Raise `ConfigError` if they are invalid."""
@@ -1160,7 +1146,7 @@ class CoreBase:
     def _has_ready(self) -> bool:
         return bool(
             self._send_wanted
-            or self._round_wanted
+            or self._reads.wants_round
             or self._early
             or self._waiting
             or self._pointers.handed_over < self._last
@@ -1275,7 +1261,7 @@ class CoreBase:
 
     def _speak(self) -> None:
         """Leader: queue pending heartbeats and entries in `_early`."""
-        if self._round_wanted:
+        if self._reads.wants_round:
             self._begin_round()
         if self._send_wanted:
             self._send_wanted = False
@@ -1426,10 +1412,11 @@ class CoreBase:
         if not peer.repairing:
             self.losses[peer.id] = self.losses.get(peer.id, 0) + 1
         peer.forget(self._pointers.commit, self._last)
-        peer.match_round = self.round
+        peer.match_round = self._reads.round
         peer.counts_from = NEVER
-        peer.check_round = self.round + 1
-        self._repairs_peers = self._round_wanted = True
+        peer.check_round = self._reads.round + 1
+        self._repairs_peers = True
+        self._reads.request_round()
 
     def _on_loss(self, peer: CoreProgress) -> None:
         """An answer of `peer` has shown less than it acknowledged."""
@@ -1442,13 +1429,13 @@ class CoreBase:
         """Tell each member under repair of its loss, until its request shows that it knows."""
         for peer in self._peers:
             if self.announces_loss and not peer.nonce and peer.repairing:
-                self._early.append(LossNotice(self.id, peer.id, self.term, self.round))
+                self._early.append(LossNotice(self.id, peer.id, self.term, self._reads.round))
 
     def _on_repair_request(self, message: RepairRequest) -> None:
         peer = self.progress.get(message.sender)
         if peer is None:
             return
-        if message.round > self.round:
+        if message.round > self._reads.round:
             self._reject("answer to a round that was never sent")
             return
         self._stir()
@@ -1476,11 +1463,11 @@ class CoreBase:
             if peer.check_round and is_told and self._others_answered(peer):
                 peer.forget(self._pointers.commit, self._last)
                 peer.check_round = 0
-                peer.counts_from = self.round + 1
+                peer.counts_from = self._reads.round + 1
                 peer.repair_index = max(self._pointers.commit, self.term_start)
                 if not self._knows_all_voters():
                     peer.repair_index = INDEX_MAX
-                self._round_wanted = True
+                self._reads.request_round()
                 if peer.nonce:
                     self._grant_repair(peer)
             if peer.repairing:
@@ -1502,7 +1489,9 @@ class CoreBase:
 
     def _grant_repair(self, peer: CoreProgress) -> None:
         self._early.append(
-            RepairReply(self.id, peer.id, self.term, self.round, peer.nonce, peer.repair_index)
+            RepairReply(
+                self.id, peer.id, self.term, self._reads.round, peer.nonce, peer.repair_index
+            )
         )
 
     # The member's side.

@@ -69,7 +69,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import pairwise
 
-from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NEVER, NO_OP
+from ringleader.consensus.constants import CANDIDATE, FOLLOWER, LEADER, MEMBERSHIP, NO_OP
 from ringleader.consensus.core import CoreBase
 from ringleader.consensus.log import Block, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
@@ -380,7 +380,7 @@ class MultiPaxos(CoreBase):
             if self.role_number == LEADER and message.term == self.term:
                 if message.sender not in self.progress:
                     return "not a member"
-                if message.round > self.round:
+                if message.round > self._reads.round:
                     return "answer to a round that was never sent"
                 if message.last > self._last:
                     return "acceptance of a slot that was never proposed"
@@ -743,8 +743,7 @@ class MultiPaxos(CoreBase):
         self.leader = self.id
         self._answers = {}
         self._parts = {}
-        self.round = self.round_acked = 0
-        self._lease_lost = False
+        self._reads.begin_term()
         for slot in [slot for slot in self.found if slot <= self._pointers.commit]:
             del self.found[slot]
         self.term_start = max(self.found, default=self._pointers.commit)
@@ -768,14 +767,15 @@ class MultiPaxos(CoreBase):
         self._drop_covered()
         self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
         self.deadline = self.now + self.config.heartbeat_ticks
-        self._round_wanted = self._send_wanted = True
+        self._reads.request_round()
+        self._send_wanted = True
 
     def _refill(self) -> None:
         """Propose phase 1's values and a membership change's no-ops, up to the window."""
         if self.role_number != LEADER:
             return
         log, found = self.log, self.found
-        for_reads = 1 if self._reads_early else 0  # see `_begin_read`
+        for_reads = 1 if self._reads.postponed else 0  # see `_begin_read`
         top = min(max(self.term_start, self.memberships[-1][0] - 1, for_reads), self._ceiling)
         while self._last < top:
             first = self._last + 1
@@ -868,7 +868,7 @@ class MultiPaxos(CoreBase):
         ):
             moved = True
         if moved or learned:
-            peer.match_round = self.round
+            peer.match_round = self._reads.round
         if round >= peer.mark_round > 0:
             if max(peer.match, self._pointers.commit) < peer.mark:
                 self._send_again(peer)
@@ -921,7 +921,7 @@ class MultiPaxos(CoreBase):
             block = self._encode(peer.next)
             peer.next = block.last + 1
             self._accept_to(peer, block)
-        if peer.round_sent < self.round or (
+        if peer.round_sent < self._reads.round or (
             self._eager_commit
             and peer.commit < self._pointers.commit
             and peer.commit < peer.next - 1
@@ -937,11 +937,11 @@ class MultiPaxos(CoreBase):
 
     def _accept_to(self, peer: Progress, block: Block | None) -> None:
         """Queue an Accept. One with round 0 and no block asks for no reply."""
-        round = 0 if block is None and peer.round_sent == self.round else self.round
-        if round and peer.mark_round == 0 and peer.round_sent < self.round:
+        round = 0 if block is None and peer.round_sent == self._reads.round else self._reads.round
+        if round and peer.mark_round == 0 and peer.round_sent < self._reads.round:
             peer.mark = peer.next - 1
             peer.mark_round = round
-        peer.round_sent = self.round
+        peer.round_sent = self._reads.round
         peer.commit = self._pointers.commit
         self._early.append(accept(self.id, peer.id, self.term, self._pointers.commit, round, block))
 
@@ -1228,7 +1228,7 @@ class MultiPaxos(CoreBase):
         newest = self.memberships[-1][0]
         if self._last < self.term_start or self._last + 1 < newest:
             self._refill()
-        self._begin_early_reads()
+        self._begin_postponed_reads()
 
     def membership_at(self, index: int) -> Membership:
         """The membership in force after a snapshot at `index`. It is empty if a change is pending
@@ -1494,7 +1494,7 @@ class MultiPaxos(CoreBase):
         if self.transferee is not None and self.transferee not in self.progress:
             self._end_transfer()
         # A lease granted by the old quorums is void. Count again under the new ones.
-        self._lease_from = -NEVER
+        self._lease.revoke()
         self._count_rounds()
 
     def _on_membership_moved(self) -> None:
@@ -1542,7 +1542,7 @@ class MultiPaxos(CoreBase):
         self.term_start = max(self.term_start, max(self.found, default=0))
         self._update_ceiling()
         self._refill()
-        self._begin_early_reads()
+        self._begin_postponed_reads()
 
     # --- 6  reads and transfer: D§6.4, D§3.10 ------------------------------------------------
 
@@ -1558,7 +1558,7 @@ class MultiPaxos(CoreBase):
             peer.held() == self._last == self._pointers.commit
         ):  # an open slot would end as "unknown"
             # The transferee may now campaign at any time: no lease for the rest of the ballot.
-            self._lease_lost = True
+            self._lease.give_up()
             # Send the commit index first, so that its Prepare is not refused as outdated.
             self._accept_to(peer, None)
             self._early.append(TimeoutNow(self.id, peer.id, self.term))
@@ -1574,13 +1574,13 @@ class MultiPaxos(CoreBase):
             CoreBase._begin_read(self, context, requester)
         else:
             self._stir()
-            self._reads_early.append((context, requester))
+            self._reads.postpone(context, requester)
             self._refill()
 
     def _knows_all(self) -> bool:
         """Values found in phase 1 may already be chosen and applied elsewhere. So may the slots of
         a current membership that has not promised yet."""
-        if self._pointers.commit == 0 and self._reads_early:
+        if self._pointers.commit == 0 and self._reads.postponed:
             return False  # see `_begin_read`
         return self._pointers.commit >= self.term_start and self._ceiling > self._pointers.commit
 

@@ -230,7 +230,7 @@ class Raft(CoreBase):
         config = self.config
         timeout = config.election_ticks + self.slack_ticks
         for peer in self._peers:
-            peer.keep_step(self._last, self.round + 1, config.heartbeat_ticks, timeout)
+            peer.keep_step(self._last, self._reads.round + 1, config.heartbeat_ticks, timeout)
             self._watch_snapshot(peer)
         for peer in self._strangers.values():
             peer.late += config.heartbeat_ticks
@@ -312,7 +312,7 @@ class Raft(CoreBase):
         elif isinstance(message, Quiesce):
             self._on_quiesce(message)
         elif isinstance(message, RepairRequest) and message.sender in self._strangers:
-            if message.round <= self.round:  # it shows the term of a departing voter
+            if message.round <= self._reads.round:  # it shows the term of a departing voter
                 self._ignore(self._strangers[message.sender], message.round)
         else:
             self._step_repair(message)
@@ -407,8 +407,7 @@ class Raft(CoreBase):
         self._become(LEADER)
         self.leader = self.id
         voted, self.ballots = self.ballots, {}
-        self.round = self.round_acked = 0
-        self._lease_lost = False
+        self._reads.begin_term()
         self._blocks_candidate = False
         self._adopt_progress()
         self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
@@ -416,7 +415,8 @@ class Raft(CoreBase):
         self.term_start = self._last = self.log.append(self.term, [NO_OP], control=True)
         self._expect_steps(voted)
         self.deadline = self.now + self.config.heartbeat_ticks
-        self._round_wanted = self._send_wanted = True
+        self._reads.request_round()
+        self._send_wanted = True
 
     def _expect_steps(self, voted: Collection[NodeId]) -> None:
         """Assume that all peers are in step, except a previous leader that timed out."""
@@ -625,7 +625,7 @@ class Raft(CoreBase):
         if peer is None:
             self._reject("not a member")
             return
-        if message.round > self.round:
+        if message.round > self._reads.round:
             self._reject("answer to a round that was never sent")
             return
         if not message.refused and message.match > self._last:
@@ -653,7 +653,7 @@ class Raft(CoreBase):
         elif peer.next <= self._last:
             self._send_wanted = True
         if moved:
-            peer.match_round = self.round
+            peer.match_round = self._reads.round
             if peer.match > self._pointers.commit:
                 self._advance_commit()
             if self.transferee is not None and message.sender == self.transferee:
@@ -695,9 +695,9 @@ class Raft(CoreBase):
             self.role_number != LEADER
             or term != self.term
             or match != self._last
-            or round > self.round
-            or self._reads
-            or self._round_ticks
+            or round > self._reads.round
+            or self._reads.unconfirmed
+            or self._lease.awaits_round()
         ):
             return False
         peer = self.progress.get(sender)
@@ -741,7 +741,7 @@ class Raft(CoreBase):
         if self.role_number != LEADER:
             return
         self._send_wanted = True
-        self._begin_early_reads()
+        self._begin_postponed_reads()
         if (self._joint or not self._voter) and self.membership_index <= index:
             self._on_membership_committed()
 
@@ -792,14 +792,14 @@ class Raft(CoreBase):
                 peer.paused = True
                 block = self._entries_for(peer) if peer.next <= last else None
                 self._append_to(peer, block)
-            elif peer.round_sent < self.round:
+            elif peer.round_sent < self._reads.round:
                 self._append_to(peer, None)
             return
         while peer.next <= last and self._has_room(peer):
             block = self._entries_for(peer)
             self._append_to(peer, block)
             peer.next = block.last + 1
-        if peer.round_sent < self.round or (
+        if peer.round_sent < self._reads.round or (
             self._eager_commit
             and peer.commit < self._pointers.commit
             and peer.commit < peer.next - 1
@@ -820,8 +820,8 @@ class Raft(CoreBase):
     def _append_to(self, peer: Progress, block: Block | None) -> None:
         """Queue an AppendEntries. Round 0 asks for a reply only on refusal."""
         prev = peer.next - 1
-        round = 0 if block is None and peer.round_sent == self.round else self.round
-        peer.round_sent = self.round
+        round = 0 if block is None and peer.round_sent == self._reads.round else self._reads.round
+        peer.round_sent = self._reads.round
         peer.commit = self._pointers.commit
         prev_term = self.term if prev >= self.term_start else self.log._c_term(prev)
         self._early.append(
@@ -859,7 +859,7 @@ class Raft(CoreBase):
         snapshot = self.snapshot
         if snapshot is None or not peer.active or isinstance(snapshot.source, Received):
             # Send only heartbeats until the peer answers.
-            if peer.round_sent < self.round:
+            if peer.round_sent < self._reads.round:
                 self._heartbeat_below(peer)
             return
         if peer.witness:  # it has no state machine
@@ -877,11 +877,18 @@ class Raft(CoreBase):
 
     def _heartbeat_below(self, peer: Progress) -> None:
         """Probe a member whose next entry is compacted, at the base of the log."""
-        peer.round_sent = self.round
+        peer.round_sent = self._reads.round
         base, term = self._base, self.log.base_term
         self._early.append(
             AppendEntries(
-                self.id, peer.id, self.term, base, term, self._pointers.commit, self.round, None
+                self.id,
+                peer.id,
+                self.term,
+                base,
+                term,
+                self._pointers.commit,
+                self._reads.round,
+                None,
             )
         )
 
@@ -895,10 +902,10 @@ class Raft(CoreBase):
         membership = snapshot.membership.to_bytes()
         sent_any = False
         while peer.sent - peer.offset < window and (
-            peer.sent < total or (total == 0 and peer.round_sent < self.round)
+            peer.sent < total or (total == 0 and peer.round_sent < self._reads.round)
         ):
             data = source.read(peer.sent, min(chunk_bytes, total - peer.sent))
-            peer.round_sent = self.round
+            peer.round_sent = self._reads.round
             sent_any = True
             self._early.append(
                 InstallSnapshot(
@@ -912,13 +919,13 @@ class Raft(CoreBase):
                     snapshot.checksum,
                     peer.sent,
                     data,
-                    self.round,
+                    self._reads.round,
                 )
             )
             if not data:
                 break
             peer.sent += len(data)
-        if not sent_any and peer.round_sent < self.round:
+        if not sent_any and peer.round_sent < self._reads.round:
             self._heartbeat_below(peer)
 
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
@@ -985,7 +992,7 @@ class Raft(CoreBase):
         current = snapshot is not None and message.index == snapshot.index
         total_bytes = snapshot.source.total_bytes if snapshot is not None and current else 0
         if (
-            message.round > self.round
+            message.round > self._reads.round
             or (message.installed and message.index > self._last)
             or (current and message.offset > total_bytes)
         ):
@@ -998,7 +1005,7 @@ class Raft(CoreBase):
         if message.installed:
             moved = peer.acknowledged(message.index)
             if moved:
-                peer.match_round = self.round
+                peer.match_round = self._reads.round
             if peer.snapshot is not None:
                 if peer.match >= self._base:
                     self._end_snapshot(peer)
@@ -1177,7 +1184,7 @@ class Raft(CoreBase):
                 self._strangers[node] = peer
         self._peers = list(self.progress.values())
         # A lease granted by the old quorums is void. Count again under the new ones.
-        self._lease_from = -NEVER
+        self._lease.revoke()
         self._count_rounds()
 
     def _adopt_memberships(self, first: int) -> None:
@@ -1208,7 +1215,7 @@ class Raft(CoreBase):
         if peer.match == self._last:
             # From here on the transferee may campaign at any time, and voters will not protect this
             # leader. So it holds no lease for the rest of the term.
-            self._lease_lost = True
+            self._lease.give_up()
             self._early.append(TimeoutNow(self.id, peer.id, self.term))
         else:
             self._send_wanted = True
@@ -1234,8 +1241,7 @@ class Raft(CoreBase):
             self.role_number != LEADER
             or self.quiesced
             or not self._pointers.commit == self._pointers.applied == last
-            or self._reads
-            or self._reads_early
+            or self._reads.count()
             or self.transferee is not None
             or self._strangers
             or self.membership.joint
@@ -1265,7 +1271,7 @@ class Raft(CoreBase):
         if self.role_number == LEADER:
             self.deadline = self.now + self.config.heartbeat_ticks
             self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
-            self._round_wanted = True
+            self._reads.request_round()
             for peer in self._peers:
                 peer.active = True
                 peer.heard = self.now
