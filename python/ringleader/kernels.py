@@ -274,6 +274,7 @@ COMPILED = (
     "ringleader.consensus.progress",
     "ringleader.consensus.pointers",
     "ringleader.consensus.read_only",
+    "ringleader.consensus.transfer",
     "ringleader.consensus.core",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",

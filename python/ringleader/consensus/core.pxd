@@ -14,11 +14,12 @@ from ringleader.consensus.message cimport (
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.pointers cimport LogPointers
 from ringleader.consensus.read_only cimport Lease, ReadOnly
+from ringleader.consensus.transfer cimport LeaderTransfer
 from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int FOLLOWER, CANDIDATE, LEADER
-cdef int64_t TICKS_MAX, PRIORITY_MEMORY, NEVER, RANDOM_MODULUS, ENTRY_BYTES, BLOCK_BYTES_MAX
+cdef int64_t TICKS_MAX, NEVER, RANDOM_MODULUS, ENTRY_BYTES, BLOCK_BYTES_MAX
 
 
 cdef class CoreBase:
@@ -32,6 +33,7 @@ cdef class CoreBase:
     cdef LogPointers _pointers
     cdef ReadOnly _reads
     cdef Lease _lease
+    cdef LeaderTransfer _transfer
     cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
@@ -58,12 +60,6 @@ cdef class CoreBase:
     cdef int64_t _no_votes_until
     cdef readonly int64_t term_start
     cdef bint _send_wanted
-    cdef readonly object transferee
-    cdef int64_t _transfer_deadline
-    cdef object _preferred
-    cdef int64_t _preferred_since
-    cdef int64_t _priority_ticks
-    cdef int64_t _gave_way
     cdef int64_t _election_ticks
     cdef bint _eager_commit
     cdef int64_t _max_block_bytes
@@ -163,7 +159,6 @@ cdef class CoreBase:
     cdef _begin_round(self)
     @cython.locals(peer=CoreProgress, round=int64_t)
     cdef _count_rounds(self)
-    cdef _end_transfer(self)
     cdef _on_timeout_now(self, TimeoutNow message)
     cdef bint _outranked(self) except -1
     @cython.locals(peer=CoreProgress)

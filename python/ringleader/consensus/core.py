@@ -70,6 +70,7 @@ from ringleader.consensus.repair import (
     RepairReply,
     RepairRequest,
 )
+from ringleader.consensus.transfer import LeaderTransfer
 from ringleader.errors import (
     FormatError,
     LimitError,
@@ -93,9 +94,6 @@ from ringleader.limits import (
 TICKS_MAX = 2**40
 #: Tickets of forwarded proposals that a leader remembers, to detect duplicates.
 TICKETS_KEPT = 2**12
-#: After yielding to a higher priority, a node keeps its backoff for this many times its wait. The
-#: wait is capped at this many times `Config.priority_ticks`.
-PRIORITY_MEMORY = 16
 #: Most sender incarnations whose tickets a leader remembers in one term.
 TICKET_LIVES_MAX = 2**12
 
@@ -217,12 +215,7 @@ class CoreBase:
         self._reads = ReadOnly()
         self._lease = Lease(config.lease_ticks)
         self._send_wanted = False
-        self.transferee: NodeId | None = None
-        self._transfer_deadline = NEVER
-        self._preferred: NodeId | None = None
-        self._preferred_since = 0
-        self._priority_ticks = config.priority_ticks
-        self._gave_way = -NEVER
+        self._transfer = LeaderTransfer(config.priority_ticks, config.election_ticks)
         self._tickets: dict[tuple[NodeId, int], set[int]] = {}
         self._ticket_floors: dict[tuple[NodeId, int], int] = {}
         self._ticket = 0
@@ -307,6 +300,11 @@ class CoreBase:
         return self._reads.round_acked
 
     @property
+    def transferee(self) -> NodeId | None:
+        """The node to which this leader is transferring leadership, if any."""
+        return self._transfer.transferee
+
+    @property
     def uncommitted_bytes(self) -> int:
         """Size of the entries after `commit`."""
         return self._bytes_between(self._pointers.commit, self._last)
@@ -360,7 +358,7 @@ class CoreBase:
             "uncommitted_bytes": self.uncommitted_bytes,
             "pending_reads": self._reads.count(),
             "has_lease": self.has_lease,
-            "transferee": self.transferee,
+            "transferee": self._transfer.transferee,
             "receiving_snapshot_bytes": self._incoming_bytes if self._incoming else 0,
             "ticks": self.now,
             "rejected": dict(self.rejected),
@@ -416,12 +414,12 @@ class CoreBase:
                 self.quorum_due = self.now + min(late, timeout)
             for peer in self._peers:
                 peer.active = self.now - peer.heard < timeout
-        failed = self.now >= self._transfer_deadline
-        if self.transferee is not None and config.is_up is not None:
-            failed = failed or not config.is_up(self.transferee)
+        failed = self._transfer.is_overdue(self.now)
+        if self._transfer.transferee is not None and config.is_up is not None:
+            failed = failed or not config.is_up(self._transfer.transferee)
         if failed:
-            self._end_transfer()
-        if self.transferee is None and self._disk_hangs() and self._is_dispensable():
+            self._transfer.abort()
+        if self._transfer.transferee is None and self._disk_hangs() and self._is_dispensable():
             successor = None if failed else self._successor(-NEVER, True)
             if successor is None:
                 self._become_follower(self.term, None)
@@ -559,8 +557,7 @@ class CoreBase:
         self._peers = []
         self._lease.end_term()
         self._send_wanted = False
-        self._end_transfer()
-        self._preferred = None
+        self._transfer.end_term()
         self._tickets.clear()
         self._ticket_floors.clear()
         self._keep_block(None, 0, 0, False)
@@ -924,7 +921,7 @@ class CoreBase:
         """Replace `Config.priorities`. Raise `ConfigError` if they are invalid."""
         if priorities != self.config.priorities:
             self.config = replace(self.config, priorities=dict(priorities))
-            self._gave_way = -NEVER  # the backoff was for another preferred node
+            self._transfer.forget_backoff()  # the backoff was for another preferred node
             self._stir()
 
     def transfer(self, to: NodeId) -> None:
@@ -943,13 +940,8 @@ class CoreBase:
                 raise MembershipError(f"{to!r} is a witness and cannot lead")
             raise MembershipError(f"{to!r} is not a voter of this group")
         self._stir()
-        self.transferee = to
-        self._transfer_deadline = self.now + self.config.election_ticks + self.slack_ticks
+        self._transfer.begin(to, self.now + self.config.election_ticks + self.slack_ticks)
         self._try_transfer()
-
-    def _end_transfer(self) -> None:
-        self.transferee = None
-        self._transfer_deadline = NEVER
 
     def _on_timeout_now(self, message: TimeoutNow) -> None:
         if (
@@ -1001,23 +993,16 @@ class CoreBase:
     def _prefer_leader(self) -> None:
         """Yield to a voter of higher priority that has been up to date for `priority_ticks`."""
         config = self.config
-        if not config.priorities or self.transferee is not None or self._between_memberships():
+        if (
+            not config.priorities
+            or self._transfer.transferee is not None
+            or self._between_memberships()
+        ):
             return
         best = self._successor(config.priorities.get(self.id, 0), False)
-        if best is None or best.id != self._preferred:
-            self._preferred = best.id if best is not None else None
-            self._preferred_since = self.now
-            return
-        # If leadership comes back soon after a transfer, the preferred node has a flaky disk or
-        # network. Double the wait each time.
-        if self.now - self._gave_way >= PRIORITY_MEMORY * self._priority_ticks:
-            self._priority_ticks = config.priority_ticks
-        if best.active and self.now - self._preferred_since >= self._priority_ticks:
-            self._preferred_since = self._gave_way = self.now
-            self._priority_ticks = min(
-                2 * max(self._priority_ticks, config.election_ticks),
-                PRIORITY_MEMORY * max(config.priority_ticks, config.election_ticks),
-            )
+        if best is None:
+            self._transfer.prefer_nobody()
+        elif self._transfer.yields_to(best.id, best.active, self.now):
             self.transfer(best.id)
 
     # --- 5  proposals ------------------------------------------------------------------------
@@ -1043,9 +1028,9 @@ class CoreBase:
         """
         if self.role_number != LEADER:
             self._require_leader("take proposals")
-        if self.transferee is not None:
+        if self._transfer.transferee is not None:
             raise ProposalRefused(
-                f"leadership is being handed to {self.transferee!r}; try again there"
+                f"leadership is being handed to {self._transfer.transferee!r}; try again there"
             )
         if not isinstance(payloads, (list, tuple)):
             payloads = log_kernel.batch_of(payloads)

@@ -877,7 +877,7 @@ class MultiPaxos(CoreBase):
             self._send_wanted = True
         if moved and peer.match > self._pointers.commit:
             self._advance_commit()
-        elif (moved or learned) and message.sender == self.transferee:
+        elif (moved or learned) and message.sender == self._transfer.transferee:
             self._try_transfer()
 
     def _send_again(self, peer: Progress) -> None:
@@ -904,7 +904,7 @@ class MultiPaxos(CoreBase):
                 return
             is_boundary = index + 1 == self._coming
             self._commit_to(index)
-            if self.transferee is not None:
+            if self._transfer.transferee is not None:
                 self._try_transfer()
             if not is_boundary or self.role_number != LEADER:
                 return
@@ -1350,8 +1350,8 @@ class MultiPaxos(CoreBase):
             raise ProposalRefused("another change is not in force yet; try again later")
         if self._pointers.commit < self.term_start:
             raise ProposalRefused("earlier leaders' values are not chosen yet; try again later")
-        if self.transferee is not None:
-            raise ProposalRefused(f"leadership is being handed to {self.transferee!r}")
+        if self._transfer.transferee is not None:
+            raise ProposalRefused(f"leadership is being handed to {self._transfer.transferee!r}")
         if change.leave:
             raise MembershipError("Multi-Paxos has no joint memberships, so there is none to leave")
         after = self.membership.changed(change)
@@ -1491,8 +1491,8 @@ class MultiPaxos(CoreBase):
                         peer.heard = self.now
                     self.progress[node] = peer
         self._peers = list(self.progress.values())
-        if self.transferee is not None and self.transferee not in self.progress:
-            self._end_transfer()
+        if self._transfer.transferee is not None and self._transfer.transferee not in self.progress:
+            self._transfer.abort()
         # A lease granted by the old quorums is void. Count again under the new ones.
         self._lease.revoke()
         self._count_rounds()
@@ -1552,8 +1552,8 @@ class MultiPaxos(CoreBase):
         return min(quorum.committed(acked) for quorum in self._quorums)
 
     def _try_transfer(self) -> None:
-        assert self.transferee is not None
-        peer = self.progress[self.transferee]
+        assert self._transfer.transferee is not None
+        peer = self.progress[self._transfer.transferee]
         if (
             peer.held() == self._last == self._pointers.commit
         ):  # an open slot would end as "unknown"

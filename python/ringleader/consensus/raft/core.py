@@ -656,7 +656,10 @@ class Raft(CoreBase):
             peer.match_round = self._reads.round
             if peer.match > self._pointers.commit:
                 self._advance_commit()
-            if self.transferee is not None and message.sender == self.transferee:
+            if (
+                self._transfer.transferee is not None
+                and message.sender == self._transfer.transferee
+            ):
                 self._try_transfer()
 
     def beat(self, sender: NodeId, term: int, prev_index: int, commit: int, round: int) -> bool:
@@ -1014,7 +1017,7 @@ class Raft(CoreBase):
             self._send_wanted = True
             if moved and peer.match > self._pointers.commit:
                 self._advance_commit()
-            if moved and message.sender == self.transferee:
+            if moved and message.sender == self._transfer.transferee:
                 self._try_transfer()
         elif not current:
             return
@@ -1052,8 +1055,8 @@ class Raft(CoreBase):
             )
         if self._pointers.commit < self.term_start:
             raise ProposalRefused("nothing of this term is committed yet; try again later")
-        if self.transferee is not None:
-            raise ProposalRefused(f"leadership is being handed to {self.transferee!r}")
+        if self._transfer.transferee is not None:
+            raise ProposalRefused(f"leadership is being handed to {self._transfer.transferee!r}")
         after = self.membership.changed(change)
         quorum = self._quorum_of(after)
         if type(self.quorum) is not Majority or (not after.joint and type(quorum) is not Majority):
@@ -1143,8 +1146,11 @@ class Raft(CoreBase):
         )
         if self.role_number == LEADER:
             self._adopt_progress()
-            if self.transferee is not None and self.transferee not in self.progress:
-                self._end_transfer()
+            if (
+                self._transfer.transferee is not None
+                and self._transfer.transferee not in self.progress
+            ):
+                self._transfer.abort()
 
     def _quorum_of(self, membership: Membership) -> QuorumSystem:
         """Build the quorum system. Raise `MembershipError` if it is unsafe for Raft."""
@@ -1210,8 +1216,8 @@ class Raft(CoreBase):
     # --- 5  transfer: D§3.10, leader priority ----------------------------------------------------
 
     def _try_transfer(self) -> None:
-        assert self.transferee is not None
-        peer = self.progress[self.transferee]
+        assert self._transfer.transferee is not None
+        peer = self.progress[self._transfer.transferee]
         if peer.match == self._last:
             # From here on the transferee may campaign at any time, and voters will not protect this
             # leader. So it holds no lease for the rest of the term.
@@ -1242,10 +1248,10 @@ class Raft(CoreBase):
             or self.quiesced
             or not self._pointers.commit == self._pointers.applied == last
             or self._reads.count()
-            or self.transferee is not None
+            or self._transfer.transferee is not None
             or self._strangers
             or self.membership.joint
-            or (self._preferred is not None and self._preferred not in absent)
+            or (self._transfer.preferred is not None and self._transfer.preferred not in absent)
         ):
             return False
         present = [peer for peer in self._peers if peer.id not in absent]
