@@ -275,6 +275,7 @@ COMPILED = (
     "ringleader.consensus.pointers",
     "ringleader.consensus.read_only",
     "ringleader.consensus.transfer",
+    "ringleader.consensus.incoming",
     "ringleader.consensus.core",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",

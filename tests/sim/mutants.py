@@ -659,12 +659,16 @@ MUTANTS: tuple[Mutant, ...] = (
         "Raft §7 (chunks carry an offset, and no name); " + OWN,
         (
             *_in(
-                CORE, ("        if self._incoming != name:", "        if self._incoming is None:")
+                CORE,
+                (
+                    "        if self._incoming.name != name:",
+                    "        if self._incoming.name is None:",
+                ),
             ),
             *_in(
-                CORE_BASE,
+                "consensus/incoming.py",
                 (
-                    "if self._incoming_bytes == total_bytes and self._incoming_crc != checksum:",
+                    "if self.received_bytes == total_bytes and self._crc != checksum:",
                     "if False:",
                 ),
             ),

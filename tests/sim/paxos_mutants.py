@@ -648,9 +648,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE,
             (
-                "        if index <= self._pointers.commit:\n"
-                "            if self._incoming is not None",
-                "        if index <= self._base:\n            if self._incoming is not None",
+                "        if index <= self._pointers.commit:\n            self._incoming.drop",
+                "        if index <= self._base:\n            self._incoming.drop",
             ),
         ),
         setting=_RESTARTS,

@@ -15,6 +15,7 @@ from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.pointers cimport LogPointers
 from ringleader.consensus.read_only cimport Lease, ReadOnly
 from ringleader.consensus.transfer cimport LeaderTransfer
+from ringleader.consensus.incoming cimport IncomingSnapshot
 from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
@@ -34,6 +35,7 @@ cdef class CoreBase:
     cdef ReadOnly _reads
     cdef Lease _lease
     cdef LeaderTransfer _transfer
+    cdef IncomingSnapshot _incoming
     cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
@@ -72,11 +74,6 @@ cdef class CoreBase:
     cdef dict _tickets
     cdef dict _ticket_floors
     cdef int64_t _ticket
-    cdef tuple _incoming
-    cdef int64_t _incoming_bytes
-    cdef object _incoming_crc
-    cdef list _chunks
-    cdef object _install
     cdef list _early
     cdef list _waiting
     cdef list _read_states
@@ -145,10 +142,8 @@ cdef class CoreBase:
     cdef _keep_block(self, kernel.Block block, int64_t first, int64_t last, bint fits)
     cdef int64_t _unneeded(self, int64_t index) except? -1
     cdef _forget_memberships(self, int64_t index)
-    cdef _begin_receiving(self, tuple name)
-    cdef _end_receiving(self)
     cdef bint _take_chunk(self, bytes data) except -1
-    cdef _restore(self, int64_t index, int64_t term, membership, checksum)
+    cdef _restore(self, int64_t index, int64_t term, membership)
     cdef bint _reads_are_full(self)
     cdef _on_read_request(self, ReadRequest message)
     cdef _begin_read(self, bytes context, requester)

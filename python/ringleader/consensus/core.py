@@ -37,6 +37,7 @@ from ringleader.consensus.constants import (
     RANDOM_MODULUS,
 )
 from ringleader.consensus.founding import Founding, digest_of, name_of
+from ringleader.consensus.incoming import IncomingSnapshot
 from ringleader.consensus.log import ENTRY_BYTES, Block, Commands, Log, replica_log
 from ringleader.consensus.membership import Membership, NodeId, check_id
 from ringleader.consensus.message import (
@@ -58,9 +59,7 @@ from ringleader.consensus.ready import (
     Placed,
     ReadState,
     Ready,
-    Received,
     Snapshot,
-    SnapshotChunk,
     new_ready,
 )
 from ringleader.consensus.repair import (
@@ -220,18 +219,7 @@ class CoreBase:
         self._ticket_floors: dict[tuple[NodeId, int], int] = {}
         self._ticket = 0
 
-        # The snapshot being received: its identity, and the bytes so far.
-        self._incoming: tuple[int, int, int, int] | None = None
-        self._incoming_bytes = 0
-        self._incoming_crc = 0
-        if partial is not None:
-            index, term, total_bytes, checksum, received, crc = partial
-            if received < total_bytes:  # a complete one was never installed: fetch it again
-                self._incoming = (index, term, total_bytes, checksum)
-                self._incoming_bytes = received
-                self._incoming_crc = crc
-        self._chunks: list[SnapshotChunk] = []
-        self._install: Snapshot | None = None
+        self._incoming = IncomingSnapshot(partial)
 
         # Output for the next `Ready`.
         self._early: list[Message] = []
@@ -359,7 +347,7 @@ class CoreBase:
             "pending_reads": self._reads.count(),
             "has_lease": self.has_lease,
             "transferee": self._transfer.transferee,
-            "receiving_snapshot_bytes": self._incoming_bytes if self._incoming else 0,
+            "receiving_snapshot_bytes": self._incoming.received_bytes,
             "ticks": self.now,
             "rejected": dict(self.rejected),
             "repairing": self.repairing,
@@ -793,35 +781,17 @@ class CoreBase:
             kept += 1
         del self.memberships[:kept]
 
-    def _begin_receiving(self, name: tuple[int, int, int, int]) -> None:
-        """Start receiving the snapshot named (index, term, total_bytes, checksum)."""
-        self._incoming = name
-        self._incoming_bytes = self._incoming_crc = 0
-        self._chunks.clear()
-
-    def _end_receiving(self) -> None:
-        self._incoming = None
-        self._incoming_bytes = self._incoming_crc = 0
-
     def _take_chunk(self, data: bytes) -> bool:
-        """Add the next chunk. If the final checksum is wrong, drop all and return False."""
-        assert self._incoming is not None
-        index, term, total_bytes, checksum = self._incoming
-        offset = self._incoming_bytes
-        self._incoming_bytes += len(data)
-        self._incoming_crc = hashing.crc32c(data, self._incoming_crc)
-        if self._incoming_bytes == total_bytes and self._incoming_crc != checksum:
-            self._reject("snapshot with a wrong checksum")
-            self._end_receiving()
-            return False
-        self._chunks.append(SnapshotChunk(index, term, total_bytes, checksum, offset, data))
-        return True
+        """Add the next chunk of the snapshot being received. Return whether it was valid."""
+        if self._incoming.add(data):
+            return True
+        self._reject("snapshot with a wrong checksum")
+        return False
 
-    def _restore(self, index: int, term: int, membership: Membership, checksum: int) -> None:
+    def _restore(self, index: int, term: int, membership: Membership) -> None:
         """Replace the log with the snapshot that was just received."""
-        self._install = Snapshot(index, term, membership, Received(), checksum)
-        self._end_receiving()
         self._pointers.restore(index)
+        self._incoming.finish(membership)
         self.log.restore(index, term)
         self._last = self._base = index
         self._keep_block(None, 0, 0, False)
@@ -1141,8 +1111,8 @@ class CoreBase:
             or self._owes_commit()
             or self._read_states
             or self._placed
-            or self._chunks
-            or self._install is not None
+            or self._incoming.chunks
+            or self._incoming.complete is not None
             or self._pointers.failure is not None
         )
 
@@ -1170,13 +1140,11 @@ class CoreBase:
         log = self.log
         if self.role_number == LEADER:
             self._speak()
-        if self._chunks:
-            ready.chunks = self._chunks
-            self._chunks = []
+        if self._incoming.chunks:
+            ready.chunks = self._incoming.take_chunks()
         self._hand_over_aside(ready)
-        if self._install is not None:
-            ready.snapshot = self._install
-            self._install = None
+        if self._incoming.complete is not None:
+            ready.snapshot = self._incoming.take_complete()
         last = self._last
         if self._pointers.handed_over < last:
             if self._block_first == self._pointers.handed_over + 1 and self._block_last == last:

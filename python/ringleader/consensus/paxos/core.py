@@ -464,7 +464,7 @@ class MultiPaxos(CoreBase):
     # --- 1  phase 1: PMS §2.2, §3; PMMC §2.3 -------------------------------------------------
 
     def _promotable(self) -> bool:
-        if self._install is not None or round_of(max(self._seen, self.term)) >= ROUND_MAX:
+        if self._incoming.complete is not None or round_of(max(self._seen, self.term)) >= ROUND_MAX:
             return False
         return self._voter
 
@@ -1110,19 +1110,19 @@ class MultiPaxos(CoreBase):
 
     def _fetch(self, sender: NodeId) -> None:
         """Ask `sender` for the chosen slots that this node lacks."""
-        if self._install is not None or self.known <= self._pointers.commit:
+        if self._incoming.complete is not None or self.known <= self._pointers.commit:
             return
         self._fetch_from = sender
         self._fetch_blocks = 0
         self._fetch_commit = self._pointers.commit
         self._fetch_due = self.now + self.config.election_ticks // 2 + 1
         index = checksum = 0
-        if self._incoming is not None:
-            index, checksum = self._incoming[0], self._incoming[3]
-            self._fetch_end = self._incoming_bytes + (
+        if self._incoming.name is not None:
+            index, checksum = self._incoming.name[0], self._incoming.name[3]
+            self._fetch_end = self._incoming.received_bytes + (
                 self.config.snapshot_chunk_bytes * self.config.max_inflight_chunks
             )
-        wanted = self._pointers.commit + 1, index, checksum, self._incoming_bytes
+        wanted = self._pointers.commit + 1, index, checksum, self._incoming.received_bytes
         self._early.append(Fetch(self.id, sender, self.term, *wanted))
 
     def _fetch_elsewhere(self) -> None:
@@ -1290,33 +1290,34 @@ class MultiPaxos(CoreBase):
 
     def _on_snapshot_part(self, message: SnapshotPart) -> None:
         index = message.index
-        if self.role_number == LEADER or self._install is not None:
+        if self.role_number == LEADER or self._incoming.complete is not None:
             return
         if index <= self._pointers.commit:
-            if self._incoming is not None and self._incoming[0] <= self._pointers.commit:
-                self._end_receiving()
+            self._incoming.drop_if_obsolete(self._pointers.commit)
             return
         if index > self.known:
             self.known = index
         # Nodes may stamp a slot with different ballots, so identify the snapshot by its bytes.
         total_bytes, checksum = message.total_bytes, message.checksum
-        incoming = self._incoming
+        incoming = self._incoming.name
         if incoming is None or (index, incoming[1], total_bytes, checksum) != incoming:
             if message.offset or message.sender != self._fetch_from:
                 return  # not part of the snapshot being received
             incoming = (index, message.ballot, total_bytes, checksum)
-            self._begin_receiving(incoming)
-        if message.offset != self._incoming_bytes or not self._take_chunk(message.data):
+            self._incoming.begin(incoming)
+        if message.offset != self._incoming.received_bytes or not self._take_chunk(message.data):
             return
         self._put_off()
-        if self._incoming_bytes == total_bytes:
+        if self._incoming.received_bytes == total_bytes:
             self._install_snapshot(incoming, message.membership)
-        elif self._incoming_bytes >= self._fetch_end and message.sender == self._fetch_from:
+        elif (
+            self._incoming.received_bytes >= self._fetch_end and message.sender == self._fetch_from
+        ):
             self._fetch(message.sender)
 
     def _install_snapshot(self, name: tuple[int, int, int, int], members: bytes) -> None:
         """Install a snapshot, and keep the values accepted in later slots."""
-        index, ballot, _, checksum = name
+        index, ballot, _, _ = name
         membership = Membership.from_bytes(members)
         if ballot > self.term:
             self._become_follower(ballot, None)
@@ -1324,7 +1325,7 @@ class MultiPaxos(CoreBase):
             self._become_follower(self.term, None)
         for block in self._tail(index):
             self._set_aside(block)
-        self._restore(index, ballot, membership, checksum)
+        self._restore(index, ballot, membership)
         self._control_from = self._coming = NOWHERE
         self.memberships = [(index + 1, membership)]
         self._use_memberships()

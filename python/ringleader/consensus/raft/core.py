@@ -435,7 +435,7 @@ class Raft(CoreBase):
         return self.membership.is_voter(node) and not self.membership.is_witness(node)
 
     def _promotable(self) -> bool:
-        if self._install is not None or self._witness:
+        if self._incoming.complete is not None or self._witness:
             return False
         if self.membership.is_voter(self.id):
             return True
@@ -936,7 +936,7 @@ class Raft(CoreBase):
         if self._awaits_repair():
             self._request_repair(message.round)
             return
-        if self._install is not None:
+        if self._incoming.complete is not None:
             return  # the previous snapshot still waits for `ready()`
         index = message.index
         if index > self._pointers.commit and self.log.match(index, message.index_term):
@@ -945,32 +945,31 @@ class Raft(CoreBase):
             self._commit_to(index)
         if index <= self._pointers.commit:
             # The snapshot is obsolete.
-            if self._incoming is not None and self._incoming[0] <= self._pointers.commit:
-                self._end_receiving()
+            self._incoming.drop_if_obsolete(self._pointers.commit)
             self._reply(
                 SnapshotReply(self.id, message.sender, self.term, index, 0, True, message.round)
             )
             return
         name = (index, message.index_term, message.total_bytes, message.checksum)
         if (
-            self._incoming is not None
-            and self._incoming != name
+            self._incoming.name is not None
+            and self._incoming.name != name
             and ((message.term, message.round) < self._incoming_since)
         ):
             return  # a delayed chunk of a superseded snapshot
         self._incoming_since = (message.term, message.round)
-        if self._incoming != name:
-            self._begin_receiving(name)
-        if message.offset == self._incoming_bytes:
+        if self._incoming.name != name:
+            self._incoming.begin(name)
+        if message.offset == self._incoming.received_bytes:
             if not self._take_chunk(message.data):
                 return
-            if self._incoming_bytes == message.total_bytes:
+            if self._incoming.received_bytes == message.total_bytes:
                 self._install_snapshot(message)
                 self._reply(
                     SnapshotReply(self.id, message.sender, self.term, index, 0, True, message.round)
                 )
                 return
-        received = self._incoming_bytes
+        received = self._incoming.received_bytes
         self._reply(
             SnapshotReply(self.id, message.sender, self.term, index, received, False, message.round)
         )
@@ -980,7 +979,7 @@ class Raft(CoreBase):
         snapshot's cluster configuration)"."""
         index, term = message.index, message.index_term
         membership = Membership.from_bytes(message.membership)
-        self._restore(index, term, membership, message.checksum)
+        self._restore(index, term, membership)
         self.memberships = [(index, membership)]
         self._use_membership(index, membership)
 
@@ -1308,8 +1307,8 @@ class Raft(CoreBase):
             or self._outstanding
             or self._read_states
             or self._placed
-            or self._chunks
-            or self._install is not None
+            or self._incoming.chunks
+            or self._incoming.complete is not None
             or self._pointers.failure is not None
         ):
             return None
