@@ -276,6 +276,7 @@ COMPILED = (
     "ringleader.consensus.read_only",
     "ringleader.consensus.transfer",
     "ringleader.consensus.incoming",
+    "ringleader.consensus.tickets",
     "ringleader.consensus.core",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",

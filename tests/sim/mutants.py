@@ -869,7 +869,7 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE_BASE,
             (
-                "        if not self._is_new(message.sender, message.ticket):\n"
+                "        if not self._answered_tickets.is_new(message.sender, message.ticket):\n"
                 "            return\n",
                 "",
             ),

@@ -16,6 +16,7 @@ from ringleader.consensus.pointers cimport LogPointers
 from ringleader.consensus.read_only cimport Lease, ReadOnly
 from ringleader.consensus.transfer cimport LeaderTransfer
 from ringleader.consensus.incoming cimport IncomingSnapshot
+from ringleader.consensus.tickets cimport AnsweredTickets
 from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
@@ -36,6 +37,7 @@ cdef class CoreBase:
     cdef Lease _lease
     cdef LeaderTransfer _transfer
     cdef IncomingSnapshot _incoming
+    cdef AnsweredTickets _answered_tickets
     cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
@@ -71,8 +73,6 @@ cdef class CoreBase:
     cdef int64_t _max_apply_bytes
     cdef int64_t _max_proposal_entries
     cdef int64_t _base
-    cdef dict _tickets
-    cdef dict _ticket_floors
     cdef int64_t _ticket
     cdef list _early
     cdef list _waiting

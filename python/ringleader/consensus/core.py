@@ -69,6 +69,7 @@ from ringleader.consensus.repair import (
     RepairReply,
     RepairRequest,
 )
+from ringleader.consensus.tickets import SEQUENCE_BITS, AnsweredTickets
 from ringleader.consensus.transfer import LeaderTransfer
 from ringleader.errors import (
     FormatError,
@@ -91,10 +92,6 @@ from ringleader.limits import (
 
 #: Most ticks in one call. Keeps the 64-bit clock far from overflow.
 TICKS_MAX = 2**40
-#: Tickets of forwarded proposals that a leader remembers, to detect duplicates.
-TICKETS_KEPT = 2**12
-#: Most sender incarnations whose tickets a leader remembers in one term.
-TICKET_LIVES_MAX = 2**12
 
 
 class CoreBase:
@@ -215,8 +212,8 @@ class CoreBase:
         self._lease = Lease(config.lease_ticks)
         self._send_wanted = False
         self._transfer = LeaderTransfer(config.priority_ticks, config.election_ticks)
-        self._tickets: dict[tuple[NodeId, int], set[int]] = {}
-        self._ticket_floors: dict[tuple[NodeId, int], int] = {}
+        self._answered_tickets = AnsweredTickets()
+        #: The ticket of the last proposal that this node has forwarded, or 0.
         self._ticket = 0
 
         self._incoming = IncomingSnapshot(partial)
@@ -546,8 +543,7 @@ class CoreBase:
         self._lease.end_term()
         self._send_wanted = False
         self._transfer.end_term()
-        self._tickets.clear()
-        self._ticket_floors.clear()
+        self._answered_tickets.end_term()
         self._keep_block(None, 0, 0, False)
 
     def campaign(self) -> None:
@@ -1044,7 +1040,7 @@ class CoreBase:
         if len(exact) > self._max_proposal_entries:
             raise LimitError(f"{len(exact)} payloads at once: at most {self._max_proposal_entries}")
         if not self._ticket:
-            self._ticket = self._draw() << 31  # the high bits identify this incarnation
+            self._ticket = self._draw() << SEQUENCE_BITS  # this names the incarnation
         self._ticket += 1
         ticket = self._ticket
         self._early.append(Propose(self.id, self.leader, self.term, ticket, exact))
@@ -1055,7 +1051,7 @@ class CoreBase:
         # ticket's term refuses, and it remembers the ticket in case a duplicate arrives.
         if self.role_number != LEADER or message.term != self.term:
             return  # the leader of that term may have accepted a duplicate
-        if not self._is_new(message.sender, message.ticket):
+        if not self._answered_tickets.is_new(message.sender, message.ticket):
             return
         index = 0
         try:
@@ -1065,31 +1061,8 @@ class CoreBase:
         except (TypeError, LimitError, LogError):
             self._reject("impossible proposal")
             return
-        self._remember(message.sender, message.ticket)
+        self._answered_tickets.add(message.sender, message.ticket)
         self._early.append(ProposeReply(self.id, message.sender, self.term, message.ticket, index))
-
-    def _is_new(self, sender: NodeId, ticket: int) -> bool:
-        """Whether this ticket has not been answered yet.
-
-        An incarnation's tickets increase. Any below the oldest remembered counts as a duplicate.
-        """
-        life = (sender, ticket >> 31)
-        tickets = self._tickets.get(life)
-        if tickets is None:
-            return len(self._tickets) < TICKET_LIVES_MAX
-        return ticket > self._ticket_floors[life] and ticket not in tickets
-
-    def _remember(self, sender: NodeId, ticket: int) -> None:
-        life = (sender, ticket >> 31)
-        tickets = self._tickets.get(life)
-        if tickets is None:
-            tickets = self._tickets[life] = set()
-            self._ticket_floors[life] = -1
-        tickets.add(ticket)
-        if len(tickets) > TICKETS_KEPT:
-            ordered = sorted(tickets)
-            self._ticket_floors[life] = ordered[TICKETS_KEPT // 2]
-            tickets.difference_update(ordered[: TICKETS_KEPT // 2 + 1])
 
     # --- 6  Ready ----------------------------------------------------------------------------
 
