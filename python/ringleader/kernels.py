@@ -277,6 +277,7 @@ COMPILED = (
     "ringleader.consensus.transfer",
     "ringleader.consensus.incoming",
     "ringleader.consensus.tickets",
+    "ringleader.consensus.own_repair",
     "ringleader.consensus.core",
     "ringleader.consensus.raft.messages",
     "ringleader.consensus.raft.progress",

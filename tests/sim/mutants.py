@@ -1031,7 +1031,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {17},
         "a node that knows that it lost entries still campaigns",
         "tigerbeetle/tigerbeetle#2767",
-        _in(CORE_BASE, ("if self.repairing:  # it does not campaign", "if False:")),
+        _in(CORE_BASE, ("if self._repair.is_active:  # it does not campaign", "if False:")),
         setting=ROLLED_BACK,
     ),
     _mutant(

@@ -219,10 +219,10 @@ MUTANTS: tuple[Mutant, ...] = (
             ),
             (
                 "            self._become_follower(ballot, None)\n"
-                "            if not self.repairing:\n",
+                "            if not self._repair.is_active:\n",
                 "            self._become_follower(ballot, None)\n"
                 "            self.term = ballot\n"
-                "            if not self.repairing:\n",
+                "            if not self._repair.is_active:\n",
             ),
         ),
         setting=_ALL,
@@ -775,7 +775,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {19},
         "an acceptor that knows that it lost values promises, and reports what is left",
         "Paxos Made Live §5.1",
-        _in(CORE, ("if self.repairing:  # its report would lack", "if False:  #")),
+        _in(CORE, ("if self._repair.is_active:  # its report would lack", "if False:  #")),
         setting=replace(
             ROLLED_BACK, consensus="paxos", config=(("pre_vote", False), ("check_quorum", True))
         ),

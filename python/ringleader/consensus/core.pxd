@@ -17,6 +17,7 @@ from ringleader.consensus.read_only cimport Lease, ReadOnly
 from ringleader.consensus.transfer cimport LeaderTransfer
 from ringleader.consensus.incoming cimport IncomingSnapshot
 from ringleader.consensus.tickets cimport AnsweredTickets
+from ringleader.consensus.own_repair cimport OwnRepair
 from ringleader.consensus.ready cimport HardState, Ready, new_ready
 
 # Once compiled, these constants are C variables and not module attributes.
@@ -38,6 +39,7 @@ cdef class CoreBase:
     cdef LeaderTransfer _transfer
     cdef IncomingSnapshot _incoming
     cdef AnsweredTickets _answered_tickets
+    cdef OwnRepair _repair
     cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
@@ -93,9 +95,6 @@ cdef class CoreBase:
     cdef list _outstanding
     cdef int64_t _disk_since
     cdef readonly dict rejected
-    cdef readonly bint repairing
-    cdef int64_t _nonce
-    cdef object _repair
     cdef readonly dict losses
     cdef public bint announces_loss
     cdef bint _repairs_peers
@@ -196,8 +195,7 @@ cdef class CoreBase:
     @cython.locals(other=CoreProgress, answered=int64_t)
     cdef bint _others_answered(self, CoreProgress peer) except -1
     cdef _grant_repair(self, CoreProgress peer)
-    cdef _on_loss_notice(self, message)
-    cdef bint _awaits_repair(self) except -1
+    cdef _begin_repair(self)
     cdef _request_repair(self, int64_t round)
     cdef _try_end_repair(self)
     cdef bint _promotable(self) except -1

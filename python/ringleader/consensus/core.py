@@ -49,6 +49,7 @@ from ringleader.consensus.message import (
     TimeoutNow,
 )
 from ringleader.consensus.nobody import Nobody as Nobody
+from ringleader.consensus.own_repair import OwnRepair
 from ringleader.consensus.pointers import LogPointers
 from ringleader.consensus.progress import CoreProgress
 from ringleader.consensus.quorum import QuorumSystem
@@ -110,8 +111,6 @@ class CoreBase:
     retention_bytes_max
                     lowers the size of the log that is kept for lagging members, unless it is None.
     progress        on the leader, the replication state of each other member.
-    repairing       this node has lost entries that it acknowledged, and does not vote until it has
-                    them back. Invariant: meanwhile `vote` is `ABSTAINS`.
     losses          how often this node has learned of such a loss, by member, itself included.
     announces_loss  whether a leader tells a member of its loss. Set it once every member, the
                     transport and the storage can handle what `consensus.repair` defines. Until
@@ -236,12 +235,11 @@ class CoreBase:
         self._disk_since = 0
         self.rejected: dict[str, int] = {}
 
-        self.repairing = self.vote == ABSTAINS
-        self.losses: dict[NodeId, int] = {self.id: 1} if self.repairing else {}
+        self._repair = OwnRepair()
+        self.losses: dict[NodeId, int] = {}
+        if self.vote == ABSTAINS:
+            self._begin_repair()
         self.announces_loss = False
-        # The repair of this node: the nonce of its requests, and the leader's reply.
-        self._nonce = self._draw() if self.repairing else 0
-        self._repair: RepairReply | None = None
         #: Leader: whether some member may be under repair.
         self._repairs_peers = False
         #: Candidate: the election, as (term, pre), in which each voter last abstained.
@@ -288,6 +286,12 @@ class CoreBase:
     def transferee(self) -> NodeId | None:
         """The node to which this leader is transferring leadership, if any."""
         return self._transfer.transferee
+
+    @property
+    def repairing(self) -> bool:
+        """Whether this node has lost entries that it acknowledged, and does not vote until it has
+        them back. Meanwhile `vote` is `ABSTAINS`."""
+        return self._repair.is_active
 
     @property
     def uncommitted_bytes(self) -> int:
@@ -347,7 +351,7 @@ class CoreBase:
             "receiving_snapshot_bytes": self._incoming.received_bytes,
             "ticks": self.now,
             "rejected": dict(self.rejected),
-            "repairing": self.repairing,
+            "repairing": self._repair.is_active,
         }
 
     # --- time --------------------------------------------------------------------------------
@@ -365,7 +369,7 @@ class CoreBase:
             self._on_deadline()
 
     def _on_deadline(self) -> None:
-        if self.repairing:  # it does not campaign
+        if self._repair.is_active:  # it does not campaign
             self._request_repair(0)  # wakes a quiesced leader
             self._set_election_deadline()
             return
@@ -453,7 +457,7 @@ class CoreBase:
             self._reject(problem)
         else:
             self._step(message)
-        if self.repairing:
+        if self._repair.is_active:
             self._try_end_repair()
 
     def _is_usable(self, membership: bytes) -> bool:
@@ -531,7 +535,7 @@ class CoreBase:
         self._end_election()
         self._set_election_deadline()
         self._repairs_peers = False
-        if self.repairing:
+        if self._repair.is_active:
             self._abstain()
 
     def _stop_leading(self) -> None:
@@ -554,7 +558,7 @@ class CoreBase:
             ProposalRefused: the current leader may hold a lease, this node's disk hangs, or this
                 node is being repaired.
         """
-        if self.repairing:
+        if self._repair.is_active:
             raise ProposalRefused(
                 f"{self.id!r} cannot lead now: it has lost entries, and waits for a leader to "
                 "send them again"
@@ -916,7 +920,7 @@ class CoreBase:
             or message.term != self.term
         ):
             return
-        if not self.repairing and self._promotable() and not self._disk_hangs():
+        if not self._repair.is_active and self._promotable() and not self._disk_hangs():
             self._campaign(False, True)
 
     def _outranked(self) -> bool:
@@ -1227,7 +1231,7 @@ class CoreBase:
             self._on_durable(ready)
         elif ready._writes() or ready.number >= self._outstanding[0].number:
             raise MisuseError(f"persisted({ready!r}): it is not the oldest that is outstanding")
-        if self.repairing:
+        if self._repair.is_active:
             self._try_end_repair()
 
     def _on_durable(self, ready: Ready) -> None:
@@ -1296,9 +1300,10 @@ class CoreBase:
         elif self.role_number != FOLLOWER or message.sender != self.leader:
             return
         elif isinstance(message, LossNotice):
-            self._on_loss_notice(message)
-        elif self.repairing and message.nonce == self._nonce:
-            self._repair = message
+            if self._repair.is_news(message.term, message.round):
+                self._begin_repair()
+        else:
+            self._repair.take_reply(message)
 
     def _knows_voter(self, node: NodeId) -> bool:
         """Whether `node` votes in any membership that this node knows."""
@@ -1422,38 +1427,20 @@ class CoreBase:
 
     # The member's side.
 
-    def _on_loss_notice(self, message: LossNotice) -> None:
-        reply = self._repair
-        if reply is not None and (message.term, message.round) <= (reply.term, reply.round):
-            return  # delayed: that loss is being repaired, or was
-        if self._awaits_repair():
-            return
-        if not self.repairing:
+    def _begin_repair(self) -> None:
+        if not self._repair.is_active:
             self.losses[self.id] = self.losses.get(self.id, 0) + 1
-        self.repairing = True
+        self._repair.begin(self._draw())
         self._abstain()
-        self._nonce = self._draw()
-        self._repair = None
-
-    def _awaits_repair(self) -> bool:
-        """Whether this node must not accept entries: it may have forgotten a later term."""
-        return self.repairing and (self._repair is None or self._repair.term != self.term)
-
-    def _is_repair_provisional(self) -> bool:
-        """Whether the leader has yet to name the index at which this node's repair ends."""
-        return self._repair is not None and self._repair.index == INDEX_MAX
 
     def _request_repair(self, round: int) -> None:
         if self.leader is not None:
-            self._reply(RepairRequest(self.id, self.leader, self.term, round, self._nonce))
+            self._reply(RepairRequest(self.id, self.leader, self.term, round, self._repair.nonce))
 
     def _try_end_repair(self) -> None:
-        reply = self._repair
-        if reply is None or self._awaits_repair():
-            return
-        if min(self._pointers.commit, self._pointers.stable) >= reply.index:
-            self.repairing = False
-            self._stop_abstaining(reply.sender)
+        leader = self._repair.try_end(self.term, min(self._pointers.commit, self._pointers.stable))
+        if leader is not None:
+            self._stop_abstaining(leader)
 
     # --- 8  hooks: methods that each algorithm implements ------------------------------------
 

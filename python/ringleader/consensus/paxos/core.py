@@ -542,13 +542,13 @@ class MultiPaxos(CoreBase):
                     self.known = max(self.known, message.commit)
                     if self.now >= self._fetch_due:
                         self._fetch(message.sender)
-                if self.repairing:
+                if self._repair.is_active:
                     self._reply(Abstention(self.id, message.sender, ballot, True))
                     return
                 self._reply(Promise(self.id, message.sender, ballot, message.attempt, True))
                 return
             self._become_follower(ballot, None)
-            if not self.repairing:
+            if not self._repair.is_active:
                 self._vote_for(message.sender)
         elif self.now < self._no_votes_until and self.config.check_quorum:
             return  # the previous leader may hold a lease; the sender will retry
@@ -556,7 +556,7 @@ class MultiPaxos(CoreBase):
             # The leader asks a voter of a pending membership, and this voter is ahead of it.
             self._reply(Nack(self.id, message.sender, self.term, ballot, self._pointers.commit))
             return
-        if self.repairing:  # its report would lack what it has forgotten
+        if self._repair.is_active:  # its report would lack what it has forgotten
             self._reply(Abstention(self.id, message.sender, ballot))
             return
         blocks = self._report(message.commit, ballot)
@@ -816,13 +816,13 @@ class MultiPaxos(CoreBase):
         if ballot > self.term:
             self._protect_lease()
             self._become_follower(ballot, message.sender)
-            if not self.repairing:
+            if not self._repair.is_active:
                 self._vote_for(message.sender)
         self._hear_leader(message.sender)
-        if self.repairing and self._awaits_repair():
+        if self._repair.is_active and self._repair.awaits_reply(self.term):
             self._request_repair(message.round)
             return
-        if self.repairing and message.round != 0 and self._is_repair_provisional():
+        if self._repair.is_active and message.round != 0 and self._repair.is_provisional():
             self._request_repair(message.round)
         first = last = 0
         block = message.block

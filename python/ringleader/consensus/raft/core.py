@@ -475,7 +475,7 @@ class Raft(CoreBase):
         self._count_ballots()
 
     def _on_request_vote(self, message: RequestVote) -> None:
-        if self.repairing:
+        if self._repair.is_active:
             self._reply(repair.answer_candidate(self, message))
             return
         # §5.2: one vote per term, and none against a known leader. A pre-vote binds nobody, so one
@@ -566,7 +566,7 @@ class Raft(CoreBase):
     def _on_append_entries(self, message: AppendEntries) -> None:
         """Figure 2, "AppendEntries RPC, receiver implementation"."""
         self._hear_leader(message.sender)
-        if self.repairing and self._awaits_repair():
+        if self._repair.is_active and self._repair.awaits_reply(self.term):
             self._request_repair(message.round)
             return
         block = message.block
@@ -683,7 +683,7 @@ class Raft(CoreBase):
             or sender != self.leader
             or self._shown.term != term
             or self._outstanding
-            or self.repairing
+            or self._repair.is_active
             or self._pointers.failure is not None
         ):
             return False
@@ -933,7 +933,7 @@ class Raft(CoreBase):
 
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
         self._hear_leader(message.sender)
-        if self._awaits_repair():
+        if self._repair.awaits_reply(self.term):
             self._request_repair(message.round)
             return
         if self._incoming.complete is not None:
@@ -1291,7 +1291,7 @@ class Raft(CoreBase):
         if self.role_number != FOLLOWER or message.sender != self.leader:
             return
         self.heard = self.now
-        if self._last == message.index == self._pointers.commit and not self.repairing:
+        if self._last == message.index == self._pointers.commit and not self._repair.is_active:
             self._rest()
         else:
             self._set_election_deadline()
