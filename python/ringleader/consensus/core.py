@@ -1,9 +1,22 @@
 # cython: auto_pickle=False
 """The parts that Raft and Multi-Paxos share: time, proposals, reads, repair and `Ready`.
 
-`CoreBase` owns the log and tracks how much of it is durable, committed and applied. A subclass
-decides who may lead, what to send, and when an entry is committed. D§n cites Ongaro's dissertation
-"Consensus: Bridging Theory and Practice", 2014.
+`CoreBase` owns the log, the term and the vote. A subclass decides who may lead, what to send, and
+when an entry is committed. D§n cites Ongaro's dissertation "Consensus: Bridging Theory and
+Practice", 2014.
+
+These parts own the rest of the state. Each opens with its rules, and none calls the core:
+
+    pointers.py     LogPointers         what is committed, applied, stable and handed over
+    read_only.py    ReadOnly, Lease     pending reads, rounds of heartbeats, and the lease
+    transfer.py     LeaderTransfer      the transfer of leadership, and the backoff of priorities
+    incoming.py     IncomingSnapshot    the snapshot that is being received
+    tickets.py      AnsweredTickets     the forwarded proposals that a leader has answered
+    own_repair.py   OwnRepair           the repair of this node's lost entries
+
+The pointers, `_enter_term` and `_vote_for` check their invariants, also in production. If one is
+broken, the call raises `CoreInvariantError`, and so does every later `ready()`. So nothing more is
+stored, sent or applied, and a `Driver` fails as it does after a failed write.
 
 The code is in this order:
     CoreBase.tick, step     time and messages

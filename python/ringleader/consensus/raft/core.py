@@ -30,9 +30,10 @@ that lost entries (`ringleader.consensus.repair`). This file follows the order o
     5  transfer             D§3.10
     6  quiescence           for processes with very many groups
 
-Where the rules of figure 2 are, here or in `CoreBase`:
+Where the rules of figure 2 are, here or in `CoreBase` and its parts:
 
-    currentTerm, votedFor, log              Raft.__init__, HardState
+    currentTerm, votedFor, log              _enter_term, _vote_for, HardState, Log
+    commitIndex, lastApplied                LogPointers
     durable before responding               _reply, ready, persisted
     nextIndex[], matchIndex[]               Progress, _adopt_progress
     AppendEntries 1: an old term            _step
@@ -56,6 +57,17 @@ Where the rules of figure 2 are, here or in `CoreBase`:
     InstallSnapshot (figure 13)             _on_install_snapshot, _install_snapshot
     C_old,new (section 6)                   change_config, _append_membership
     C_new                                   _on_membership_committed
+
+Where the rules of the lease are (D§6.4.1):
+
+    it begins when a round is sent          _begin_round, Lease.round_sent
+    a quorum's answers renew it             _count_rounds, Lease.round_acked
+    it ends before the election timeout     Config.lease_ticks, Lease.holds
+    it needs a commit of this term          has_lease, _knows_all
+    voters refuse others meanwhile          _hears_leader, in _step, _on_request_vote and campaign
+    they do so after a restart too          _no_votes_until
+    new quorums revoke it                   _adopt_progress
+    a transfer gives it up                  _try_transfer
 
 The core has no clock, thread or socket, and its randomness comes from a seed. The file is plain
 Python. The build adds the C types of core.pxd; RINGLEADER_PURE=1 runs the source.
