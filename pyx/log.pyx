@@ -50,7 +50,7 @@ from ringleader._native.log cimport Block  # names its own .pxd, so that builds 
 
 from numbers import Integral
 
-from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long
+from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long, too_wide
 from ringleader.errors import (
     BlockError,
     FormatTypeError,
@@ -77,8 +77,6 @@ cdef extern from "numpy/arrayobject.h":
     void *PyArray_DATA(PyArrayObject *array)
     void PyArray_CLEARFLAGS(PyArrayObject *array, int flags)
     int PyArray_SetBaseObject(PyArrayObject *array, object stolen) except -1
-
-assert RL_BLOCK_BYTES_MAX == 1073741824  # the default of max_bytes, which has to be a literal
 
 cdef enum:
     # Above this size, releasing the GIL pays off.
@@ -1424,20 +1422,29 @@ cdef class Log:
             self.refuse_range(lo, hi)
         return 0
 
-    def block(self, object lo, object hi, object max_bytes=1073741824, bint bare=False):
-        """Encode the entries [lo, hi) as a block, cut to fit max_bytes, but at least one.
+    def block(self, object lo, object hi, object max_bytes=None, bint bare=False):
+        """Encode the entries [lo, hi) as a block.
 
         Args:
             lo, hi: indices.
-            max_bytes: limit for the whole block, header included.
+            max_bytes: if given, the block ends early rather than exceed this size, header included,
+                or the limits of a block. It has at least one entry, and `last` says where it ends.
             bare: omit the payloads of non-control entries, for witnesses.
 
         Raises:
             LogIndexError: the log does not hold all of them, or lo is not below hi.
+            LimitError: without `max_bytes`, they exceed `limits.BLOCK_ENTRIES_MAX` or
+                `limits.BLOCK_BYTES_MAX`.
         """
-        cdef uint64_t low, high, bytes_max
+        cdef uint64_t low, high, size, bytes_max = RL_BLOCK_BYTES_MAX
+        cdef size_t at, count
         self.read_range(lo, hi, &low, &high, False)
-        read_bytes_max(max_bytes, &bytes_max)
+        if max_bytes is None:
+            at, count = <size_t>(low - self.c.base - 1), <size_t>(high - low)
+            if rl_log_fit(&self.c, at, count, bytes_max, bare, &size) < count:
+                raise too_wide(low, high)
+        else:
+            read_bytes_max(max_bytes, &bytes_max)
         return self._c_block(<int64_t>low, <int64_t>high, bytes_max, bare)
 
     cpdef Block _c_block(self, int64_t lo, int64_t hi, uint64_t max_bytes, bint bare):
@@ -1467,14 +1474,20 @@ cdef class Log:
         made.adopt(data)
         return made
 
-    def entries(self, object lo, object hi, object max_bytes=1073741824):
-        """A view of the entries [lo, hi), cut to fit a block of max_bytes.
+    def entries(self, object lo, object hi, object max_bytes=None):
+        """A view of the entries [lo, hi), however many they are.
+
+        Args:
+            lo, hi: indices.
+            max_bytes: if given, the view ends where `block(lo, hi, max_bytes)` would end.
 
         Raises:
             LogIndexError: the log does not hold all of them, or lo is above hi.
         """
         cdef uint64_t low, high, bytes_max
         self.read_range(lo, hi, &low, &high, True)
+        if max_bytes is None:
+            return self.view(<size_t>(low - self.c.base - 1), <size_t>(high - low))
         read_bytes_max(max_bytes, &bytes_max)
         return self._c_entries(<int64_t>low, <int64_t>high, bytes_max)
 

@@ -756,9 +756,10 @@ def test_blocks_and_entries_of_a_log(log: ModuleType) -> None:
         for wrong in (-1, 2**64):
             with pytest.raises(SettingError):
                 take(11, 12, wrong)
-        for wrong in (True, "1", None):
+        for wrong in (True, "1", 1.0):
             with pytest.raises(SettingTypeError):
                 take(11, 12, wrong)
+        for wrong in (True, "1", None):
             with pytest.raises(SettingTypeError):
                 take(wrong, 12)
     with pytest.raises(LogIndexError):
@@ -794,12 +795,35 @@ def test_bare_blocks_keep_control_payloads(log: ModuleType) -> None:
 def test_a_block_has_at_most_so_many_entries() -> None:
     made = native.Log()
     made.append(1, [b""] * (BLOCK_ENTRIES_MAX + 5))
-    assert len(made.block(1, made.last + 1)) == BLOCK_ENTRIES_MAX
-    assert len(made.block(1, made.last + 1, bare=True)) == BLOCK_ENTRIES_MAX
-    assert len(made.entries(1, made.last + 1)) == BLOCK_ENTRIES_MAX
-    block = native.Block(bytes(made.block(3, made.last + 1)))
-    assert (block.first, len(block)) == (3, BLOCK_ENTRIES_MAX)
+    end = made.last + 1
+    assert len(made.block(1, end, 2**40)) == BLOCK_ENTRIES_MAX
+    assert len(made.block(1, end, 2**40, bare=True)) == BLOCK_ENTRIES_MAX
+    assert len(made.entries(1, end, 2**40)) == BLOCK_ENTRIES_MAX
+    block = native.Block(bytes(made.block(6, end)))
+    assert (block.first, len(block)) == (6, BLOCK_ENTRIES_MAX)
     assert block.nbytes <= BLOCK_BYTES_MAX
+
+
+def test_a_range_is_whole_or_refused(log: ModuleType, monkeypatch: pytest.MonkeyPatch) -> None:
+    most = BLOCK_ENTRIES_MAX if log is native else 10
+    monkeypatch.setattr(reference, "BLOCK_ENTRIES_MAX", most)
+    made = log.Log()
+    made.append(1, np.ones((most + 1, 1), np.uint8))
+    assert made.entries(1, made.last + 1).payload.sum() == most + 1
+    for bare in False, True:
+        with pytest.raises(LimitError, match="pass max_bytes"):
+            made.block(1, made.last + 1, bare=bare)
+
+
+@pytest.mark.soak
+def test_a_range_of_too_many_bytes_is_whole_or_refused() -> None:
+    made = native.Log()
+    for _ in range(4):
+        made.append(1, np.zeros((1, PAYLOAD_BYTES_MAX), np.uint8))
+    assert made.entries(1, 5).payload_bytes == BLOCK_BYTES_MAX
+    assert len(made.block(1, 5, bare=True)) == 4
+    with pytest.raises(LimitError, match="pass max_bytes"):
+        made.block(1, 5)
 
 
 # --- dropping -----------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, final, overload
 
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import LimitError, SettingError, SettingTypeError
-from ringleader.limits import PAYLOAD_BYTES_MAX
+from ringleader.limits import BLOCK_BYTES_MAX, BLOCK_ENTRIES_MAX, PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:
     import numpy as np
@@ -161,6 +161,14 @@ def too_long(position: int) -> LimitError:
     return LimitError(
         f"payload at position {position} has more than {PAYLOAD_BYTES_MAX} bytes "
         "(limits.PAYLOAD_BYTES_MAX)"
+    )
+
+
+def too_wide(lo: int, hi: int) -> LimitError:
+    """Return the error for a range of entries that no block can hold."""
+    return LimitError(
+        f"the entries [{lo}, {hi}) do not fit one block, which holds {BLOCK_ENTRIES_MAX} entries "
+        f"and {BLOCK_BYTES_MAX} bytes; pass max_bytes, and continue after the block's last entry"
     )
 
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, final
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
-from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long
+from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long, too_wide
 from ringleader._reference.hashing import crc32c
 from ringleader._reference.scalar import simd as simd
 from ringleader._reference.scalar import simd_force as simd_force
@@ -234,6 +234,17 @@ def packed(first: int, entries: Sequence[Entry]) -> bytes:
     rest = BACK.pack(ends[-1]) + struct.pack(f"<{2 * len(entries)}Q", *words, *ends)
     rest += b"".join(payload for _, payload in entries)
     return front + CRC.pack(crc32c(front + rest)) + rest
+
+
+def fitting(entries: list[Entry], max_bytes: Any) -> list[Entry]:
+    """As many of the first entries as fit a block of max_bytes, but at least one."""
+    bytes_max = min(bytes_max_of(max_bytes), BLOCK_BYTES_MAX)
+    size = BLOCK_HEADER_BYTES
+    for count, (_, payload) in enumerate(entries):
+        size += BLOCK_ENTRY_BYTES + len(payload)
+        if count and (size > bytes_max or count == BLOCK_ENTRIES_MAX):
+            return entries[:count]
+    return entries
 
 
 def refuse(what: str) -> NoReturn:
@@ -590,34 +601,29 @@ class Log:
                 return candidate, self.term(candidate)
         return self._base, self._base_term
 
-    def _fitting(self, lo: Any, hi: Any, max_bytes: Any, bare: bool, empty: bool) -> list[Entry]:
-        """Entries [lo, hi), cut to fit a block of max_bytes, but at least one."""
+    def _range(self, lo: Any, hi: Any, empty: bool) -> tuple[int, list[Entry]]:
+        """The index `lo`, and the entries [lo, hi)."""
         low, high = index_of("lo", lo), number_of("hi", hi)
         if not (self._base < low <= high <= self.last + 1) or (low == high and not empty):
             raise LogIndexError(
                 f"[{lo}, {hi}) is not within the entries {self.first} ... {self.last}"
             )
-        bytes_max = min(bytes_max_of(max_bytes), BLOCK_BYTES_MAX)
-        chosen: list[Entry] = []
-        size = BLOCK_HEADER_BYTES
-        for word, payload in self._entries[low - self.first : high - self.first]:
-            kept = payload if word & CONTROL_BIT or not bare else b""
-            size += BLOCK_ENTRY_BYTES + len(kept)
-            if chosen and (size > bytes_max or len(chosen) == BLOCK_ENTRIES_MAX):
-                break
-            chosen.append((word, kept))
-        return chosen
+        return low, self._entries[low - self.first : high - self.first]
 
-    def block(
-        self, lo: int, hi: int, max_bytes: int = BLOCK_BYTES_MAX, bare: bool = False
-    ) -> Block:
-        return Block(packed(index_of("lo", lo), self._fitting(lo, hi, max_bytes, bare, False)))
+    def block(self, lo: int, hi: int, max_bytes: int | None = None, bare: bool = False) -> Block:
+        first, wanted = self._range(lo, hi, False)
+        if bare:
+            wanted = [(word, payload if word & CONTROL_BIT else b"") for word, payload in wanted]
+        chosen = fitting(wanted, BLOCK_BYTES_MAX if max_bytes is None else max_bytes)
+        if max_bytes is None and len(chosen) < len(wanted):
+            raise too_wide(first, first + len(wanted))
+        return Block(packed(first, chosen))
 
-    def entries(self, lo: int, hi: int, max_bytes: int = BLOCK_BYTES_MAX) -> Entries:
-        chosen = self._fitting(lo, hi, max_bytes, False, True)
-        before = self._entries[: index_of("lo", lo) - self.first]
+    def entries(self, lo: int, hi: int, max_bytes: int | None = None) -> Entries:
+        first, wanted = self._range(lo, hi, True)
+        before = self._entries[: first - self.first]
         origin = self._origin + sum(len(payload) for _, payload in before)
-        return Entries(index_of("lo", lo), chosen, origin)
+        return Entries(first, wanted if max_bytes is None else fitting(wanted, max_bytes), origin)
 
     # --- the names under which the cores call the kernel with C integers ----------------------
 

@@ -44,6 +44,7 @@ A log guarantees, for any input:
  5. A view (a column, `log[index]`, `Entries`, `rows()`, `ragged()`, a loop) never changes. If the
     log must move or overwrite memory that a view holds, it switches to a new arena. The view then
     keeps all of the old one in memory.
+ 6. `entries` and `block` give the whole range or raise, unless the caller passes `max_bytes`.
 
 Use a log from one thread at a time. Views and blocks may be shared between threads.
 

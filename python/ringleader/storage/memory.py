@@ -16,6 +16,7 @@ from ringleader.consensus.ready import (
 )
 from ringleader.errors import StorageError
 from ringleader.hashing import crc32c
+from ringleader.limits import BLOCK_BYTES_MAX
 from ringleader.storage.files import Bytes, Done
 
 
@@ -45,7 +46,7 @@ class MemoryStorage:
         """Return what has been written so far, with a copy of the log."""
         log = replica_log(self._log.base, self._log.base_term)
         while log.last < self._log.last:
-            log.append_block(self._log.block(log.last + 1, self._log.last + 1))
+            log.append_block(self._log.block(log.last + 1, self._log.last + 1, BLOCK_BYTES_MAX))
         partial = None
         if (chunk := self._partial) is not None:
             partial = (

@@ -14,7 +14,7 @@ from ringleader.consensus.membership import Membership
 from ringleader.consensus.paxos.core import MultiPaxos
 from ringleader.consensus.raft.core import Raft
 from ringleader.consensus.ready import HardState, Ready
-from ringleader.limits import BLOCK_ENTRIES_MAX
+from ringleader.limits import BLOCK_BYTES_MAX
 from ringleader.runtime.datadir.replica_ids import replica_id_of
 
 
@@ -48,7 +48,7 @@ def write(
     state = HardState(term, None, log.last)
     while first <= log.last:
         ready = Ready(1)
-        ready.block = log.block(first, min(first + BLOCK_ENTRIES_MAX, log.last + 1))
+        ready.block = log.block(first, log.last + 1, BLOCK_BYTES_MAX)
         if (first := ready.block.last + 1) > log.last:
             ready.hard_state, ready.clears_aside = state, True
         storage.write(ready, lambda ready: None)
