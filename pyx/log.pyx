@@ -1118,6 +1118,7 @@ cdef class Log:
             payloads: a list or another iterable of bytes, in which other buffers are copied twice.
                 Or a NumPy array, where the bytes of each row, record or number are one payload.
                 A string of dtype "S" ends before its trailing zeros, as it does for NumPy.
+                Gaps between the fields of a record are stored as zeros.
                 Or a `Ragged`, which is one buffer with offsets.
             control: mark them as control entries.
 

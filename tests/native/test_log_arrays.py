@@ -24,6 +24,7 @@ ROWS = np.arange(60, dtype=np.uint8).reshape(5, 12)
 RECORD = np.dtype([("Op", "u1"), ("key", "S3"), ("amount", "<i8")])
 RECORDS = ROWS.view(RECORD).ravel()
 WHOLE = [row.tobytes() for row in ROWS]
+WITHOUT_KEYS = [it[:1] + bytes(3) + it[4:] for it in WHOLE]
 
 #: Each form of payloads, and the payloads that it stands for.
 FORMS: dict[str, tuple[Any, list[bytes]]] = {
@@ -36,7 +37,13 @@ FORMS: dict[str, tuple[Any, list[bytes]]] = {
     "three dimensions": (ROWS.view("<u2").reshape(5, 2, 3), WHOLE),
     "records": (RECORDS, WHOLE),
     "a recarray": (RECORDS.view(np.recarray), WHOLE),
-    "records with gaps": (RECORDS[["Op", "amount"]][::2], WHOLE[::2]),
+    "records with gaps": (RECORDS[["Op", "amount"]], WITHOUT_KEYS),
+    "every second record with gaps": (RECORDS[["Op", "amount"]][::2], WITHOUT_KEYS[::2]),
+    "a list of records with gaps": (list(RECORDS[["amount", "Op"]]), WITHOUT_KEYS),
+    "records with gaps in a Ragged": (
+        Ragged(RECORDS[["Op", "amount"]], [0, 12, 24]),
+        WITHOUT_KEYS[:2],
+    ),
     "numbers": (RECORDS["amount"], [it[4:] for it in WHOLE]),
     "times": (RECORDS["amount"].view("<M8[s]"), [it[4:] for it in WHOLE]),
     "big-endian": (np.array([1, 2], ">u2"), [b"\0\1", b"\0\2"]),
@@ -61,6 +68,7 @@ REFUSED: dict[str, tuple[Any, str]] = {
     "one row": (ROWS[0], "where a payload ends"),
     "no dimension": (np.array(5), "must be a list"),
     "masked": (np.ma.masked_array(ROWS), "mask"),
+    "masked as a payload": ([np.ma.masked_array(ROWS)], "position 0 .* mask"),
 }
 
 
@@ -82,6 +90,43 @@ def test_each_form_is_the_same_as_its_list(kernel: ModuleType, form: str) -> Non
     packed = bytes(reference.Block.pack(2, 2, wanted))
     assert bytes(kernel.Block.pack(2, 2, payloads)) == bytes(log.block(2, log.last + 1)) == packed
     assert bytes(kernel.Block.pack(2, np.full(len(wanted), 2), payloads)) == packed
+
+
+PADDED = np.dtype([("a", "u1"), ("b", "<u2")], align=True)
+#: Each dtype, and its item if all of the memory had the value 1.
+ITEMS: dict[str, tuple[Any, bytes]] = {
+    "a time": ("<M8[s]", b"\1" * 8),
+    "a duration": ("<m8[s]", b"\1" * 8),
+    "a record with a time": ([("at", "<M8[ns]"), ("n", "u1")], b"\1" * 9),
+    "plain bytes": ("V3", b"\1\1\1"),
+    "aligned": (PADDED, b"\1\0\1\1"),
+    "nested": ([("n", "u1"), ("pairs", PADDED, (2,))], b"\1" + b"\1\0\1\1" * 2),
+    "a gap at the end": ({"names": ["a"], "formats": ["u1"], "itemsize": 3}, b"\1\0\0"),
+    "overlapping": (
+        {"names": ["a", "b"], "formats": [PADDED, "u1"], "offsets": [1, 2], "itemsize": 5},
+        b"\0\1\1\1\1",
+    ),
+}
+
+
+@pytest.mark.parametrize("kind", ITEMS)
+def test_every_form_takes_every_dtype_and_clears_its_gaps(kernel: ModuleType, kind: str) -> None:
+    dtype, item = ITEMS[kind]
+    memory = bytearray(b"\1" * 6 * len(item))
+    array = np.frombuffer(memory, dtype)
+    table = array.reshape(3, 2)
+    for payloads, wanted in [
+        (array, [item] * 6),
+        (table, [item * 2] * 3),
+        (table.T, [item * 3] * 2),
+        ([array, array[::2], table.T, array[:0]], [item * 6, item * 3, item * 6, b""]),
+        ([array[0], array[0, ...]], [item] * 2),
+        (Ragged(table, [0, len(item), len(memory)]), [item, item * 5]),
+    ]:
+        log = kernel.Log()
+        log.append(1, payloads)
+        assert [payload for _, payload in log] == wanted
+    assert set(memory) == {1}, "the caller's array must not change"
 
 
 @pytest.mark.parametrize("form", REFUSED)

@@ -6,10 +6,12 @@ NumPy only when it gets an array, because a node has none.
 
 from __future__ import annotations
 
+import math
 import operator
 import re
 import sys
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any, TypeAlias, final, overload
 
@@ -39,11 +41,11 @@ class Ragged(Sequence[bytes]):
         >>> list(Ragged(b"incrdel", [0, 4, 7]))
         [b'incr', b'del']
 
-    This is the layout of a binary column of Arrow. A log appends it with one copy, and makes no
-    Python object for a command.
+    A log appends it with one copy, and makes no Python object for a command.
 
     Args:
-        data: bytes, or another contiguous buffer or array. It is not copied.
+        data: bytes, or another contiguous buffer or array. It is not copied, unless it has
+            records with gaps between their fields, which become zeros.
         offsets: one more integer than there are commands. They count bytes and never decrease.
             They need not begin at 0 or end with `data`. They are copied.
 
@@ -183,8 +185,15 @@ def buffer_of(value: Any, name: str) -> memoryview:
     """Return the memory of one payload, or of several that are joined.
 
     Raises:
-        SettingTypeError: `value` is text, is no buffer, or has Python objects.
+        SettingTypeError: `value` is text, is no buffer, has Python objects, or is masked.
     """
+    numpy = sys.modules.get("numpy")
+    if numpy is not None and isinstance(value, (numpy.ndarray, numpy.void)):
+        _check_array(value, name)
+        if value.nbytes == 0:
+            return memoryview(b"")
+        if value.dtype.kind in "VMm":  # NumPy exports no times, and not all records
+            value = _raw_items(np.asarray(value))
     try:
         view = None if isinstance(value, str) else memoryview(value)  # NumPy's str is a buffer
     except (TypeError, ValueError):  # NumPy raises the latter for the dtypes that it cannot export
@@ -210,30 +219,63 @@ def from_buffer(payloads: Any) -> NDArray[np.uint8] | list[bytes]:
             f"payloads is one {type(payloads).__name__}, but must be a list of payloads, an array "
             "of them, or a Ragged"
         )
-    if payloads.ndim == 1 and payloads.dtype.kind in "SO":
+    dtype, is_flat = payloads.dtype, payloads.ndim == 1
+    if is_flat and dtype.kind in "SO":
         items: list[bytes] = payloads.tolist()  # the caller checks the items of any list
         return items
-    _check_items(payloads)
-    count = len(payloads)
-    if payloads.nbytes == 0:
-        return np.empty((count, 0), np.uint8)
-    array = np.asarray(payloads)
-    if not array.flags.c_contiguous:
-        # A copy of records would leave the bytes between their fields undefined.
-        array = np.ascontiguousarray(array.view(f"V{array.itemsize}"))
-    return np.ndarray((count, array.nbytes // count), np.uint8, array)
-
-
-def _check_items(array: NDArray[Any]) -> None:
-    dtype = array.dtype
     if dtype.kind in "UT":
         raise SettingTypeError("payloads is an array of str; encode it, and pass a list of bytes")
-    if dtype.hasobject:
-        raise _has_objects("payloads")
-    if type(array) is not np.ndarray and isinstance(array, np.ma.MaskedArray):
-        raise SettingTypeError("payloads is a masked array, and a log keeps no mask; fill it first")
-    if array.ndim == 1 and dtype == np.uint8:
+    _check_array(payloads, "payloads")
+    if is_flat and dtype.char == "B":
         raise SettingTypeError(
             "payloads is one row of bytes, which does not say where a payload ends; pass [row] for "
             "one payload, row.reshape(-1, size) for several of one size, or Ragged(row, offsets)"
         )
+    count = len(payloads)
+    if payloads.nbytes == 0:
+        return np.empty((count, 0), np.uint8)
+    array = np.asarray(payloads)
+    if not array.flags.c_contiguous or (dtype.kind == "V" and _field_mask(dtype) is not None):
+        array = np.ascontiguousarray(_raw_items(array))
+    return np.ndarray((count, array.nbytes // count), np.uint8, array)
+
+
+def _check_array(array: Any, name: str) -> None:
+    if array.dtype.hasobject:
+        raise _has_objects(name)
+    if type(array) is not np.ndarray and isinstance(array, np.ma.MaskedArray):
+        raise SettingTypeError(f"{name} is a masked array, and a log keeps no mask; fill it first")
+
+
+def _raw_items(array: NDArray[Any]) -> NDArray[np.void]:
+    """Return the items as plain bytes. Records with gaps are copied, with zeros in the gaps.
+
+    A gap holds the fields that a selection has left out, or whatever was in that memory before.
+    """
+    raw = array.view(f"V{array.itemsize}")
+    if (mask := _field_mask(array.dtype)) is None:
+        return raw
+    words = np.ascontiguousarray(raw).reshape(-1, 1).view(mask.dtype)
+    cleared: NDArray[np.void] = (words & mask).view(raw.dtype)
+    return cleared
+
+
+@lru_cache(maxsize=64)
+def _field_mask(dtype: np.dtype[Any]) -> NDArray[Any] | None:
+    """Return an item whose bits are set in its fields and not in its gaps, or None without gaps.
+
+    It is a row of the widest integers that divide the item.
+    """
+    mask = _field_bytes(dtype)
+    return None if mask.all() else mask.view(f"u{math.gcd(dtype.itemsize, 8)}")
+
+
+def _field_bytes(dtype: np.dtype[Any]) -> NDArray[np.uint8]:
+    if dtype.subdtype is not None:
+        return np.tile(_field_bytes(dtype.base), math.prod(dtype.shape))
+    if dtype.kind != "V" or dtype.fields is None:
+        return np.full(dtype.itemsize, 0xFF, np.uint8)
+    mask = np.zeros(dtype.itemsize, np.uint8)
+    for field, offset, *_ in dtype.fields.values():
+        mask[offset : offset + field.itemsize] |= _field_bytes(field)
+    return mask
