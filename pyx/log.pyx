@@ -50,7 +50,14 @@ from ringleader._native.log cimport Block  # names its own .pxd, so that builds 
 
 from numbers import Integral
 
-from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long, too_wide
+from ringleader._internal.payloads import (
+    Ragged,
+    buffer_of,
+    from_arrow,
+    from_buffer,
+    too_long,
+    too_wide,
+)
 from ringleader.errors import (
     BlockError,
     FormatTypeError,
@@ -171,6 +178,9 @@ cpdef object batch_of(object payloads):
         return from_buffer(payloads)
     if PyObject_CheckBuffer(payloads):
         return payloads if is_byte_rows(payloads) else from_buffer(payloads)
+    column = from_arrow(payloads)
+    if column is not None:
+        return column
     try:
         return tuple(payloads)  # no other thread can change a tuple
     except TypeError:
@@ -1119,13 +1129,13 @@ cdef class Log:
                 Or a NumPy array, where the bytes of each row, record or number are one payload.
                 A string of dtype "S" ends before its trailing zeros, as it does for NumPy.
                 Gaps between the fields of a record are stored as zeros.
-                Or a `Ragged`, which is one buffer with offsets.
+                Or a `Ragged`, which is one buffer with offsets, or a binary column of PyArrow.
             control: mark them as control entries.
 
         Raises:
             LogError: the term is 0, or below the last entry's.
             SettingTypeError: an argument or a payload has the wrong type. That includes arrays of
-                str or of other objects than bytes, and a single row of bytes.
+                str or of other objects than bytes, a single row of bytes, and a column with nulls.
             LimitError: a payload is too long, or an index would exceed INDEX_MAX.
         """
         cdef uint64_t number

@@ -1,7 +1,7 @@
-"""The forms in which a log takes payloads from NumPy, and gives them back.
+"""The forms in which a log takes payloads from NumPy and Arrow, and gives them back.
 
 Both implementations of the log share this module, so that one `Ragged` serves either. It imports
-NumPy only when it gets an array, because a node has none.
+NumPy only when it gets an array, because a node has none. It never imports PyArrow.
 """
 
 from __future__ import annotations
@@ -31,6 +31,10 @@ Commands: TypeAlias = "Sequence[Buffer] | NDArray[Any]"
 
 #: The name of a field in the format of a buffer.
 _FIELD_NAME = re.compile(":[^:]*:")
+#: The formats of buffers of plain numbers, which have neither gaps nor objects.
+_PLAIN_FORMATS = frozenset("BbHhIiLlQqfd")
+#: The types of Arrow that have the layout of a `Ragged`, and the dtypes of their offsets.
+_ARROW_OFFSETS = {"binary": "i4", "string": "i4", "large_binary": "i8", "large_string": "i8"}
 
 
 @final
@@ -181,23 +185,27 @@ def _has_objects(name: str) -> SettingTypeError:
     )
 
 
+def _is_instance(value: Any, module: str, name: str) -> bool:
+    """Check for a class without importing its module, which another thread may be importing."""
+    loaded = sys.modules.get(module)
+    return loaded is not None and isinstance(value, getattr(loaded, name, ()))
+
+
 def buffer_of(value: Any, name: str) -> memoryview:
     """Return the memory of one payload, or of several that are joined.
 
     Raises:
         SettingTypeError: `value` is text, is no buffer, has Python objects, or is masked.
     """
-    numpy = sys.modules.get("numpy")
-    if numpy is not None and isinstance(value, (numpy.ndarray, numpy.void)):
-        _check_array(value, name)
-        if value.nbytes == 0:
-            return memoryview(b"")
-        if value.dtype.kind in "VMm":  # NumPy exports no times, and not all records
-            value = _raw_items(np.asarray(value))
     try:
         view = None if isinstance(value, str) else memoryview(value)  # NumPy's str is a buffer
-    except (TypeError, ValueError):  # NumPy raises the latter for the dtypes that it cannot export
+    except (TypeError, ValueError):  # NumPy raises the latter for times, and for some records
         view = None
+    if view is not None and view.format in _PLAIN_FORMATS and not hasattr(value, "mask"):
+        return view
+    if _is_instance(value, "numpy", "ndarray") or _is_instance(value, "numpy", "void"):
+        _check_array(value, name)
+        return _raw_items(np.asarray(value)).data if value.nbytes else memoryview(b"")
     if view is None:
         raise SettingTypeError(
             f"{name} is {type(value).__name__}, but must be bytes or another buffer"
@@ -255,9 +263,9 @@ def _raw_items(array: NDArray[Any]) -> NDArray[np.void]:
     raw = array.view(f"V{array.itemsize}")
     if (mask := _field_mask(array.dtype)) is None:
         return raw
-    words = np.ascontiguousarray(raw).reshape(-1, 1).view(mask.dtype)
-    cleared: NDArray[np.void] = (words & mask).view(raw.dtype)
-    return cleared
+    cleared = np.tile(mask, raw.size)
+    cleared &= np.ascontiguousarray(raw).reshape(-1).view(mask.dtype)
+    return cleared.view(raw.dtype)
 
 
 @lru_cache(maxsize=64)
@@ -279,3 +287,43 @@ def _field_bytes(dtype: np.dtype[Any]) -> NDArray[np.uint8]:
     for field, offset, *_ in dtype.fields.values():
         mask[offset : offset + field.itemsize] |= _field_bytes(field)
     return mask
+
+
+def from_arrow(column: Any) -> Ragged | None:
+    """Convert a binary or string column of PyArrow. Return None for any other object.
+
+    Raises:
+        SettingTypeError: the column has nulls.
+    """
+    is_chunked = _is_instance(column, "pyarrow", "ChunkedArray")
+    if not (is_chunked or _is_instance(column, "pyarrow", "Array")):
+        return None
+    arrow = sys.modules["pyarrow"]
+    if column.null_count:
+        raise SettingTypeError(
+            "payloads is a column with nulls, which a log cannot keep; fill or drop them first"
+        )
+    if str(column.type) in ("binary_view", "string_view"):
+        column = column.cast(arrow.large_binary())
+    if not (str(column.type) in _ARROW_OFFSETS or arrow.types.is_fixed_size_binary(column.type)):
+        return None
+    chunks = column.chunks if is_chunked else [column]
+    parts = [_from_chunk(chunk) for chunk in chunks if len(chunk)]
+    return parts[0] if len(parts) == 1 else _joined(parts)
+
+
+def _from_chunk(chunk: Any) -> Ragged:
+    """Return a view of a chunk, which may be a slice of its buffers."""
+    start, stop = chunk.offset, chunk.offset + len(chunk) + 1
+    buffers = chunk.buffers()
+    if (offset_type := _ARROW_OFFSETS.get(str(chunk.type))) is None:
+        offsets = np.arange(start, stop) * chunk.type.byte_width
+    else:
+        offsets = np.frombuffer(buffers[1], offset_type, stop)[start:]
+    return Ragged(buffers[-1] or b"", offsets)
+
+
+def _joined(parts: list[Ragged]) -> Ragged:
+    data = b"".join([part._data[part._offsets[0] : part._offsets[-1]].data for part in parts])
+    sizes = np.concatenate([[0], *(np.diff(part._offsets) for part in parts)])
+    return Ragged(data, sizes.cumsum())

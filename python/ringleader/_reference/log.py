@@ -14,7 +14,14 @@ from typing import TYPE_CHECKING, Any, NoReturn, final
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
-from ringleader._internal.payloads import Ragged, buffer_of, from_buffer, too_long, too_wide
+from ringleader._internal.payloads import (
+    Ragged,
+    buffer_of,
+    from_arrow,
+    from_buffer,
+    too_long,
+    too_wide,
+)
 from ringleader._reference.hashing import crc32c
 from ringleader._reference.scalar import simd as simd
 from ringleader._reference.scalar import simd_force as simd_force
@@ -97,6 +104,8 @@ def is_buffer(value: Any) -> bool:
 def batch_of(payloads: Any) -> Sequence[Any] | NDArray[np.uint8]:
     if isinstance(payloads, str | np.ndarray) or is_buffer(payloads):
         return from_buffer(payloads)
+    if (column := from_arrow(payloads)) is not None:
+        return column
     if not hasattr(payloads, "__iter__"):
         raise SettingTypeError(
             f"payloads is {type(payloads).__name__}, but must be a list of payloads"

@@ -14,9 +14,10 @@ payload of row i is
 
     payload[ends[i - 1] - ends_origin : ends[i] - ends_origin]      (from 0 for row 0)
 
-Payloads come as a list of bytes, as the rows or records of a NumPy array, or as a `Ragged`. A loop
-over a log, over `Entries` or over a `Block` gives (index, payload) of each command, and `rows()`
-and `ragged()` give all commands at once. These three skip control entries, which `len` counts.
+Payloads come as a list of bytes, as the rows or records of a NumPy array, as a `Ragged`, or as a
+binary column of PyArrow. A loop over a log, over `Entries` or over a `Block` gives (index, payload)
+of each command, and `rows()` and `ragged()` give all commands at once. These three skip control
+entries, which `len` counts.
 
 Entries travel as a `Block`: header, terms, ends and payload in one buffer. A block is encoded once,
 and the same bytes go to the wire, the write-ahead log and the follower's `try_append`.
