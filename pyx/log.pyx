@@ -903,6 +903,51 @@ cdef class Entries:
             return f"<Entries: none, before {self.first}>"
         return f"<Entries {self.first} ... {self.last}>"
 
+    def __reduce__(self):
+        return _entries_of, (self.first, self.start, encoded(self))
+
+
+cdef list encoded(Entries entries):
+    """Return the bytes of as many blocks as these entries need."""
+    cdef list blocks = []
+    cdef size_t count, at = 0
+    cdef uint64_t size
+    cdef rl_block written
+    cdef rl_log seen  # a log that has only these entries
+    if entries.count == 0:
+        return blocks
+    memset(&seen, 0, sizeof(rl_log))
+    seen.arena = &entries.arena.c
+    seen.terms, seen.ends = <uint64_t *>entries.terms_at, <uint64_t *>entries.ends_at
+    seen.start, seen.end = entries.start, entries.end
+    seen.base, seen.count = <uint64_t>entries.first - 1, entries.count
+    while at < seen.count:
+        count = rl_log_fit(&seen, at, seen.count - at, RL_BLOCK_BYTES_MAX, False, &size)
+        data = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>size)
+        rl_log_write_block(
+            &seen, at, count, False, <uint8_t *>PyBytes_AS_STRING(data), <size_t>size, &written
+        )
+        blocks.append(data)
+        at += count
+    return blocks
+
+
+# Pickles name these two functions, so they must keep their names and arguments.
+
+def _entries_of(first, origin, blocks):
+    cdef Log log = _log_of(first - 1, min(first - 1, 1), origin, blocks, first, False)
+    return log.view(0, log.c.count)
+
+
+def _log_of(base, base_term, origin, blocks, written_from, huge_pages):
+    cdef Log log = Log(base, base_term, huge_pages=huge_pages)
+    read_index("origin", origin, &log.c.start)
+    log.c.end = log.c.start
+    for block in blocks:
+        log._c_append_block(block)
+    read_number("written_from", written_from, &log.written)
+    return log
+
 
 # --- the log --------------------------------------------------------------------------------
 
@@ -910,6 +955,8 @@ cdef class Entries:
 @cython.no_gc
 cdef class Log:
     """One replicated log, indexed from 1. Use it from one thread at a time.
+
+    A copy or a pickle has all entries, and is independent of the original.
 
     Args:
         index: the last index of the snapshot that the log follows, or 0.
@@ -1070,6 +1117,12 @@ cdef class Log:
         if self.c.count == 0:
             return f"<Log: no entries after {self.base}>"
         return f"<Log of entries {self.first} ... {self.last}>"
+
+    def __reduce__(self):
+        blocks = encoded(self.view(0, self.c.count))
+        return _log_of, (
+            self.c.base, self.c.base_term, self.c.start, blocks, self.written, self.c.huge_pages
+        )
 
     # --- writing ----------------------------------------------------------------------------
 

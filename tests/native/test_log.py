@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import gc
 import json
 import operator
@@ -824,6 +825,33 @@ def test_a_range_of_too_many_bytes_is_whole_or_refused() -> None:
     assert len(made.block(1, 5, bare=True)) == 4
     with pytest.raises(LimitError, match="pass max_bytes"):
         made.block(1, 5)
+
+
+COPIES = [copy.copy, copy.deepcopy, lambda it: pickle.loads(pickle.dumps(it))]
+
+
+@pytest.mark.parametrize("copied", COPIES, ids=["copy", "deepcopy", "pickle"])
+@pytest.mark.parametrize("base", [0, 2, 5])
+def test_a_copy_is_equal_and_independent(log: ModuleType, copied: Any, base: int) -> None:
+    made = filled(log, [1, 1, 2 | CONTROL, 2, 3])
+    made.compact(base)
+    view = made.entries(min(made.first + 1, 6), 6)
+    twin, twin_view = copied(made), copied(view)
+    before, view_before = content(made), content(view)
+    for name in "base", "base_term", "last_term", "ends_origin", "written_from":
+        assert getattr(twin, name) == getattr(made, name), name
+    assert (type(twin_view), twin_view.ends.tolist()) == (type(view), view.ends.tolist())
+    made.truncate(made.first)
+    made.append(4, [b"another"])
+    assert (content(twin), content(twin_view)) == (before, view_before)
+    assert twin.append(5, [b"its own"]) == 6
+    assert (bytes(twin[6]), bytes(made[made.last])) == (b"its own", b"another")
+
+
+def test_a_copy_may_need_several_blocks() -> None:
+    made, numbers = native.Log(), np.arange(BLOCK_ENTRIES_MAX + 5, dtype="<u4")
+    made.append(1, numbers)
+    assert np.array_equal(copy.copy(made).payload.view("<u4"), numbers)
 
 
 # --- dropping -----------------------------------------------------------------------------------

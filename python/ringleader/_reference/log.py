@@ -501,6 +501,11 @@ class Log:
             return f"<Log: no entries after {self._base}>"
         return f"<Log of entries {self.first} ... {self.last}>"
 
+    def __copy__(self) -> Log:
+        made = Log()
+        vars(made).update(vars(self), _entries=[*self._entries])
+        return made
+
     # --- writing --------------------------------------------------------------------------------
 
     def append(
