@@ -17,6 +17,10 @@ void rl_record_seal(uint8_t *out, const rl_record *record, const void *payload) 
     rl_store32(out, rl_crc32c(0, out + AT_BYTES, size - AT_BYTES));
 }
 
+int rl_record_is(const uint8_t *data, size_t size, uint32_t kind_and_group) {
+    return size >= RL_RECORD_HEADER_BYTES && rl_load32(data + AT_KIND) == kind_and_group;
+}
+
 int rl_record_parse(
     const uint8_t *data, size_t size, uint32_t payload_bytes_max, rl_record *record
 ) {

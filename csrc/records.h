@@ -24,6 +24,9 @@ RL_INLINE size_t rl_record_size(size_t payload_bytes) {
  * has no bytes. */
 void rl_record_seal(uint8_t *out, const rl_record *record, const void *payload);
 
+/* Whether data[0, size) begins with a header of this kind and group. Nothing else is checked. */
+int rl_record_is(const uint8_t *data, size_t size, uint32_t kind_and_group);
+
 /* Whether a whole record, of at most payload_bytes_max, stands at the beginning of data[0, size);
  * if so (1), *record is its header.  data may be anything. */
 int rl_record_parse(

@@ -6,7 +6,13 @@ ringleader.consensus.log explains the design and lists the guarantees.
 """
 
 cimport cython
-from cpython.buffer cimport PyBuffer_FillInfo, PyObject_CheckBuffer
+from cpython.buffer cimport (
+    PyBUF_SIMPLE,
+    PyBuffer_FillInfo,
+    PyBuffer_Release,
+    PyObject_CheckBuffer,
+    PyObject_GetBuffer,
+)
 from cpython.bytes cimport (
     PyBytes_AS_STRING,
     PyBytes_CheckExact,
@@ -21,7 +27,7 @@ from cpython.number cimport PyNumber_Index
 from cpython.ref cimport Py_DECREF, Py_INCREF, PyObject
 from cpython.tuple cimport PyTuple_CheckExact
 from libc.stddef cimport size_t
-from libc.stdint cimport UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport SIZE_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
 from csrc.base cimport rl_load64, rl_store64
@@ -45,6 +51,7 @@ from csrc.pyitems cimport (
     PyTuple_GET_ITEM, PyTuple_GET_SIZE, PyTuple_SET_ITEM, rl_bytes_data, rl_bytes_size, rl_is_bytes,
     rl_references,
 )
+from csrc.replay cimport rl_replay, rl_replay_blocks
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from ringleader._native.log cimport Block  # names its own .pxd, so that builds depend on it
 
@@ -963,7 +970,8 @@ cdef class Log:
         term: the term of that entry, or 0.
         huge_pages: ask Linux for huge pages once the entries take 1 MiB. The log then grows much
             faster, but may take up to 6 MiB more than `nbytes`. The logs that a core or a storage
-            makes do without them, because a process may have many.
+            makes do without them, because a process may have many, unless a storage recovers more
+            than 16 MiB into one.
 
     Raises:
         LogError: only one of the two is 0.
@@ -1581,3 +1589,28 @@ cdef class Log:
         rl_arena_hold(&self.arena.c, self.c.head + at + count)
         made.arena = self.arena
         return made
+
+
+# --- recovery -------------------------------------------------------------------------------
+
+def replay_blocks(
+    Log log not None, data, size_t at, uint32_t word, uint32_t tag, uint64_t sequence,
+    uint64_t sequence_max
+):
+    """Append the blocks of the records from byte `at` on, as long as they continue the log.
+
+    The records must be intact, have this `word` (kind and group) and `tag`, and count on from
+    `sequence`, up to `sequence_max`. Returns the offset after them, the last sequence, and the
+    offset of the last record that began a batch, or None. It may stop early if the log needs a
+    new arena, as for its first entry.
+    """
+    cdef Py_buffer buffer
+    cdef rl_replay replay
+    replay.kind_and_group, replay.tag, replay.sequence_max = word, tag, sequence_max
+    replay.at, replay.sequence = at, sequence
+    replay.batch_at, replay.written_from = SIZE_MAX, log.written
+    PyObject_GetBuffer(data, &buffer, PyBUF_SIMPLE)
+    rl_replay_blocks(&log.c, <const uint8_t *>buffer.buf, <size_t>buffer.len, &replay)
+    PyBuffer_Release(&buffer)
+    log.written = replay.written_from
+    return replay.at, replay.sequence, None if replay.batch_at == SIZE_MAX else replay.batch_at

@@ -22,6 +22,7 @@ from ringleader._internal.payloads import (
     too_long,
     too_wide,
 )
+from ringleader._reference import records
 from ringleader._reference.hashing import crc32c
 from ringleader._reference.scalar import simd as simd
 from ringleader._reference.scalar import simd_force as simd_force
@@ -657,3 +658,26 @@ class Log:
     _c_append = append
     _c_append_block = append_block
     _c_try_append = try_append
+
+
+# --- recovery ---------------------------------------------------------------------------------
+
+
+def replay_blocks(
+    log: Log, data: Buffer, at: int, word: int, tag: int, sequence: int, sequence_max: int
+) -> tuple[int, int, int | None]:
+    """Append the blocks of the records from byte `at` on, as long as they continue the log."""
+    batch_at = None
+    while sequence < sequence_max and (found := records.parse(data, at, BLOCK_BYTES_MAX)):
+        durable, size = found[3:]
+        if found[:3] != (word, tag, sequence + 1) or durable > sequence:
+            break
+        start = at + records.HEADER_BYTES
+        try:
+            log.append_block(memoryview(data)[start : start + size])
+        except (BlockError, VersionError, LogError):
+            break
+        if durable == sequence:
+            batch_at = at
+        at, sequence = start + size + -size % records.ALIGN_BYTES, sequence + 1
+    return at, sequence, batch_at

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 #: crc, payload bytes, kind and group, tag, sequence, durable
 _HEADER = struct.Struct("<IIIIQQ")
 HEADER_BYTES = _HEADER.size
-_ALIGN_BYTES = 8
+ALIGN_BYTES = 8
 
 
 def seal(word: int, payload: Buffer, tag: int, sequence: int, durable: int) -> bytes:
@@ -25,7 +25,7 @@ def seal(word: int, payload: Buffer, tag: int, sequence: int, durable: int) -> b
         head = _HEADER.pack(0, len(data), word, tag, sequence, durable)
     except struct.error as error:
         raise OverflowError(str(error)) from None
-    body = head[4:] + data + bytes(-len(data) % _ALIGN_BYTES)
+    body = head[4:] + data + bytes(-len(data) % ALIGN_BYTES)
     return crc32c(body).to_bytes(4, "little") + body
 
 
@@ -36,7 +36,7 @@ def parse(data: Buffer, at: int, payload_bytes_max: int) -> tuple[int, int, int,
     if not 0 <= at <= len(view) - HEADER_BYTES:
         return None
     crc, count, word, tag, sequence, durable = _HEADER.unpack_from(view, at)
-    end = at + HEADER_BYTES + count + -count % _ALIGN_BYTES
+    end = at + HEADER_BYTES + count + -count % ALIGN_BYTES
     if count > payload_bytes_max or end > len(view):
         return None
     if crc32c(view[at + 4 : end]) != crc:

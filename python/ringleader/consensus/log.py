@@ -83,5 +83,5 @@ Log = _log.Log
 
 
 def replica_log(index: int = 0, term: int = 0) -> Log:
-    """Make the log of a replica. A process may have many, so none of them asks for huge pages."""
+    """Make the log of a replica. A process may have many, so it does not ask for huge pages."""
     return Log(index, term, huge_pages=False)

@@ -41,6 +41,8 @@ from ringleader.storage.files import Bytes
 
 HEADER_BYTES: int = records.HEADER_BYTES
 _GROUP_SHIFT = 8
+_WORD_AT = 8
+_WORD = struct.Struct("<I")
 _TAG_AT = 12
 ALIGN_BYTES = 8
 
@@ -245,6 +247,15 @@ def parse(data: memoryview, at: int) -> Record | None:
     payload = data[body : body + count]
     end = body + count + -count % ALIGN_BYTES
     return Record(kind, word >> _GROUP_SHIFT, tag, sequence, durable, payload, end)
+
+
+def block_header(data: memoryview, at: int) -> tuple[int, int] | None:
+    """The word of kind and group at byte `at`, and that group, if a block's record seems to begin
+    there. Nothing else is checked."""
+    if at + HEADER_BYTES > len(data) or data[at + _WORD_AT] != BLOCK:
+        return None
+    (word,) = _WORD.unpack_from(data, at + _WORD_AT)
+    return word, word >> _GROUP_SHIFT
 
 
 def find_witness(data: memoryview, start: int, tag: int, sequence: int) -> Record | None:

@@ -10,7 +10,9 @@ of sequence ends its segment. Then:
     3. Otherwise a crash tore the record. The log ends here, and the rest is cut off.
 
 These rules apply to the whole log, because all groups share one sequence. The contents of the
-records are replayed per group, into a `GroupState`.
+records are replayed per group, into a `GroupState`. Most records are blocks that continue their
+group's log. The log's kernel replays runs of those, with the same checks, and never refuses one: it
+stops, and leaves that record to the rules here.
 
 A restarted log never appends to an old segment. So a torn tail is never continued, and does no harm
 if it reappears.
@@ -28,6 +30,7 @@ from ringleader.consensus.founding import Founding
 from ringleader.consensus.log import Block, Log, replica_log
 from ringleader.consensus.ready import FoundedState, HardState, Snapshot
 from ringleader.errors import FormatError, LogDamagedError, LogError, LogIndexError, StorageError
+from ringleader.kernels import log as log_kernel
 from ringleader.limits import SNAPSHOT_PIECE_BYTES
 from ringleader.storage import layout, record
 from ringleader.storage.files import Bytes, Disk, Reader, has_watermark
@@ -37,6 +40,7 @@ from ringleader.storage.snapshot import Received, SnapshotFile
 
 #: A piece of this size stays in the processor's cache while it is checked and copied.
 _PIECE_BYTES = 2**18
+_SEQUENCE_MAX = 2**64 - 1
 
 
 class GroupState:
@@ -434,6 +438,9 @@ class Recovery:
         segment. Returns where they end in the view."""
         at = 0
         while limit is None or self.sequence + 1 < limit:
+            if offset + at and (end := self._replay_run(number, view, offset, at, limit)) > at:
+                at = end
+                continue
             found = record.parse(view, at)
             if found is None:
                 return at
@@ -461,6 +468,26 @@ class Recovery:
             self.sequence = found.sequence
             at = found.end
         return at
+
+    def _replay_run(
+        self, number: int, view: memoryview, offset: int, at: int, limit: int | None
+    ) -> int:
+        """Replay the blocks from `at` on that continue one group's log. Returns where they end.
+
+        They overwrite nothing that a snapshot covers, because a log never ends before its snapshot.
+        """
+        header = record.block_header(view, at)
+        if header is None or (group := self.groups.get(header[1])) is None:
+            return at
+        first, sequence_max = group.log.last + 1, _SEQUENCE_MAX if limit is None else limit - 1
+        end, self.sequence, batch_at = log_kernel.replay_blocks(
+            group.log, view, at, header[0], self.identity.tag, self.sequence, sequence_max
+        )
+        if end > at:
+            layout.live_after(group.live, number, first)
+        if batch_at is not None:
+            self._batch_at = offset + batch_at
+        return end
 
     def _discard(self, where: str, number: int, data: bytes, start: int) -> None:
         """Note that a segment's bytes from `start` on are cut off. Raise if a record among them
