@@ -55,8 +55,6 @@ from csrc.replay cimport rl_replay, rl_replay_blocks
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from ringleader._native.log cimport Block  # names its own .pxd, so that builds depend on it
 
-from numbers import Integral
-
 from ringleader._internal.payloads import (
     Ragged,
     buffer_of,
@@ -563,7 +561,7 @@ cdef class Block:
         read_index("first", first, &at)
         if at == 0:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
-        if isinstance(terms, (int, Integral)):
+        if isinstance(terms, int) or not hasattr(terms, "__iter__"):
             listed = None
             read_word(terms, &word)
         else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from random import Random
-from typing import Any, assert_type
+from typing import TYPE_CHECKING, Any, assert_type
 
 import numpy as np
 from numpy.typing import NDArray
@@ -136,6 +136,18 @@ for index, payload in log.entries(1, 3, 2**20):
     assert_type(index, int)
     assert_type(payload, bytes)
 
+numbers = np.arange(1, 3)
+assert_type(log.term(numbers[0]), int)
+assert_type(log[np.int64(1)], memoryview)
+assert_type(log.entries(np.int64(1), np.uint64(3)).ragged()[np.int64(0)], bytes)
+assert_type(log.append(np.int64(1), [numbers, b"c"]), int)
+assert_type(Block.pack(np.int64(1), numbers, numbers), Block)
+
+if TYPE_CHECKING:  # with --strict, an ignore that is not needed is an error
+    from ringleader.consensus import Misspelled as _A  # type: ignore[attr-defined]  # noqa: F401
+    from ringleader.placement import Misspelled as _B  # type: ignore[attr-defined]  # noqa: F401
+    from ringleader.storage import Misspelled as _C  # type: ignore[attr-defined]  # noqa: F401
+
 majority = Majority([1, 2, 3])
 assert_type(majority.committed({1: 5, 2: 4}), int)
 assert majority.vote({1: True, 2: True}) == "won"
@@ -160,6 +172,20 @@ class Register:
         self.value = source.read(0, source.total_bytes)
 
 
+class Sums:
+    """A state machine that answers with an array."""
+
+    def apply(self, entries: Entries) -> NDArray[np.float32]:
+        sums: NDArray[np.float32] = entries.rows((np.float32, 4)).sum(axis=1)
+        return sums
+
+    def snapshot(self) -> bytes:
+        return b""
+
+    def restore(self, source: SnapshotSource) -> None:
+        pass
+
+
 class Wire:
     def __init__(self) -> None:
         self.messages: list[Message] = []
@@ -167,6 +193,13 @@ class Wire:
     def send(self, messages: Sequence[Message]) -> None:
         self.messages += messages
 
+
+summing = Driver(Raft(1, [1]), MemoryStorage(), Wire(), Sums())
+summing.tick(100)
+sums: list[Outcome] = []
+summing.propose([np.ones(4, np.float32)], sums.append)
+summing.propose(np.ones((2, 4), np.float32), sums.append)
+assert [list(each.results) for each in sums] == [[4], [4, 4]]
 
 storage = MemoryStorage()
 kept: Storage = storage

@@ -10,10 +10,10 @@ import math
 import operator
 import re
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, TypeAlias, final, overload
+from typing import TYPE_CHECKING, Any, Protocol, SupportsIndex, TypeAlias, final, overload
 
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import LimitError, SettingError, SettingTypeError
@@ -26,8 +26,21 @@ if TYPE_CHECKING:
 else:
     np = LazyModule("numpy")
 
+
+class ArrowColumn(Protocol):
+    """An array or a chunked array of PyArrow, for type checkers."""
+
+    @property
+    def null_count(self) -> int: ...
+    def __len__(self) -> int: ...
+
+
+#: One payload. Before Python 3.12, type checkers do not know that an array is a buffer.
+Payload: TypeAlias = "Buffer | NDArray[Any] | np.generic"
+#: What a log takes as the payloads of one call.
+Payloads: TypeAlias = "Iterable[Payload] | NDArray[Any] | ArrowColumn"
 #: What a core or a driver takes as the commands of one proposal.
-Commands: TypeAlias = "Sequence[Buffer] | NDArray[Any]"
+Commands: TypeAlias = "Sequence[Payload] | NDArray[Any] | ArrowColumn"
 
 #: The name of a field in the format of a buffer.
 _FIELD_NAME = re.compile(":[^:]*:")
@@ -131,10 +144,10 @@ class Ragged(Sequence[bytes]):
         return len(self._offsets) - 1
 
     @overload
-    def __getitem__(self, at: int) -> bytes: ...
+    def __getitem__(self, at: SupportsIndex) -> bytes: ...
     @overload
     def __getitem__(self, at: slice) -> list[bytes]: ...
-    def __getitem__(self, at: int | slice) -> bytes | list[bytes]:
+    def __getitem__(self, at: SupportsIndex | slice) -> bytes | list[bytes]:
         positions = range(len(self))
         if isinstance(at, slice):
             return [self[each] for each in positions[at]]

@@ -9,12 +9,13 @@ import operator
 import struct
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, NoReturn, final
+from typing import TYPE_CHECKING, Any, NoReturn, SupportsIndex, final
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
 from ringleader._internal.payloads import (
+    Payloads,
     Ragged,
     buffer_of,
     from_arrow,
@@ -180,18 +181,18 @@ class Run:
             )
         return self._entries[at]
 
-    def term(self, index: int) -> int:
+    def term(self, index: SupportsIndex) -> int:
         return self._entry(index)[0] & ~CONTROL_BIT
 
     _c_term = term
 
-    def is_control(self, index: int) -> bool:
+    def is_control(self, index: SupportsIndex) -> bool:
         return self._entry(index)[0] & CONTROL_BIT != 0
 
     def __len__(self) -> int:
         return len(self._entries)
 
-    def __getitem__(self, index: int) -> memoryview:
+    def __getitem__(self, index: SupportsIndex) -> memoryview:
         return memoryview(self._entry(index)[1])
 
     def __iter__(self) -> Iterator[tuple[int, bytes]]:
@@ -322,16 +323,16 @@ class Block(Run):
 
     @staticmethod
     def pack(
-        first: int,
-        terms: int | Sequence[int],
-        payloads: Iterable[Buffer] | NDArray[Any],
+        first: SupportsIndex,
+        terms: SupportsIndex | Iterable[SupportsIndex],
+        payloads: Payloads,
         control: bool = False,
     ) -> Block:
         at = index_of("first", first)
         if at == 0:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
         exact = exact_payloads(payloads)
-        words = [terms] * len(exact) if isinstance(terms, int | np.integer) else list(terms)
+        words = list(terms) if isinstance(terms, Iterable) else [terms] * len(exact)
         if len(words) != len(exact):
             raise SettingError(f"there are {len(words)} terms for {len(exact)} payloads")
         if not exact:
@@ -400,10 +401,12 @@ class Block(Run):
 class Log:
     """The entries base + 1 ... last of one replicated log."""
 
-    def __init__(self, index: int = 0, term: int = 0, *, huge_pages: bool = True) -> None:
+    def __init__(
+        self, index: SupportsIndex = 0, term: SupportsIndex = 0, *, huge_pages: bool = True
+    ) -> None:
         self.restore(index, term)
 
-    def restore(self, index: int, term: int) -> None:
+    def restore(self, index: SupportsIndex, term: SupportsIndex) -> None:
         at, of_term = index_of("index", index), term_of("term", term)
         if (at == 0) != (of_term == 0):
             raise LogError(f"a snapshot at index {at} of term {of_term} is impossible")
@@ -447,7 +450,7 @@ class Log:
     def payload_bytes(self) -> int:
         return self._run().payload_bytes
 
-    def payload_size(self, lo: int, hi: int) -> int:
+    def payload_size(self, lo: SupportsIndex, hi: SupportsIndex) -> int:
         low, high = index_of("lo", lo), number_of("hi", hi)
         return sum(
             len(payload)
@@ -482,7 +485,7 @@ class Log:
     def __len__(self) -> int:
         return len(self._entries)
 
-    def __getitem__(self, index: int) -> memoryview:
+    def __getitem__(self, index: SupportsIndex) -> memoryview:
         return memoryview(self._entry(index)[1])
 
     def __iter__(self) -> Iterator[tuple[int, bytes]]:
@@ -509,9 +512,7 @@ class Log:
 
     # --- writing --------------------------------------------------------------------------------
 
-    def append(
-        self, term: int, payloads: Iterable[Buffer] | NDArray[Any], control: bool = False
-    ) -> int:
+    def append(self, term: SupportsIndex, payloads: Payloads, control: bool = False) -> int:
         number = term_of("term", term)
         listed = batch_of(payloads)
         self._refuse_term(number)
@@ -540,7 +541,7 @@ class Log:
         return self.last
 
     def try_append(
-        self, prev_index: int, prev_term: int, block: Block | Buffer | None
+        self, prev_index: SupportsIndex, prev_term: SupportsIndex, block: Block | Buffer | None
     ) -> int | tuple[int, int]:
         """Ongaro & Ousterhout 2014, figure 2, AppendEntries, receiver: steps 2 to 4."""
         index, term = index_of("prev_index", prev_index), term_of("prev_term", prev_term)
@@ -575,13 +576,13 @@ class Log:
             break
         return known
 
-    def truncate(self, index: int) -> None:
+    def truncate(self, index: SupportsIndex) -> None:
         at = index_of("index", index)
         if at <= self._base:
             raise LogError(f"entry {index} cannot be dropped: the log begins after {self._base}")
         del self._entries[at - self.first :]
 
-    def compact(self, index: int) -> None:
+    def compact(self, index: SupportsIndex) -> None:
         at = index_of("index", index)
         if at > self.last:
             raise LogError(f"cannot compact up to {index}: the last entry is {self.last}")
@@ -594,22 +595,22 @@ class Log:
 
     # --- reading --------------------------------------------------------------------------------
 
-    def match(self, prev_index: int, prev_term: int) -> bool:
+    def match(self, prev_index: SupportsIndex, prev_term: SupportsIndex) -> bool:
         index, term = index_of("prev_index", prev_index), term_of("prev_term", prev_term)
         return self._base <= index <= self.last and self.term(index) == term
 
-    def term(self, index: int) -> int:
+    def term(self, index: SupportsIndex) -> int:
         at = index_of("index", index)
         return self._base_term if at == self._base else self._entry(index)[0] & ~CONTROL_BIT
 
-    def is_control(self, index: int) -> bool:
+    def is_control(self, index: SupportsIndex) -> bool:
         return self._entry(index)[0] & CONTROL_BIT != 0
 
-    def find_control(self, lo: int) -> int:
+    def find_control(self, lo: SupportsIndex) -> int:
         start = max(index_of("lo", lo), self.first)
         return next((at for at in range(start, self.last + 1) if self.is_control(at)), 0)
 
-    def last_not_after(self, index: int, term: int) -> tuple[int, int]:
+    def last_not_after(self, index: SupportsIndex, term: SupportsIndex) -> tuple[int, int]:
         at, of_term = index_of("index", index), term_of("term", term)
         for candidate in range(min(at, self.last), self._base, -1):
             if self.term(candidate) <= of_term:
@@ -625,7 +626,13 @@ class Log:
             )
         return low, self._entries[low - self.first : high - self.first]
 
-    def block(self, lo: int, hi: int, max_bytes: int | None = None, bare: bool = False) -> Block:
+    def block(
+        self,
+        lo: SupportsIndex,
+        hi: SupportsIndex,
+        max_bytes: SupportsIndex | None = None,
+        bare: bool = False,
+    ) -> Block:
         first, wanted = self._range(lo, hi, False)
         if bare:
             wanted = [(word, payload if word & CONTROL_BIT else b"") for word, payload in wanted]
@@ -634,7 +641,9 @@ class Log:
             raise too_wide(first, first + len(wanted))
         return Block(packed(first, chosen))
 
-    def entries(self, lo: int, hi: int, max_bytes: int | None = None) -> Entries:
+    def entries(
+        self, lo: SupportsIndex, hi: SupportsIndex, max_bytes: SupportsIndex | None = None
+    ) -> Entries:
         first, wanted = self._range(lo, hi, True)
         before = self._entries[: first - self.first]
         origin = self._origin + sum(len(payload) for _, payload in before)

@@ -24,9 +24,9 @@ from typing import Any, Protocol, cast
 
 from ringleader.consensus.core import CoreBase
 from ringleader.consensus.interface import Core as Core
+from ringleader.consensus.interface import Results, check_recovered
 from ringleader.consensus.interface import StateMachine as StateMachine
 from ringleader.consensus.interface import Transport as Transport
-from ringleader.consensus.interface import check_recovered
 from ringleader.consensus.log import ENTRY_BYTES, Block, Commands, Entries, Log, replica_log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.notices import Notices, check_callback
@@ -637,7 +637,7 @@ class Driver:
     def _now_s(self) -> float:
         return 0.0 if self._stopwatch_s is None else self._stopwatch_s()
 
-    def _applied(self, entries: Entries, results: Sequence[Any]) -> None:
+    def _applied(self, entries: Entries, results: Results) -> None:
         last = entries.last
         if self.core is self._typed:
             self._typed.applied(last)
@@ -658,7 +658,7 @@ class Driver:
         while self._after_steps:
             self._tell(operator.call, self._after_steps.pop())
 
-    def _settle(self, entries: Entries, results: Sequence[Any]) -> None:
+    def _settle(self, entries: Entries, results: Results) -> None:
         """Report the outcome of each proposal that `entries` decides."""
         first, last = entries.first, entries.last
         # Maps an index to its position in `results`. Control entries have no result.

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from ringleader.consensus.log import Commands, Entries, Log
 from ringleader.consensus.membership import ConfChange, Membership, NodeId
 from ringleader.consensus.ready import Ready, Snapshot, SnapshotSource
 from ringleader.errors import MisuseError
+
+if TYPE_CHECKING:
+    from numpy.typing import NDArray
+
+#: What a state machine returns: one result for each command.
+Results: TypeAlias = "Sequence[Any] | NDArray[Any]"
 
 
 class Core(Protocol):
@@ -56,7 +62,7 @@ class StateMachine(Protocol):
     """The application that a group replicates. It must be deterministic: the same commands in the
     same order must give the same state and results."""
 
-    def apply(self, entries: Entries) -> Sequence[Any]:
+    def apply(self, entries: Entries) -> Results:
         """Apply the commands and return one result for each. Iterate with `for index, command in
         entries`, or twice as fast over `entries.commands()`. `entries.rows(dtype)` and
         `entries.ragged()` give them to NumPy."""

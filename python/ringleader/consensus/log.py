@@ -57,7 +57,7 @@ Algorithm, USENIX ATC 2014, figure 2 and section 5.3.
 
 from __future__ import annotations
 
-from ringleader._internal.payloads import Commands, Ragged
+from ringleader._internal.payloads import Commands, Payloads, Ragged
 from ringleader.kernels import log as _log
 
 __all__ = [
@@ -69,6 +69,7 @@ __all__ = [
     "Commands",
     "Entries",
     "Log",
+    "Payloads",
     "Ragged",
 ]
 

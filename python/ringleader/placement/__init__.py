@@ -131,4 +131,5 @@ __all__ = [
     "moved",
 ]
 
-__getattr__, __dir__ = lazy_exports(globals(), _HOMES)
+if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept every misspelled name
+    __getattr__, __dir__ = lazy_exports(globals(), _HOMES)

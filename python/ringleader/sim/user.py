@@ -130,7 +130,7 @@ class _CheckedMachine(HostedMachine[M]):
         self.user.check_invariant(
             self.cluster, self.node, self.machine, f"after entry {entries.last}"
         )
-        return results
+        return list(results)
 
     def state(self) -> object:
         """Return the value that must be equal on all nodes, which by default is a snapshot."""
