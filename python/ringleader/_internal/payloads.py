@@ -114,7 +114,9 @@ class Ragged(Sequence[bytes]):
 
         Args:
             dtype: the type of a row's items, by default uint8. If it is given and a command is
-                exactly one item, as with records, the array has one dimension less.
+                exactly one item, as with records, the array has one dimension less. Without
+                commands the size of a row is unknown, so give it too: with `(np.float32, 4)`, the
+                shape is (n, 4) for every n, also for 0.
 
         Raises:
             SettingError: the commands differ in size, or `dtype` does not divide that size.

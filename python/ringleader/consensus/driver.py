@@ -124,7 +124,8 @@ class Outcome:
     kind        "applied": the commands took effect, and `results` has one result for each. For a
                 read: reading the state machine now is linearizable.
                 "refused": nothing took effect, and nothing will.
-                "unknown": the commands may have taken effect, or may yet.
+                "unknown": the commands may have taken effect, or may yet: all of them, none, or
+                only a prefix. One command always takes effect whole or not at all.
     leader      the node to ask instead, if known.
     """
 
@@ -419,8 +420,13 @@ class Driver:
         """Replicate commands and apply them consecutively. `done(outcome)` is called once, possibly
         before this method returns.
 
-        `commands` is a list of bytes or of other buffers, a NumPy array, or a `Ragged`, as for
-        `Log.append`. They are copied, so the caller may reuse their memory at once.
+        `commands` is a list of bytes or of other buffers, a NumPy array, a `Ragged`, or a binary
+        column of PyArrow, as for `Log.append`. They are copied, so the caller may reuse their
+        memory at once.
+
+        A proposal is not atomic. If the leader changes, only a prefix of the commands may take
+        effect, and the outcome is "unknown". Each row of an array is a command, so pass `[array]`
+        to make the whole array one command, which takes effect whole or not at all.
         """
         self.wake()
         if self.failed is not None:

@@ -65,7 +65,12 @@ class StateMachine(Protocol):
     def apply(self, entries: Entries) -> Results:
         """Apply the commands and return one result for each. Iterate with `for index, command in
         entries`, or twice as fast over `entries.commands()`. `entries.rows(dtype)` and
-        `entries.ragged()` give them to NumPy."""
+        `entries.ragged()` give them to NumPy, and the results may be an array.
+
+        A call may have no commands, as after each election. So give `rows` the shape of a row:
+        `rows((np.float32, 4))` then has the shape (0, 4), whereas `rows(np.float32)` has (0,).
+        The commands of one proposal may also be spread over several calls.
+        """
         ...
 
     def snapshot(self) -> bytes:
