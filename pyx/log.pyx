@@ -25,7 +25,7 @@ from cpython.long cimport PyLong_CheckExact
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from cpython.number cimport PyNumber_Index
 from cpython.ref cimport Py_DECREF, Py_INCREF, PyObject
-from cpython.tuple cimport PyTuple_CheckExact
+from cpython.tuple cimport PyTuple_CheckExact, PyTuple_New
 from libc.stddef cimport size_t
 from libc.stdint cimport SIZE_MAX, UINT64_MAX, int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
@@ -199,13 +199,36 @@ cpdef object batch_of(object payloads):
 cpdef tuple exact_payloads(object payloads):
     """Return payloads of any form as exact `bytes`, after the checks of `Log.append`."""
     cdef list exact = []
-    for payload in batch_of(payloads):
+    batch = batch_of(payloads)
+    if not is_listed(batch):
+        return split(batch)
+    for payload in batch:
         if not PyBytes_CheckExact(payload):
             payload = bytes(buffer_of(payload, f"payload at position {len(exact)}"))
         if <uint64_t>PyBytes_GET_SIZE(payload) > RL_LOG_PAYLOAD_BYTES_MAX:
             raise too_long(len(exact))
         exact.append(payload)
     return tuple(exact)
+
+
+cdef tuple split(object batch):
+    """Copy each payload of a batch that is not listed."""
+    cdef rl_joined joined
+    cdef size_t i, size, start = 0
+    _owner = read_joined(batch, &joined)  # it keeps the buffers alive
+    cdef tuple made = PyTuple_New(<Py_ssize_t>joined.count)
+    for i in range(joined.count):
+        if joined.offsets == NULL:
+            size = joined.width
+        else:
+            size = <size_t>(joined.offsets[i + 1] - joined.offsets[i])
+        payload = PyBytes_FromStringAndSize(
+            <const char *>joined.data + start if size else NULL, <Py_ssize_t>size
+        )
+        Py_INCREF(payload)  # the tuple steals this reference
+        PyTuple_SET_ITEM(made, <Py_ssize_t>i, payload)
+        start += size
+    return made
 
 
 cdef object read_joined(object batch, rl_joined *joined):
@@ -968,8 +991,8 @@ cdef class Log:
         term: the term of that entry, or 0.
         huge_pages: ask Linux for huge pages once the entries take 1 MiB. The log then grows much
             faster, but may take up to 6 MiB more than `nbytes`. The logs that a core or a storage
-            makes do without them, because a process may have many, unless a storage recovers more
-            than 16 MiB into one.
+            makes do without them, because a process may have many. Recovery asks for them only for
+            a log of more than 16 MiB.
 
     Raises:
         LogError: only one of the two is 0.

@@ -123,10 +123,12 @@ cdef inline int check_size(Py_ssize_t size) except -1:
 
 cdef bytes joined(payloads):
     """Encode a field of payloads."""
-    cdef list parts = [exact(payload) for payload in payloads]
+    cdef tuple parts = tuple(payloads)
     cdef Py_ssize_t size, total = 4
     check_size(len(parts))
     for part in parts:
+        if not PyBytes_CheckExact(part):
+            return joined([exact(payload) for payload in parts])
         check_size(PyBytes_GET_SIZE(part))
         total += 4 + PyBytes_GET_SIZE(part)
     cdef bytes data = PyBytes_FromStringAndSize(NULL, total)
@@ -286,7 +288,15 @@ cdef tuple read_payloads(Reader *reader):
     cdef uint32_t count = rl_load32(take(reader, 4))
     if count > BLOCK_ENTRIES_MAX:
         raise FormatError(f"{count} payloads in one message: at most {BLOCK_ENTRIES_MAX}")
-    return tuple([read_bytes(reader) for _ in range(count)])
+    if count > (reader.size - reader.at) // 4:
+        cut_short(reader)  # before the count decides how much memory is taken
+    cdef tuple payloads = PyTuple_New(count)
+    cdef uint32_t at
+    for at in range(count):
+        payload = read_bytes(reader)
+        Py_INCREF(payload)  # the tuple steals this reference
+        PyTuple_SET_ITEM(payloads, at, payload)
+    return payloads
 
 
 cdef int check_head(const uint8_t *data, size_t size) except -1:

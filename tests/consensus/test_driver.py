@@ -514,8 +514,9 @@ def test_forwarded() -> None:
         lambda data: np.frombuffer(data, np.uint8).reshape(2, 2),
         lambda data: np.frombuffer(data, [("op", "u1"), ("key", "u1")]),
         lambda data: Ragged(data, [0, 2, 4]),
+        lambda data: pytest.importorskip("pyarrow").array([b"", data[:2], data[2:]])[1:],
     ],
-    ids=["buffers", "rows", "records", "ragged"],
+    ids=["buffers", "rows", "records", "ragged", "arrow"],
 )
 def test_every_node_takes_the_same_commands(at: int, form: Callable[[bytearray], Any]) -> None:
     net, data = Net(3), bytearray(b"abcd")
@@ -526,6 +527,17 @@ def test_every_node_takes_the_same_commands(at: int, form: Callable[[bytearray],
     net.settle()
     assert [(one.kind, one.results) for one in outcomes] == [("applied", [0, 1])]
     assert net.nodes[1].machine.commands == [b"ab", b"cd"]
+
+
+@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+def test_an_array_in_a_list_is_one_command(at: int) -> None:
+    net, records = Net(3), np.array([(1, 100), (2, -100)], [("at", "<M8[s]"), ("amount", "<i8")])
+    outcomes: list[Outcome] = []
+    net.elect(1)
+    net.nodes[at].driver.propose([records], outcomes.append)
+    net.settle()
+    assert [(one.kind, one.results) for one in outcomes] == [("applied", [0])]
+    assert net.nodes[1].machine.commands == [records.tobytes()]
 
 
 @pytest.mark.parametrize("commands", [b"ab", ["a"], np.array([1], object), np.zeros(2, "u1")])
