@@ -545,6 +545,7 @@ PAGES = (
         guides="See [how to use your own transport or storage](../driver.md).",
         module="ringleader.storage",
         sections=(
+            Section("A log without consensus", (Entry("ringleader.storage.DurableLog", ALL),)),
             Section(
                 "Logs and disks",
                 (

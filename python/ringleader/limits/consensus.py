@@ -73,6 +73,8 @@ SNAPSHOT_SYNC_BYTES: Final = 2**18
 FILE_LARGE_BYTES: Final = 2**19
 #: The records of a batch are joined into one buffer only up to this size.
 WAL_JOIN_BYTES_MAX: Final = 2**20
+#: A `DurableLog` writes and syncs a large append in blocks of this size. An entry may be larger.
+DURABLE_LOG_BLOCK_BYTES: Final = 2**22
 #: Time in each turn for all replicas to apply entries, and to send and restore snapshots.
 REPLICAS_TURN_S: Final = 0.005
 #: The least time that deferred work of replicas gets in a turn that has little else to do.
