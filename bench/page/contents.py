@@ -50,6 +50,7 @@ HOT_PATHS = Section(
         "log/append",
         "log/append_array",
         "log/append_to_new",
+        "log/append_durably",
         "log/try_append[block-1024]",
         "log/try_append[bytes-1024]",
         "log/match",

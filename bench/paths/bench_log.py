@@ -13,6 +13,7 @@ import pickle
 import struct
 import zlib
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -24,15 +25,19 @@ from bench.page.contents import REFERENCE
 from bench.support.cases import SEED, scaled
 from bench.support.harness import Absent, Case, Compare, Contestant, Faster, Within
 from bench.support.peers import missing
+from ringleader._internal.descriptors import sync
 from ringleader._reference import log as reference
 from ringleader.consensus.log import BLOCK_HEADER_BYTES, ENTRY_BYTES, Block, Log, Ragged
 from ringleader.consensus.ready import Ready
-from ringleader.limits import WAL_FILE_BYTES
+from ringleader.limits import WAL_SEGMENT_BYTES
+from ringleader.storage import DurableLog
 from ringleader.storage.directory import Directory
 from ringleader.storage.record import LogIdentity
+from ringleader.storage.recovery import Recovery
 from ringleader.storage.wal import Wal
 
 COMMAND_BYTES = 64
+HUGE_PAGE_BYTES = 2**21
 #: The entries of a lap.
 ENTRIES = scaled(8192, 1024)
 LISTS = "Python lists of terms and commands"
@@ -59,12 +64,35 @@ def copying(sources: Sequence[bytes]) -> Contestant:
     return Contestant("a bare copy", lap, ENTRIES, "floor")
 
 
+def any_memory(size: int) -> np.ndarray:
+    return np.empty(size, np.uint8)
+
+
+def new_memory(size: int) -> np.ndarray:
+    """What `np.empty` gets in a program that makes its first log: new pages, which are huge from
+    4 MiB on. In a benchmark, it would get the memory of the previous lap instead."""
+    return new_pages(size, size >= 2 * HUGE_PAGE_BYTES)
+
+
+def new_huge_memory(size: int) -> np.ndarray:
+    return new_pages(size + -size % HUGE_PAGE_BYTES, True)[:size]
+
+
+def new_pages(size: int, is_huge: bool) -> np.ndarray:
+    pages = mmap.mmap(-1, size, access=mmap.ACCESS_COPY)
+    if is_huge:
+        with suppress(AttributeError, OSError):  # not every system has them
+            pages.madvise(mmap.MADV_HUGEPAGE)
+    return np.frombuffer(pages, np.uint8)
+
+
 class Columns:
     """A log as a user of NumPy writes it, with room for `count` entries."""
 
-    def __init__(self, count: int) -> None:
-        self.terms, self.ends = np.empty(count, np.uint64), np.empty(count, np.uint64)
-        self.payload = np.empty(count * COMMAND_BYTES, np.uint8)
+    def __init__(self, count: int, allocate: Callable[[int], np.ndarray] = any_memory) -> None:
+        self.terms = allocate(8 * count).view(np.uint64)
+        self.ends = allocate(8 * count).view(np.uint64)
+        self.payload = allocate(count * COMMAND_BYTES)
         self.count = self.end = 0
 
     def append(self, terms: int | np.ndarray, ends: np.ndarray, payload: np.ndarray) -> None:
@@ -161,7 +189,7 @@ def test_append_array(compare: Compare, form: str) -> None:
 
 
 def test_append_to_new(compare: Compare) -> None:
-    """Most of the time goes to new pages, and to giving them back. NumPy asks for huge ones too."""
+    """Most of the time goes to new pages, and to giving them back."""
     size, count = 1024, scaled(2**17, 2048)
     rows, ends = rows_of(batches_of(size)[0]), offsets_of(size)[1:]
 
@@ -171,15 +199,16 @@ def test_append_to_new(compare: Compare) -> None:
             log.append(1, rows)
         return len(log)
 
-    def with_columns() -> int:
-        columns = Columns(count)
+    def with_columns(allocate: Callable[[int], np.ndarray]) -> int:
+        columns = Columns(count, allocate)
         for _ in range(count // size):
             columns.append(1, ends, rows.ravel())
         return columns.clear()
 
     contestants = [
         Contestant("ringleader", lambda: with_log(True), count, "ours"),
-        Contestant(f"{COLUMNS}, of the final size", with_columns, count),
+        Contestant(f"{COLUMNS} in new memory", lambda: with_columns(new_memory), count),
+        Contestant(f"{COLUMNS} in new huge pages", lambda: with_columns(new_huge_memory), count),
         Contestant("ringleader without huge pages", lambda: with_log(False), count, "floor"),
     ]
     compare(appending(f"`Log.append` of {count:,} rows to a new log", size, contestants))
@@ -291,15 +320,16 @@ def test_match(compare: Compare) -> None:
     compare(Case(title, "call", contestants, in_cpu_time=True))
 
 
-def write_log(path: Path, count: int, size: int, per_sync: int) -> None:
+def write_log(path: Path, count: int, size: int, segment_bytes: int) -> None:
+    """It is synced every 5,000 entries. A start rewrites the last batch, so that must be usual."""
     with Directory(path) as disk:
-        wal = Wal(disk, IDENTITY)
+        wal = Wal(disk, IDENTITY, segment_bytes=segment_bytes)
         wal.load()
         for last in range(size, count + 1, size):
             ready = Ready(1)
             ready.block = Block.pack(last - size + 1, 1, [b"x" * 100] * size)
             wal.group(0).write(ready, lambda _: None)
-            while last % per_sync == 0 and not wal.idle:
+            while last % 5_000 == 0 and not wal.idle:
                 disk.wait()
 
 
@@ -308,19 +338,20 @@ def write_log(path: Path, count: int, size: int, per_sync: int) -> None:
 def test_recover(compare: Compare, tmp_path: Path, has_segments: bool, size: int) -> None:
     """A directory is opened, all of its log is checked and loaded, and it is closed again.
 
-    A segment ends only between two syncs, so a log that is synced once is one file.
+    A node would then begin a new segment. That is left out, so that each lap finds the same files.
     """
     count = scaled(10**6, 5_000)
-    write_log(tmp_path, count, size, 5_000 if has_segments else count)
+    write_log(tmp_path, count, size, WAL_SEGMENT_BYTES if has_segments else 2**40)
 
     def load() -> int:
         with Directory(tmp_path) as disk:
-            wal = Wal(disk, IDENTITY)
-            wal.load()
-            return wal.group(0).load().log.last
+            recovery = Recovery(disk, IDENTITY, shared=True)
+            recovery.run()
+            return recovery.groups[0].log.last
 
+    assert load() == count
     # Left to the allocator, memory is new in one run and used in another.
-    room = sum(path.stat().st_size for path in tmp_path.glob("*.log")) + WAL_FILE_BYTES
+    room = sum(path.stat().st_size for path in tmp_path.glob("*.log"))
     used = bytearray(room)
 
     def read(memory: bytearray | mmap.mmap) -> int:
@@ -334,7 +365,6 @@ def test_recover(compare: Compare, tmp_path: Path, has_segments: bool, size: int
         with mmap.mmap(-1, room, access=mmap.ACCESS_COPY) as memory:
             return read(memory)
 
-    assert load() == count
     contestants = [
         Contestant("ringleader", load, count, "ours"),
         Contestant("reading the files into used memory", lambda: read(used), count, "floor"),
@@ -343,3 +373,37 @@ def test_recover(compare: Compare, tmp_path: Path, has_segments: bool, size: int
     files = "a node's segments" if has_segments else "one file"
     title = f"Recover {count:,} entries of 100 bytes in batches of {size:,}, from {files}"
     compare(Case(title, "entry", contestants, [Within(2.5, READING)], in_cpu_time=True))
+
+
+@pytest.mark.parametrize("size", [100, 100_000])
+@pytest.mark.headline("100000")
+def test_append_durably(compare: Compare, tmp_path: Path, size: int) -> None:
+    """Each lap appends to a log that keeps growing, and waits for the disk after each array.
+
+    The plain file gets the bytes of the arrays. The log adds 16 bytes to each row, computes two
+    checksums, and keeps the rows in memory too.
+    """
+    rows = np.random.default_rng(SEED).integers(0, 256, (scaled(size, 10), COMMAND_BYTES), np.uint8)
+    calls = scaled(50 if size == 100 else 2, 2)
+    count = calls * len(rows)
+
+    with DurableLog(tmp_path / "log") as log, (tmp_path / "plain").open("wb") as file:
+
+        def with_log() -> int:
+            before = log.last
+            for _ in range(calls):
+                log.append(1, rows)
+            return log.last - before
+
+        def with_file() -> int:
+            for _ in range(calls):
+                file.write(rows.data)
+                file.flush()
+                sync(file.fileno(), data_only=True)
+            return count
+
+        contestants = [
+            Contestant("ringleader", with_log, count, "ours"),
+            Contestant("a plain write and sync of the rows", with_file, count, "floor"),
+        ]
+        compare(Case(f"`DurableLog.append` of rows, {size:,} at a time", "entry", contestants))
