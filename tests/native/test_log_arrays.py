@@ -52,6 +52,11 @@ FORMS: dict[str, tuple[Any, list[bytes]]] = {
     "empty rows": (ROWS[:, :0], [b""] * 5),
     "ragged": (Ragged(b"abcdef", [0, 1, 1, 6]), [b"a", b"", b"bcdef"]),
     "a part of a buffer": (Ragged(ROWS, np.array([12, 24, 36], np.int32)), WHOLE[1:3]),
+    "a masked array and its mask": (
+        [np.ma.masked_array(ROWS, ROWS > 5), ROWS > 5],
+        [ROWS.tobytes(), (ROWS > 5).tobytes()],
+    ),
+    "a masked buffer": (Ragged(np.ma.masked_array(ROWS), [12, 24, 36]), WHOLE[1:3]),
     "empty commands": (Ragged(b"", [0, 0, 0]), [b"", b""]),
 }
 REFUSED: dict[str, tuple[Any, str]] = {
@@ -68,7 +73,6 @@ REFUSED: dict[str, tuple[Any, str]] = {
     "one row": (ROWS[0], "where a payload ends"),
     "no dimension": (np.array(5), "must be a list"),
     "masked": (np.ma.masked_array(ROWS), "mask"),
-    "masked as a payload": ([np.ma.masked_array(ROWS)], "position 0 .* mask"),
 }
 
 

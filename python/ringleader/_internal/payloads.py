@@ -210,16 +210,17 @@ def buffer_of(value: Any, name: str) -> memoryview:
     """Return the memory of one payload, or of several that are joined.
 
     Raises:
-        SettingTypeError: `value` is text, is no buffer, has Python objects, or is masked.
+        SettingTypeError: `value` is text, is no buffer, or has Python objects.
     """
     try:
         view = None if isinstance(value, str) else memoryview(value)  # NumPy's str is a buffer
     except (TypeError, ValueError):  # NumPy raises the latter for times, and for some records
         view = None
-    if view is not None and view.format in _PLAIN_FORMATS and not hasattr(value, "mask"):
+    if view is not None and view.format in _PLAIN_FORMATS:
         return view
     if _is_instance(value, "numpy", "ndarray") or _is_instance(value, "numpy", "void"):
-        _check_array(value, name)
+        if value.dtype.hasobject:
+            raise _has_objects(name)
         return _raw_items(np.asarray(value)).data if value.nbytes else memoryview(b"")
     if view is None:
         raise SettingTypeError(
@@ -242,18 +243,11 @@ def from_buffer(payloads: Any) -> NDArray[np.uint8] | list[bytes]:
             f"payloads is one {type(payloads).__name__}, but must be a list of payloads, an array "
             "of them, or a Ragged"
         )
-    dtype, is_flat = payloads.dtype, payloads.ndim == 1
-    if is_flat and dtype.kind in "SO":
+    dtype = payloads.dtype
+    if payloads.ndim == 1 and dtype.kind in "SO":
         items: list[bytes] = payloads.tolist()  # the caller checks the items of any list
         return items
-    if dtype.kind in "UT":
-        raise SettingTypeError("payloads is an array of str; encode it, and pass a list of bytes")
-    _check_array(payloads, "payloads")
-    if is_flat and dtype.char == "B":
-        raise SettingTypeError(
-            "payloads is one row of bytes, which does not say where a payload ends; pass [row] for "
-            "one payload, row.reshape(-1, size) for several of one size, or Ragged(row, offsets)"
-        )
+    _check_items(payloads)
     count = len(payloads)
     if payloads.nbytes == 0:
         return np.empty((count, 0), np.uint8)
@@ -263,11 +257,19 @@ def from_buffer(payloads: Any) -> NDArray[np.uint8] | list[bytes]:
     return np.ndarray((count, array.nbytes // count), np.uint8, array)
 
 
-def _check_array(array: Any, name: str) -> None:
-    if array.dtype.hasobject:
-        raise _has_objects(name)
+def _check_items(array: NDArray[Any]) -> None:
+    dtype = array.dtype
+    if dtype.kind in "UT":
+        raise SettingTypeError("payloads is an array of str; encode it, and pass a list of bytes")
+    if dtype.hasobject:
+        raise _has_objects("payloads")
     if type(array) is not np.ndarray and isinstance(array, np.ma.MaskedArray):
-        raise SettingTypeError(f"{name} is a masked array, and a log keeps no mask; fill it first")
+        raise SettingTypeError("payloads is a masked array, and a log keeps no mask; fill it first")
+    if array.ndim == 1 and dtype.char == "B":
+        raise SettingTypeError(
+            "payloads is one row of bytes, which does not say where a payload ends; pass [row] for "
+            "one payload, row.reshape(-1, size) for several of one size, or Ragged(row, offsets)"
+        )
 
 
 def _raw_items(array: NDArray[Any]) -> NDArray[np.void]:
