@@ -84,6 +84,26 @@ def test_a_folder_in_use_or_of_a_replica_is_refused(tmp_path, small):
             DurableLog(tmp_path / "other")
 
 
+def test_a_folder_of_other_files_is_left_alone(tmp_path, small):
+    files = dict.fromkeys(["LOCK", "notes.txt", "spare", "watermark"], "precious")
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    with pytest.raises(StorageError, match=r"has 'notes\.txt' and no log"):
+        DurableLog(tmp_path)
+    assert {file.name: file.read_text() for file in tmp_path.iterdir()} == files
+
+
+def test_files_of_the_system_or_beside_a_log_are_no_obstacle(tmp_path, small):
+    (tmp_path / "lost+found").mkdir()
+    (tmp_path / ".gitkeep").touch()
+    Directory(tmp_path, segment_bytes=4096).close()  # as after a kill during the first opening
+    with DurableLog(tmp_path) as log:
+        log.append(1, [b"kept"])
+    (tmp_path / "notes.txt").touch()
+    with DurableLog(tmp_path) as log:
+        assert list(log) == [(1, b"kept")]
+
+
 def test_damage_to_the_last_append_is_reported(tmp_path, small):
     with DurableLog(tmp_path) as log:
         log.append(1, [b"precious"])
@@ -157,6 +177,7 @@ def random_change(model, random):
 @pytest.mark.parametrize("seed", seeds(range(6), 200))
 def test_a_crash_leaves_all_of_a_change_or_nothing(small, monkeypatch, seed):
     monkeypatch.setattr(durable_log, "Directory", lambda disk: disk)
+    monkeypatch.setattr(durable_log, "_check_folder", lambda disk: None)
     random, model, disk = Random(seed), Log(), Recording({})
     log = DurableLog(disk)
     for _ in range(24):

@@ -11,16 +11,19 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, SupportsIndex
 
 from ringleader.consensus.log import Block, Entries, Log, Payloads, Ragged
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.ready import BytesSource, HardState, Ready, Snapshot
-from ringleader.errors import MisuseError
+from ringleader.errors import MisuseError, StorageError
 from ringleader.hashing import crc32c
 from ringleader.limits import DURABLE_LOG_BLOCK_BYTES
-from ringleader.storage.directory import Directory
+from ringleader.storage import layout
+from ringleader.storage.directory import LOCK_NAME, Directory, failure
 from ringleader.storage.record import LogIdentity
+from ringleader.storage.spares import is_spare
 from ringleader.storage.wal import Wal
 
 if TYPE_CHECKING:
@@ -44,14 +47,16 @@ class DurableLog:
     a time.
 
     Args:
-        path: the folder. It is created with its parents if it is missing.
+        path: the folder. It is created with its parents if it is missing. A new log needs an empty
+            folder.
 
     Raises:
-        StorageError: the folder is in use, holds the log of a replica, or cannot be written.
+        StorageError: the folder is in use, holds something else, or cannot be written.
         LogDamagedError: the files have damage that a crash cannot explain.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
+        _check_folder(path)
         self._disk = Directory(path)
         self._log: Log | None = None
         try:
@@ -205,6 +210,28 @@ class DurableLog:
     ) -> Block:
         """Encode the entries [lo, hi) for another log; see `Log.block`."""
         return self._opened().block(lo, hi, max_bytes)
+
+
+def _check_folder(path: str | os.PathLike[str]) -> None:
+    """Refuse a folder that has other files and no log.
+
+    Storage would delete or overwrite those that have one of its names, such as `spare` or `LOCK`.
+    """
+    folder = Path(path).absolute()
+    try:
+        names = os.listdir(folder)
+    except FileNotFoundError:
+        return
+    except OSError as error:
+        raise failure(folder, "the directory cannot be read", error) from error
+    if any(layout.parse_name(name) for name in names):
+        return
+    for name in sorted(names):
+        is_of_system = name.startswith(".") or name == "lost+found"
+        if not (is_of_system or is_spare(name) or name in (LOCK_NAME, layout.WATERMARK_NAME)):
+            raise StorageError(
+                f"{folder}: the folder has {name!r} and no log; give a new log an empty folder"
+            )
 
 
 def _ignore(*report: object) -> None:
