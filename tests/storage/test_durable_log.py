@@ -1,5 +1,7 @@
 """A `DurableLog` keeps each change that has returned, and never a part of one."""
 
+import copy
+import pickle
 import subprocess
 import sys
 from functools import partial
@@ -82,6 +84,19 @@ def test_a_folder_in_use_or_of_a_replica_is_refused(tmp_path, small):
     for _ in range(2):  # the first refusal has freed the folder
         with pytest.raises(StorageError, match="belongs to"):
             DurableLog(tmp_path / "other")
+
+
+def test_a_log_that_is_dropped_frees_its_folder(tmp_path, small):
+    DurableLog(tmp_path).append(1, np.arange(3))
+    rows = DurableLog(tmp_path).rows(int)
+    with DurableLog(tmp_path) as log:
+        assert log.rows(int).tolist() == rows.tolist() == [0, 1, 2]
+
+
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, pickle.dumps])
+def test_a_log_has_no_copy_that_shares_its_folder(tmp_path, small, duplicate):
+    with DurableLog(tmp_path) as log, pytest.raises(TypeError, match="owns its folder"):
+        duplicate(log)
 
 
 def test_a_folder_of_other_files_is_left_alone(tmp_path, small):

@@ -9,10 +9,11 @@ folder is opened. A compaction is a snapshot without bytes.
 from __future__ import annotations
 
 import os
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, SupportsIndex
+from typing import TYPE_CHECKING, Any, NoReturn, Self, SupportsIndex
 
 from ringleader.consensus.log import Block, Entries, Log, Payloads, Ragged
 from ringleader.consensus.membership import Membership
@@ -38,7 +39,8 @@ class DurableLog:
 
     A change is durable when `append`, `truncate` or `compact` returns. Each of them waits for
     the disk's sync, so append many entries at once. If the process dies during a call, the folder
-    has all of that change or nothing of it. `close` adds no durability, and only frees the folder.
+    has all of that change or nothing of it. `close` adds no durability, and only frees the folder,
+    as does the garbage collector.
 
     If a call fails or is interrupted while it writes, the log closes itself. Open the folder again
     to see whether the change was made. A call that refuses its arguments changes nothing.
@@ -58,6 +60,8 @@ class DurableLog:
     def __init__(self, path: str | os.PathLike[str]) -> None:
         _check_folder(path)
         self._disk = Directory(path)
+        # At the exit, another handler may still append, and the system frees the folder anyway.
+        weakref.finalize(self, self._disk.close).atexit = False
         self._log: Log | None = None
         try:
             self._wal = Wal(self._disk, _IDENTITY, manual=True, shared=False)
@@ -80,6 +84,11 @@ class DurableLog:
 
     def __exit__(self, *error: object) -> None:
         self.close()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            "a DurableLog owns its folder, and cannot be copied or pickled; pass its entries"
+        )
 
     def __repr__(self) -> str:
         state = "closed" if self._log is None else repr(self._log)
