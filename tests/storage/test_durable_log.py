@@ -1,6 +1,7 @@
 """A `DurableLog` keeps each change that has returned, and never a part of one."""
 
 import copy
+import errno
 import pickle
 import subprocess
 import sys
@@ -22,7 +23,7 @@ from ringleader.errors import (
 )
 from ringleader.limits import BLOCK_ENTRIES_MAX
 from ringleader.storage import DurableLog, durable_log, examine, record
-from ringleader.storage.directory import Directory
+from ringleader.storage.directory import Directory, failure
 from ringleader.storage.memory import MemoryDisk
 from ringleader.storage.wal import GroupStorage, Wal
 
@@ -77,7 +78,7 @@ def test_refused_arguments_change_nothing(tmp_path, small):
 
 
 def test_a_folder_in_use_or_of_a_replica_is_refused(tmp_path, small):
-    with DurableLog(tmp_path / "own"), pytest.raises(StorageError, match="is using"):
+    with DurableLog(tmp_path / "own"), pytest.raises(StorageError, match="this process is using"):
         DurableLog(tmp_path / "own")
     with Directory(tmp_path / "other", segment_bytes=0) as disk:
         GroupStorage(disk, record.LogIdentity("bank", 1)).load()
@@ -152,6 +153,19 @@ def test_a_failed_append_closes_the_log(tmp_path, small, error):
         log.rows()
     with DurableLog(tmp_path) as log:
         assert list(log) == [(1, b"kept")]
+
+
+def test_the_advice_for_a_full_disk_names_no_node(tmp_path, small, monkeypatch):
+    def refuse(*arguments):
+        raise failure(tmp_path, "it cannot be written", OSError(errno.ENOSPC, "No space"))
+
+    log = DurableLog(tmp_path)
+    log._disk = SimpleNamespace(path=tmp_path, close=log._disk.close, wait=refuse)
+    monkeypatch.setattr(durable_log, "Directory", refuse)
+    for call in partial(log.append, 1, [b"a"]), partial(DurableLog, tmp_path):
+        with pytest.raises(StorageError, match=r"then open the folder again$") as raised:
+            call()
+        assert raised.value.errno == errno.ENOSPC
 
 
 class Recording(MemoryDisk):

@@ -58,20 +58,21 @@ class DurableLog:
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
-        _check_folder(path)
-        self._disk = Directory(path)
-        # At the exit, another handler may still append, and the system frees the folder anyway.
-        weakref.finalize(self, self._disk.close).atexit = False
-        self._log: Log | None = None
-        try:
-            self._wal = Wal(self._disk, _IDENTITY, manual=True, shared=False)
-            self._wal.load()
-            self._storage = self._wal.group(0)
-            found = self._storage.load()
-            found.log.truncate(found.hard_state.commit + 1)
-        except BaseException:
-            self._disk.close()
-            raise
+        with _own_advice():
+            _check_folder(path)
+            self._disk = Directory(path)
+            # At the exit, another handler may still append, and the system frees the folder.
+            weakref.finalize(self, self._disk.close).atexit = False
+            self._log: Log | None = None
+            try:
+                self._wal = Wal(self._disk, _IDENTITY, manual=True, shared=False)
+                self._wal.load()
+                self._storage = self._wal.group(0)
+                found = self._storage.load()
+                found.log.truncate(found.hard_state.commit + 1)
+            except BaseException:
+                self._disk.close()
+                raise
         self._log = found.log
 
     def close(self) -> None:
@@ -146,7 +147,8 @@ class DurableLog:
         log = self._opened()
         before = log.base, log.last
         try:
-            yield log
+            with _own_advice():
+                yield log
         except BaseException:
             if (log.base, log.last) != before:
                 self.close()
@@ -219,6 +221,21 @@ class DurableLog:
     ) -> Block:
         """Encode the entries [lo, hi) for another log; see `Log.block`."""
         return self._opened().block(lo, hi, max_bytes)
+
+
+@contextmanager
+def _own_advice() -> Iterator[None]:
+    """Reword the advice in errors of storage, which is written for the operator of a node."""
+    try:
+        yield
+    except StorageError as error:
+        text = str(error).replace("start the node again", "open the folder again")
+        text = text.replace(
+            f"another process (process {os.getpid()}) is using this directory: stop it first",
+            "this process is using the folder already: close its other DurableLog first",
+        )
+        error.args = (text,)
+        raise
 
 
 def _check_folder(path: str | os.PathLike[str]) -> None:
