@@ -101,7 +101,7 @@ def test_a_log_has_no_copy_that_shares_its_folder(tmp_path, small, duplicate):
 
 
 def test_a_folder_of_other_files_is_left_alone(tmp_path, small):
-    files = dict.fromkeys(["LOCK", "notes.txt", "spare", "watermark"], "precious")
+    files = dict.fromkeys([f"{1:016}.part", "LOCK", "notes.txt", "spare", "watermark"], "precious")
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     with pytest.raises(StorageError, match=r"has 'notes\.txt' and no log"):

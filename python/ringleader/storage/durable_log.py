@@ -250,11 +250,12 @@ def _check_folder(path: str | os.PathLike[str]) -> None:
         return
     except OSError as error:
         raise failure(folder, "the directory cannot be read", error) from error
-    if any(layout.parse_name(name) for name in names):
+    if any(name.endswith(".log") and layout.parse_name(name) for name in names):
         return
     for name in sorted(names):
         is_of_system = name.startswith(".") or name == "lost+found"
-        if not (is_of_system or is_spare(name) or name in (LOCK_NAME, layout.WATERMARK_NAME)):
+        is_ours = name in (LOCK_NAME, layout.WATERMARK_NAME) or is_spare(name)
+        if not (is_of_system or is_ours or layout.parse_name(name)):
             raise StorageError(
                 f"{folder}: the folder has {name!r} and no log; give a new log an empty folder"
             )
