@@ -133,6 +133,11 @@ def test_every_form_takes_every_dtype_and_clears_its_gaps(kernel: ModuleType, ki
     assert set(memory) == {1}, "the caller's array must not change"
 
 
+def test_ragged_does_not_copy_records_without_gaps() -> None:
+    records = np.zeros(2, "i4,i8")
+    assert np.shares_memory(Ragged(records, [0, 12, 24]).data, records)
+
+
 @pytest.mark.parametrize("form", REFUSED)
 def test_what_is_not_clearly_payloads_is_refused(kernel: ModuleType, form: str) -> None:
     payloads, words = REFUSED[form]

@@ -219,8 +219,11 @@ def buffer_of(value: Any, name: str) -> memoryview:
     if view is not None and view.format in _PLAIN_FORMATS:
         return view
     if _is_instance(value, "numpy", "ndarray") or _is_instance(value, "numpy", "void"):
-        if value.dtype.hasobject:
+        dtype = value.dtype
+        if dtype.hasobject:
             raise _has_objects(name)
+        if view is not None and (dtype.kind != "V" or _field_mask(dtype) is None):
+            return view
         return _raw_items(np.asarray(value)).data if value.nbytes else memoryview(b"")
     if view is None:
         raise SettingTypeError(
