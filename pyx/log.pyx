@@ -584,7 +584,7 @@ cdef class Block:
         read_index("first", first, &at)
         if at == 0:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
-        if isinstance(terms, int) or not hasattr(terms, "__iter__"):
+        if isinstance(terms, int) or not (hasattr(terms, "__iter__") or hasattr(terms, "__len__")):
             listed = None
             read_word(terms, &word)
         else:

@@ -133,6 +133,11 @@ def test_every_form_takes_every_dtype_and_clears_its_gaps(kernel: ModuleType, ki
     assert set(memory) == {1}, "the caller's array must not change"
 
 
+def test_terms_may_be_a_sequence_that_has_only_indices(kernel: ModuleType) -> None:
+    block = kernel.Block.pack(1, (ctypes.c_uint64 * 2)(3, 4), [b"a", b"b"])
+    assert block.terms.tolist() == [3, 4]
+
+
 def test_ragged_does_not_copy_records_without_gaps() -> None:
     records = np.zeros(2, "i4,i8")
     assert np.shares_memory(Ragged(records, [0, 12, 24]).data, records)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import operator
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Sized
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, NoReturn, SupportsIndex, final
+from typing import TYPE_CHECKING, Any, NoReturn, SupportsIndex, cast, final
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
@@ -332,7 +332,8 @@ class Block(Run):
         if at == 0:
             raise LogIndexError("first is 0, but must be 1 ... 2**62-1")
         exact = exact_payloads(payloads)
-        words = list(terms) if isinstance(terms, Iterable) else [terms] * len(exact)
+        is_listed = isinstance(terms, Iterable | Sized)
+        words = list(cast("Any", terms)) if is_listed else [terms] * len(exact)
         if len(words) != len(exact):
             raise SettingError(f"there are {len(words)} terms for {len(exact)} payloads")
         if not exact:
