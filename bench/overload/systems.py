@@ -32,6 +32,7 @@ WRITES = {
     "writes": [(b"key", bytes(100))],
     "values": [(b"key", os.urandom(50_000))],
     "pipelines": [(b"key%d" % at, bytes(100)) for at in range(128)],
+    "long-pipelines": [(b"key%d" % at, bytes(100)) for at in range(1000)],
 }
 
 
@@ -46,7 +47,7 @@ def _http(port: int, load: str) -> Target:
     pairs = ([base64.b64encode(it).decode() for it in pair] for pair in WRITES[load])
     body = json.dumps({"success": [{"requestPut": {"key": k, "value": v}} for k, v in pairs]})
     head = f"POST /v3/kv/txn HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
-    end = "\r\n0\r\n\r\n" if load == "pipelines" else "]}"  # a long reply comes in chunks
+    end = "\r\n0\r\n\r\n" if len(WRITES[load]) > 1 else "]}"  # a long reply comes in chunks
     return Target(port, (head + body).encode(), "HTTP/1.1 200", end)
 
 
