@@ -3,18 +3,24 @@
 from __future__ import annotations
 
 import shutil
+import ssl
 import subprocess
 import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from cluster.pages import status
-from cluster.processes import Cluster, wait_until
+from cluster.processes import Cluster, Connection, Node, wait_until
 from support.resp import encoded
+
+from ringleader.cli.app import app
 
 #: A busy machine neither changes the leader, nor lets a command time out.
 SETTINGS = {"shards": 1, "timing": {"election_ms": 3000}, "limits": {"patience_ms": 30_000}}
@@ -41,6 +47,37 @@ def on_a_slow_disk(folder: Path, sync_ms: int, bytes_per_s: float = 1e12) -> Ite
         yield cluster
 
 
+class Initialized(Cluster):
+    """The cluster that `ringleader init` makes, with its nodes moved to free ports."""
+
+    def write_config(self, **changes: object) -> None:
+        super().write_config(locks={})
+        made = self.directory / "made"
+        machines = [f"{dc}=127.0.0.{at + 1}" for at, dc in enumerate(self.dcs)]
+        options = "--users=eu", "--round-trips=eu-us=1,us-ap=1,eu-ap=1", "--tls-name=127.0.0.1"
+        result = CliRunner().invoke(app, ["init", str(made), *machines, *options])
+        assert result.exit_code == 0, result.output
+        nodes = self.config.read_text("utf-8").partition("[[nodes]]")[2]
+        for name in self.nodes:
+            file = made / name / "cluster.toml"
+            settings = file.read_text("utf-8").partition("[[nodes]]")[0]
+            settings = settings.replace("/var/lib/ringleader", str(self.directory))
+            file.write_text(f"{settings}[[nodes]]{nodes}", "utf-8")
+        self.tls = ssl.create_default_context(cafile=made / "ca.pem")
+        self.login = ["default", (made / "password").read_text("ascii").strip()]
+
+    def command(self, node: Node) -> list[str]:
+        file = self.directory / "made" / node.name / "cluster.toml"
+        return [str(file) if it == str(self.config) else it for it in super().command(node)]
+
+    def connect(self, name: str, **options: Any) -> Connection:
+        connection = super().connect(name, **options)
+        if (reply := connection.call("AUTH", *self.login)) != b"OK":
+            connection.close()
+            raise reply
+        return connection
+
+
 def outcomes(cluster: Cluster, name: str, rate: int, seconds: int, size: int = 1) -> Counter[str]:
     """Write at a steady rate, each time on a new connection. Count the replies by their code."""
     with ExitStack() as stack:
@@ -53,9 +90,22 @@ def outcomes(cluster: Cluster, name: str, rate: int, seconds: int, size: int = 1
     return Counter("OK" if it == b"OK" else str(it).split()[0] for it in replies)
 
 
-def check_that_nothing_is_shed(cluster: Cluster, name: str) -> None:
+def bulk_load(cluster: Cluster, name: str, count: int, length: int) -> Counter[str]:
+    """Let `count` connections each send one pipeline of values of 5 kB. Count the replies."""
+
+    def load(_: int) -> list[str]:
+        with cluster.connect(name, seconds=60) as connection:
+            connection.send(*[("SET", f"page:{at}", bytes(5000)) for at in range(length)])
+            return [str(connection.reply()) for _ in range(length)]
+
+    with ThreadPoolExecutor(count) as pool:
+        return Counter(reply for replies in pool.map(load, range(count)) for reply in replies)
+
+
+def check_that_nothing_is_shed(cluster: Cluster, name: str, size: int = 1) -> None:
     """Send ordinary writes, and then pipelines whose senders leave without their replies."""
-    assert outcomes(cluster, name, 50, 1) + outcomes(cluster, name, 100, 3) == {"OK": 350}
+    replies = outcomes(cluster, name, 50, 1, size) + outcomes(cluster, name, 100, 3, size)
+    assert replies == {"OK": 350}
     for seconds in (0, 0.25, 1):
         with cluster.connect(name) as sender:
             sender.send(("PING",), *[("RPUSH", "events", "a", "b")] * 50)
@@ -95,8 +145,26 @@ def test_a_batch_job_is_served_and_keeps_the_queue_short(tmp_path: Path) -> None
             time.sleep(0.4)  # the node takes in what it can
             other.send(("GET", "count"), ("INCR", "count"))
             before, count = int(other.reply()), other.reply()
-            assert count - before < 36_000  # 16,000 are shared, and each worker has under 200
+            assert count - before < 20_000  # the gate has room for about 15,000
         assert {type(worker.reply()) for worker in workers for _ in range(1000)} == {int}
+
+
+@pytest.mark.ci
+def test_the_cluster_of_init_serves_a_user_with_tls_and_real_values(tmp_path: Path) -> None:
+    with Initialized(tmp_path, {"eu": 1, "us": 1, "ap": 1}) as cluster:
+        cluster.start()
+        rules = "on", ">sesame", "~*", "+@all"
+        wait_until(lambda: cluster.call("eu-1", "ACL", "SETUSER", "shop", *rules), "a user exists")
+        cluster.login = ["shop", "sesame"]
+        cluster.wait_ready()
+        check_that_nothing_is_shed(cluster, "us-1", 5000)
+        assert bulk_load(cluster, "us-1", 100, 100) == {"b'OK'": 10_000}
+
+
+@pytest.mark.soak
+def test_a_bulk_load_on_a_slow_disk_is_served(tmp_path: Path) -> None:
+    with on_a_slow_disk(tmp_path, 600) as cluster:
+        assert bulk_load(cluster, "eu-1", 100, 200) == {"b'OK'": 20_000}
 
 
 @pytest.mark.soak

@@ -37,10 +37,10 @@ CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
 #: If this many commands or bytes are unanswered, the node stops reading from the connection.
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
-#: The unanswered commands that one connection may have in any case. Beyond those, all connections
-#: together may have as many as this number of connections at their limit.
-CLIENT_UNANSWERED_OWN: Final = 2**7
-CLIENTS_FULL_PIPELINES: Final = 2**4
+#: A pipeline of writes counts as long above this size. A lone write up to it needs no admission.
+CLIENT_LONG_BYTES: Final = 2**16
+#: Each command in flight also counts as a share of a gate's bytes, so that at most so many fit.
+CLIENTS_FLIGHT_COMMANDS: Final = 2**14
 #: The bytes that a command reserves for a reply of unknown size: at first, and at least.
 CLIENT_REPLY_BYTES_FIRST: Final = 2**18
 CLIENT_REPLY_BYTES_MIN: Final = 2**12
@@ -69,7 +69,7 @@ CLIENT_PREAUTH_SLICE_SECONDS: Final = 0.0001
 CLIENT_PREAUTH_TURN_SLICES: Final = 10
 #: Bytes of all clients together that are processed in one turn.
 CLIENTS_TURN_BYTES: Final = 2**20
-#: Clients with at most this many buffered bytes continue before others.
+#: Clients with at most this many buffered bytes continue before others, and need no admission.
 CLIENT_SHORT_BYTES: Final = 2**12
 #: Part of a turn that is reserved for new commands. Clients that continue from the last turn cannot
 #: use it.

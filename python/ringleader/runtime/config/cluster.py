@@ -80,10 +80,8 @@ class Limits:
     client_idle_s_max: int = setting(0, (0, 10**9),
         "The seconds of silence after which a client is closed. 0 means never.")
     client_pending_max: int = setting(1_000, (1, 10**7), "The unanswered commands of one "
-        "connection. Above it, the node stops reading from that connection. If more than "
-        f"{limits.CLIENTS_FULL_PIPELINES} connections send long pipelines, each usually gets "
-        f"{limits.CLIENT_UNANSWERED_OWN} commands, and an equal share of "
-        f"{limits.CLIENTS_FULL_PIPELINES} times this limit.")
+        "connection. Above it, the node stops reading from that connection. One pipeline gets at "
+        "most this many commands through in the time of a commit.")
     command_bytes_max: int = setting(64 * 2**20, (2**10, limits.COMMAND_BYTES_MAX),
         "The size of one command.")
     command_args_max: int = setting(2**20, (16, limits.COMMAND_ARGS_MAX),

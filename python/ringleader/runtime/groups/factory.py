@@ -109,6 +109,12 @@ class DivergenceFilter:
         self._transport.send(messages)
 
 
+def inflight_bytes_max(config: ClusterConfig) -> int:
+    """Return how many bytes a leader sends to a replica before it waits for an acknowledgement."""
+    is_wan = len({node.dc for node in config.nodes}) > 1
+    return SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
+
+
 def make_core(
     host: Host,
     config: ClusterConfig,
@@ -129,8 +135,7 @@ def make_core(
             it from the next batch or heartbeat, which saves a message.
         is_up: as in `CoreConfig`.
     """
-    is_wan = len({node.dc for node in config.nodes}) > 1
-    inflight_bytes = SHARD_WAN_INFLIGHT_BYTES_MAX if is_wan else SHARD_INFLIGHT_BYTES_MAX
+    inflight_bytes = inflight_bytes_max(config)
     settings: dict[str, Any] = {
         "election_ticks": config.election_ticks,
         "heartbeat_ticks": config.heartbeat_ticks,

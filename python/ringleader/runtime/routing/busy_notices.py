@@ -32,8 +32,6 @@ class BusyNotices:
     def __init__(self, name: str, peers: Peers, now_s: Callable[[], float]) -> None:
         self._name, self._peers, self._now_s = name, peers, now_s
         self._busy_s: dict[int, float] = {}
-        #: When the last notice of another node arrived.
-        self.received_s = -math.inf
 
     def last_s(self, numbers: Iterable[int]) -> float:
         """Return when one of these shards was last known to be busy."""
@@ -63,6 +61,6 @@ class BusyNotices:
         """Note another node's notice, and let the requests to it wait for `timeout_s` from now."""
         match request.args:
             case [_, digits, leader] if len(digits) < 5 and digits.isdigit():
-                self._busy_s[int(digits)] = self.received_s = self._now_s()
+                self._busy_s[int(digits)] = self._now_s()
                 self._peers.prolong(leader.decode(errors="replace"), int(digits), timeout_s)
         respond(PeerResponse(request.id, "done", replies.pack(None)))

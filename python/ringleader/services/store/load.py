@@ -9,17 +9,20 @@ from ringleader.limits import HELD_REPORT_S, OVERLOAD_REPORT_S
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.monitor.metrics import Metric, gauges
 from ringleader.runtime.routing.router import Router
-from ringleader.services.store.redis.turn_queue import TurnQueue
+from ringleader.services.store.redis.server import RedisServer
 
 _PORT: Final = "the client port"
 
 
-def overloaded(router: Router, clients: TurnQueue | None = None) -> list[str]:
+def overloaded(router: Router, server: RedisServer | None = None) -> list[str]:
     """Return the titles of the shards and the port that are overloaded, or were a moment ago."""
     since_s = router.clock.now_s() - OVERLOAD_REPORT_S
     replicas = filter(None, router.local_replicas)
     titles = [it.title for it in replicas if it.shedder.overloaded_s > since_s]
-    if clients is not None and clients.overloaded_s > since_s:
+    if server is None:
+        return titles
+    gates = server.state.gates.values()
+    if server.waiting.overloaded_s > since_s or any(it.is_overloaded for it in gates):
         titles.append(_PORT)
     return titles
 
@@ -33,8 +36,8 @@ def held_s(router: Router) -> dict[str, float]:
 def _overload_warning(title: str) -> str:
     if title == _PORT:
         return (
-            f"{title} is overloaded, and new connections wait; send fewer commands, or "
-            "spread the clients over nodes"
+            f"{title} is overloaded, and new connections or pipelines wait; send fewer commands, "
+            "or spread the clients over nodes"
         )
     return f"{title} is overloaded, and refuses commands; send fewer, or spread them over shards"
 

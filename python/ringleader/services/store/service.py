@@ -14,11 +14,11 @@ from ringleader.limits import (
     COORDINATOR_BACKOFF_S_MIN,
     COORDINATOR_DEFER_S,
     COORDINATOR_DRAIN_S,
-    OVERLOAD_INTERVAL_S,
     SCRIPT_PIECE_WRITES,
 )
 from ringleader.runtime.base.deadline import Deadline
 from ringleader.runtime.datadir import level
+from ringleader.runtime.groups.factory import inflight_bytes_max
 from ringleader.runtime.groups.replica import Replica
 from ringleader.runtime.membership.map.cluster_map import ClusterMap
 from ringleader.runtime.membership.moves.local_replicas import LocalReplicas, skip_lease_wait
@@ -178,6 +178,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
             clients_bytes_max=limits.clients_bytes_max,
             command_timeout_s=limits.patience_ms / 1000,
             unanswered_max=limits.client_pending_max,
+            gate_bytes_max=2 * inflight_bytes_max(config),  # the next window is ready in time
             output_bytes_max=limits.client_output_bytes_max,
             idle_s_max=limits.client_idle_s_max,
             requests=RequestLimits(
@@ -327,16 +328,10 @@ class StoreService(ShardOwner, Worker, ClusterListener):
         self.server.state.redirects.poll()
         self.databases.check()
         self._poll_deliveries()
-        self._watch_load()
+        for gate in self.server.state.gates.values():
+            gate.poll()
+        self.server.state.is_overloaded = bool(load.overloaded(runtime.router, self.server))
         self.runtime.router.scheduler.add(sweeping())
-
-    def _watch_load(self) -> None:
-        """Tell the Redis server whether it is overloaded now, and whether it was a moment ago."""
-        server, router = self.server, self.runtime.router
-        server.state.is_overloaded = bool(load.overloaded(router, server.waiting))
-        has_overloaded_shard = any(it.is_overloaded for it in self.runtime.shards)
-        has_busy_peer = router.clock.now_s() < router.busy_notices.received_s + OVERLOAD_INTERVAL_S
-        server.state.reply_pool.limits_count = not (has_overloaded_shard or has_busy_peer)
 
     def _poll_deliveries(self) -> None:
         """Look for failures, and return the elements that no node has confirmed."""
@@ -368,7 +363,7 @@ class StoreService(ShardOwner, Worker, ClusterListener):
     def status(self) -> LocalNodeStatus:
         """Return the counters of Redis clients and transactions, for the node's status."""
         state = self.server.state
-        overloaded = load.overloaded(self.runtime.router, self.server.waiting)
+        overloaded = load.overloaded(self.runtime.router, self.server)
         held_s = load.held_s(self.runtime.router)
         return LocalNodeStatus(
             overloaded=overloaded,

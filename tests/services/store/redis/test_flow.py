@@ -32,50 +32,6 @@ def test_connections_share_the_bytes_of_their_node_and_each_goes_on() -> None:
     assert first.state.reply_pool.free_bytes == limits.CLIENTS_READS_BYTES_TARGET
 
 
-def batch_job(first: Talk, count: int, length: int = 256) -> list[Talk]:
-    """Let so many connections send a pipeline of simple writes. Each may have 256 in flight."""
-    first.state.unanswered_max = 256
-    talks = [Talk(first.router, state=first.state) for _ in range(count)]
-    for talk in talks:
-        talk.session.receive(encoded("INCR", talk.session.id) * length)
-    return talks
-
-
-def test_long_pipelines_share_the_commands_in_flight_and_each_goes_on() -> None:
-    first = Timed()
-    talks = batch_job(first, 50)
-    shared = limits.CLIENTS_FULL_PIPELINES * 256
-    assert first.router.begun_count == shared + 50 * limits.CLIENT_UNANSWERED_OWN
-    assert (talks[0].session.origin.is_refusable, talks[-1].session.origin.is_refusable) == (1, 0)
-    assert not talks[-1].session.can_resume()
-    for talk in (talks[-1], talks[0]):
-        assert talk.commit() == list(range(1, 257))
-        assert talk.session.origin.is_refusable
-    for talk in talks[1:-1]:
-        talk.session.close()
-    assert first.state.reply_pool.pending_count == first.state.reply_pool.pipelines_count == 0
-
-
-def test_a_pipeline_that_comes_late_gets_an_equal_share() -> None:
-    first = Timed()
-    talks = batch_job(first, 64, 1024)
-    for _ in range(2):
-        first.router.commit()
-        before = [talk.session.taken_count for talk in talks]
-        for talk in talks:
-            talk.session.drain()
-    begun = {talk.session.taken_count - count for talk, count in zip(talks, before, strict=True)}
-    assert begun == {limits.CLIENT_UNANSWERED_OWN + limits.CLIENTS_FULL_PIPELINES * 256 // 64}
-
-
-@pytest.mark.parametrize(("count", "is_overloaded"), [(16, False), (50, True)])
-def test_a_few_pipelines_and_those_of_an_overload_begin_whole(count, is_overloaded) -> None:
-    first = Timed()
-    first.state.reply_pool.limits_count = not is_overloaded
-    assert all(talk.session.origin.is_refusable for talk in batch_job(first, count))
-    assert first.router.begun_count == count * 256
-
-
 def test_a_pipeline_of_slow_commands_keeps_the_queue_short() -> None:
     talk, widths = Timed(), []
     talk.session.receive(encoded("GET", "a") * 3000)
@@ -151,12 +107,22 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
     connection.data_received((encoded("RPUSH", "q", 1, 2) + encoded("LLEN", "q")) * 100)
     assert router.begun_count == 32
     connection.connection_lost(ConnectionResetError())
-    while router.is_dirty:
-        assert server.connections
+    while server.connections:
+        assert router.is_dirty or server.loop.soon
         router.commit()
         server.flush()
+        server.loop.turn()  # a busy machine ends the client's slice early
     assert router.stores[0].read([b"LLEN", b"q"]) == 200
     assert (router.begun_count, server.connections, server.state.dropped_commands) == (116, {}, 0)
+
+
+def test_an_overloaded_gate_lets_the_port_accept_although_newcomers_are_late() -> None:
+    server, _ = connected(router := FakeRouter())
+    server.waiting.has_room = lambda: False
+    gate = server.state.gates[0, True]
+    assert not server._wants_more()
+    gate.overloaded_s = router.clock.now_s()
+    assert server._wants_more()
 
 
 def test_nothing_begins_behind_a_refusal_that_closes_the_connection() -> None:

@@ -174,7 +174,9 @@ class RedisConnection:
         self._receive_deferred(None)
         self._stats.bytes_in += len(data)
         turn = self._turn
-        turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - len(data) - _RECEIPT_BYTES
+        # Input that only waits at a gate must leave the turn to the admitted connections.
+        size = _RECEIPT_BYTES if session.is_at_gate else _RECEIPT_BYTES + len(data)
+        turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - size
         is_timed = untimed_bytes < 0 or not session.is_authenticated
         is_get = _begins_with_get(bytes(data))
         try:
@@ -501,8 +503,8 @@ class RedisConnection:
             return
         settings = self._server.settings
         if transport is None:
-            if now_s - self._stalled_s > settings.stalled_s_max:  # as in a WAIT without a timeout
-                self.abort()
+            if now_s - self._stalled_s > settings.stalled_s_max and not session.is_at_gate:
+                self.abort()  # as in a WAIT without a timeout
             return
         if session.is_authenticated:
             self._since_s = now_s  # after RESET, it gets the full time to authenticate again

@@ -165,6 +165,14 @@ SHORT_WRITES: Final = frozenset(
 )
 
 
+def may_write(entry: Entry) -> bool:
+    """Return whether the command of this row may go through a shard's log."""
+    command, _, local = entry
+    if local is None:
+        return command is not None and command.is_write
+    return local.name == b"EXEC" or not local.flags.isdisjoint(("write", "movablekeys"))
+
+
 def wrong_arity(name: bytes) -> CommandError:
     """Return Redis's error for a wrong number of arguments. `name` may be "client|setname"."""
     text = name.decode(errors="surrogateescape").lower()

@@ -4,14 +4,12 @@ from libc.stdint cimport int64_t
 
 # Once compiled, these constants are C variables and not module attributes.
 cdef int64_t CLIENT_READS_BYTES_TARGET, CLIENT_READS_OWN_BYTES
-cdef int64_t CLIENT_UNANSWERED_OWN, CLIENTS_FULL_PIPELINES
 cdef double CLIENT_ROUND_SECONDS_MAX
 
 
 @cython.final
 cdef class ReplyPool:
-    cdef readonly int64_t free_bytes, pending_count, pipelines_count
-    cdef public bint limits_count
+    cdef readonly int64_t free_bytes
 
 
 @cython.final
@@ -36,19 +34,13 @@ cdef class Reservations:
 cdef class FlowControl:
     cdef readonly Reservations replies
     cdef object _chunks
-    cdef ReplyPool _pool
-    cdef bint _has_share
-    cdef int64_t _pooled_count, _unanswered_bytes_max
+    cdef int64_t _unanswered_bytes_max
     cdef readonly int64_t backlog_bytes, unanswered_bytes
     cdef readonly bint awaits_reply, is_at_barrier, is_output_blocked, is_throttled, is_full
 
     cdef bint may_ask(self) except -1
     @cython.locals(is_within_limit=bint)
     cdef bint has_room(self) except -1
-    @cython.locals(before=int64_t, had_share=bint)
-    cdef note_pending(self, int64_t pending_count, bint has_more)
-    @cython.locals(pooled_count=int64_t, size=int64_t, others_count=int64_t)
-    cdef bint waits_for_pool(self, int64_t pending_count, int64_t pending_max) except -1
     cdef hold_input(self, int64_t size, int64_t last_reply)
     cdef release_input(self, int64_t last_reply)
     cdef update_is_full(self, bint has_more, int64_t pending_count, int64_t pending_max)

@@ -9,9 +9,7 @@ more from a pool that all connections of the node share. Without room, its next 
 A reservation begins large, and halves with each round of replies that were short and came soon. So
 a pipeline of slow commands does not fill its shard's queue either.
 
-Simple writes have short replies, and reserve nothing. So the pool also bounds the number of
-commands in flight. Otherwise a batch job's pipelines would make their shard's queue grow for
-seconds, as an overload does, and other clients would wait behind them all.
+Simple writes have short replies, and reserve nothing. `gate.py` bounds those of all connections.
 """
 
 from __future__ import annotations
@@ -27,29 +25,17 @@ from ringleader.limits import (
     CLIENT_REPLY_BYTES_MIN,
     CLIENT_ROUND_SECONDS_MAX,
     CLIENT_UNANSWERED_BYTES_MAX,
-    CLIENT_UNANSWERED_OWN,
-    CLIENTS_FULL_PIPELINES,
     CLIENTS_READS_BYTES_TARGET,
 )
 
 
 class ReplyPool:
-    """Counts what all connections of a node have in flight beyond their own parts.
+    """Holds the bytes that all connections of a node may still reserve beyond their own parts."""
 
-    Attributes:
-        free_bytes: the bytes that they may still reserve.
-        pending_count: their commands in flight.
-        pipelines_count: the connections that have or want a share of those.
-        limits_count: whether the commands are bounded. An overloaded shard must get each pipeline
-            whole, because it refuses none that has begun.
-    """
-
-    __slots__ = ("free_bytes", "limits_count", "pending_count", "pipelines_count")
+    __slots__ = ("free_bytes",)
 
     def __init__(self) -> None:
         self.free_bytes = CLIENTS_READS_BYTES_TARGET
-        self.pending_count = self.pipelines_count = 0
-        self.limits_count = True
 
 
 class Reservations:
@@ -152,9 +138,6 @@ class FlowControl:
 
     __slots__ = (
         "_chunks",
-        "_has_share",
-        "_pool",
-        "_pooled_count",
         "_unanswered_bytes_max",
         "awaits_reply",
         "backlog_bytes",
@@ -168,9 +151,6 @@ class FlowControl:
 
     def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
         self.replies = Reservations(pool, clock_s)
-        self._pool = pool
-        #: This connection's parts of the pool's `pending_count` and `pipelines_count`.
-        self._pooled_count, self._has_share = 0, False
         self.backlog_bytes = self.unanswered_bytes = 0
         self._unanswered_bytes_max = CLIENT_UNANSWERED_BYTES_MAX
         #: For each unanswered chunk of input: the number of its last reply, and its size.
@@ -186,24 +166,6 @@ class FlowControl:
         """Return whether the input in flight and the socket allow that too."""
         is_within_limit = self.unanswered_bytes < self._unanswered_bytes_max
         return is_within_limit and not self.is_output_blocked and self.may_ask()
-
-    def note_pending(self, pending_count: int, has_more: bool) -> None:
-        """Tell the pool how many commands this connection has in flight, and whether more wait."""
-        before, had_share = self._pooled_count, self._has_share
-        self._pooled_count = max(pending_count - CLIENT_UNANSWERED_OWN, 0)
-        self._has_share = pending_count >= CLIENT_UNANSWERED_OWN or (had_share and has_more)
-        self._pool.pending_count += self._pooled_count - before
-        self._pool.pipelines_count += self._has_share - had_share
-
-    def waits_for_pool(self, pending_count: int, pending_max: int) -> bool:
-        """Return whether the connection has its own part in flight, and gets no more from the pool.
-        None gets more than an equal share, or the first pipelines would keep it all."""
-        pooled_count = pending_count - CLIENT_UNANSWERED_OWN
-        if pooled_count < 0 or not self._pool.limits_count:
-            return False
-        size = CLIENTS_FULL_PIPELINES * pending_max
-        others_count = self._pool.pending_count - self._pooled_count
-        return max(others_count + pooled_count, pooled_count * self._pool.pipelines_count) >= size
 
     def hold_input(self, size: int, last_reply: int) -> None:
         """Count `size` bytes of input until the reply with the number `last_reply` is encoded."""
@@ -224,6 +186,5 @@ class FlowControl:
             or self.is_throttled
             or not self.replies.has_room()
             or pending_count >= (pending_max // 2 if self.is_full else pending_max)
-            or self.waits_for_pool(pending_count, pending_max)
             or self.unanswered_bytes >= self._unanswered_bytes_max
         )

@@ -49,6 +49,7 @@ from ringleader.limits import (
     CLOSE_IDLE_S,
     CLOSE_POLL_S,
     CLOSE_WAIT_S_MAX,
+    SHARD_WAN_INFLIGHT_BYTES_MAX,
 )
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
@@ -101,6 +102,7 @@ class ClientSettings:
         unauthenticated_max: open connections that have not authenticated.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection. At the limit, reading pauses.
+        gate_bytes_max: bytes in flight at which further pipelines of writes wait (`gate.py`).
         output_bytes_max: size of one reply. No command begins while a large one is unread.
         idle_s_max: a client that sends nothing for this long is closed; 0: never.
         partial_s_max: time to finish sending a command. Large commands get more.
@@ -123,6 +125,7 @@ class ClientSettings:
     unauthenticated_max: int = CLIENT_UNAUTHENTICATED_MAX
     clients_bytes_max: int = CLIENTS_BYTES_MAX
     unanswered_max: int = CLIENT_UNANSWERED_MAX
+    gate_bytes_max: int = SHARD_WAN_INFLIGHT_BYTES_MAX
     output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX
     idle_s_max: int = 0
     partial_s_max: float = CLIENT_PARTIAL_SECONDS
@@ -226,6 +229,7 @@ class RedisServer:
             clients_max=settings.clients_max,
             clients_bytes_max=settings.clients_bytes_max,
             unanswered_max=settings.unanswered_max,
+            gate_bytes_max=settings.gate_bytes_max,
             output_bytes_max=settings.output_bytes_max,
             idle_s_max=settings.idle_s_max,
             port=settings.port,
@@ -319,9 +323,15 @@ class RedisServer:
 
     def _wants_more(self) -> bool:
         """Return whether to accept further connections in this turn. Without CPU to spare, they
-        would make all replies late. And a burst must not displace those that have yet to log in."""
+        would make all replies late. And a burst must not displace those that have yet to log in.
+
+        An overloaded gate serves the newest pipelines, which must not grow old in the kernel.
+        """
         is_crowded = len(self.state.unauthenticated) >= self.settings.unauthenticated_max // 2
-        return self.waiting.has_room() and not is_crowded
+        has_room = self.waiting.has_room() or any(
+            gate.is_overloaded for gate in self.state.gates.values()
+        )
+        return has_room and not is_crowded
 
     def _drops(self, sock: socket.socket) -> bool:
         """Return whether a client gave up before an overloaded node accepted it. Count its

@@ -10,6 +10,7 @@ from ringleader.services.store.redis.waiters cimport ReplySlot
 
 # Once compiled, these names are C variables and not module attributes.
 cdef Py_ssize_t _SHORT_BYTES
+cdef int64_t CLIENT_LONG_BYTES, CLIENT_SHORT_BYTES
 cdef object BULK_HEADS, OK, PENDING, slot_of
 
 
@@ -75,14 +76,18 @@ cdef class RedisSession:
     cdef bint _has_asked_sentinel
     cdef bint _large
     cdef bint _ending
+    cdef object _gate
+    cdef readonly bint is_at_gate
+    cdef int64_t _admitted_bytes, _command_bytes
 
     @cython.locals(held=int64_t, commands=list, is_busy=bint)
     cpdef receive(self, data, dict leases=*)
     @cython.locals(flow=FlowControl)
     cdef bint _may_receive(self) except -1
-    cdef _count_taken(self, int64_t taken)
-    cdef _count_unanswered(self, int64_t taken)
-    cdef _begin_all(self, list commands)
+    cdef _begin_all(self, list commands, int64_t size)
+    @cython.locals(flow=FlowControl)
+    cdef _count_begun(self)
+    @cython.locals(held=int64_t, commands=list)
     cdef _begin_buffered(self)
     cdef bint _has_room(self) except -1
     cpdef _wake_up(self)
@@ -113,6 +118,16 @@ cdef class RedisSession:
     cdef bint _encode_short(self, reply) except -1
     @cython.locals(kind=object)
     cdef bint _encode(self, reply, int protocol) except -1
+    @cython.locals(size=int64_t, at=Py_ssize_t, is_lone=bint, left=list)
+    cdef list _run_admitted(self, list commands)
+    @cython.locals(size=int64_t)
+    cdef int64_t _outstanding_bytes(self) except -1
+    @cython.locals(at=Py_ssize_t, name=bytes, is_queued=bint)
+    cdef Py_ssize_t _first_write(self, list commands) except -1
+    cdef bint _enter_gate(self) except -1
+    @cython.locals(size=int64_t, count=int64_t, unparsed_count=int64_t, more=int64_t)
+    cdef int64_t _flight_bytes(self) except -1
+    cdef _leave_gate(self)
     cdef _only_shard(self)
     cdef bint _is_allowed(self, args) except -1
     @cython.locals(
@@ -140,5 +155,5 @@ cdef class RedisSession:
     cdef list _run(self, list commands)
     cdef _begin_slow_path(self, args, waiter)
     cdef _begin(self, command, local, args, waiter)
-    @cython.locals(has_more=bint)
+    @cython.locals(has_more=bint, is_blocked=bint)
     cdef _update_is_full(self)

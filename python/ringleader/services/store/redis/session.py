@@ -19,7 +19,8 @@ Rules:
    either has any, or too much is unanswered, reading pauses (`must_pause`). But it goes on while
    the client reads no replies, because it may write a whole pipeline first.
 4. The commands in flight and their replies are bounded in bytes (`flow.py`). This bounds the
-   memory for unread replies, here and on the nodes that answer.
+   memory for unread replies, here and on the nodes that answer. A pipeline of writes also needs
+   an admission (`gate.py`), and waits for that at its first write.
 5. After `close()`, late replies are ignored. The writes of a client that has merely left go on,
    even if its socket is lost. If it has given up (`client_left`), or is closed in place of an
    error, its commands that have not begun never do.
@@ -45,8 +46,10 @@ from ringleader.errors import MisuseError
 from ringleader.limits import (
     BLOCKING_INPUT_BYTES_MAX,
     CLIENT_GIVE_UP_SECONDS,
+    CLIENT_LONG_BYTES,
     CLIENT_OUTPUT_TURN_BYTES,
     CLIENT_READ_AHEAD_BYTES,
+    CLIENT_SHORT_BYTES,
     CLIENT_STEP_COMMANDS,
     SLOWLOG_SECONDS,
 )
@@ -97,10 +100,12 @@ from ringleader.services.store.redis.dispatch import (
     Entry,
     LocalCommand,
     check_while_subscribed,
+    may_write,
     unknown_command,
     wrong_arity,
 )
 from ringleader.services.store.redis.flow import FlowControl
+from ringleader.services.store.redis.gate import Gate
 from ringleader.services.store.redis.long_reply import LongReply
 from ringleader.services.store.redis.pubsub import Subscriber
 from ringleader.services.store.redis.receipts import Receipts
@@ -204,14 +209,18 @@ class RedisSession:
         blocker: the blocking command whose reply is not sent yet, or None.
         closing: True if nothing more is executed. Close the connection when `is_finished`.
         flow: decides whether more commands may begin.
+        is_at_gate: True while the first command of the backlog waits for an admission.
         is_on_second_port: True if the client connected to the port for cluster clients.
     """
 
     __slots__ = (
+        "_admitted_bytes",
         "_backlog",
         "_clock_s",
+        "_command_bytes",
         "_ending",
         "_execute",
+        "_gate",
         "_has_asked_sentinel",
         "_held",
         "_is_lost",
@@ -240,6 +249,7 @@ class RedisSession:
         "flow",
         "has_refused_watch",
         "id",
+        "is_at_gate",
         "is_authenticated",
         "is_awake",
         "is_on_second_port",
@@ -315,6 +325,13 @@ class RedisSession:
         self.wake = wake
         self.is_awake = False
         self.flow = FlowControl(state.reply_pool, state.clock_s)
+        #: The gate that counts or queues this connection.
+        self._gate: Gate | None = None
+        self.is_at_gate = False
+        #: The unparsed input that the last admission covers. It is negative once that is used up.
+        self._admitted_bytes = 0
+        #: The average size of the commands that were parsed last.
+        self._command_bytes = 1
         #: The slots of the commands in flight, oldest first.
         self._pending: deque[ReplySlot] = deque()
         #: The encoded replies that `take` will return, and the bytes of the long ones among them.
@@ -364,18 +381,17 @@ class RedisSession:
         is_busy = parser.more or self._backlog or not self._may_receive()
         if is_busy or self.last_s > self._users.confirmed_until_s:
             parser.hold(data)
+            if self.is_at_gate:
+                self._enter_gate()  # the pipeline may have become a long one
         else:
             commands = parser.feed(data)
             if leases is not None:
                 commands = self._answer_gets(commands, leases)
                 if commands or parser.more:
                     leases.clear()  # other commands may change the replicas
-            if commands:
-                self._begin_all(commands)
+            self._begin_all(commands, held + len(data) - parser.count_buffered())
             if parser.error is not None or (parser.more and not self.state.turn.is_over()):
                 self._begin_buffered()
-        if self._pending or self._backlog:
-            self._count_taken(held + len(data) - parser.count_buffered())
         self._update_is_full()
 
     def _may_receive(self) -> bool:
@@ -388,26 +404,30 @@ class RedisSession:
         if not self.closing:
             self.last_s = self.state.clock_s()
             self._parser.hold(data)
+            if self.is_at_gate:
+                self._enter_gate()
             self._update_is_full()
 
-    def _count_taken(self, taken: int) -> None:
-        """Count `taken` bytes of parsed input as this client's memory, while the commands in them
-        wait to begin or are in flight."""
-        if self._backlog:
-            self.flow.backlog_bytes += taken
-        elif self._pending:
-            self._count_unanswered(taken)
-
-    def _count_unanswered(self, taken: int) -> None:
-        """Count `taken` bytes as held until all commands now in flight are answered."""
-        self.flow.hold_input(taken, self.answered_count + len(self._pending))
-
-    def _begin_all(self, commands: list[list[bytes]]) -> None:
-        """Begin newly parsed commands, and queue those that cannot begin yet."""
+    def _begin_all(self, commands: list[list[bytes]], size: int) -> None:
+        """Begin newly parsed commands of `size` bytes, and queue those that cannot begin yet."""
+        self._admitted_bytes -= size
+        if not commands:
+            return
         self.taken_count += len(commands)
         self._large = self._parser.large
-        if commands and (left := self._run(commands)):
+        self._command_bytes = max(1, size // len(commands))
+        self.flow.backlog_bytes += size
+        if left := self._run_admitted(commands):
             self._backlog += left
+        self._count_begun()
+
+    def _count_begun(self) -> None:
+        """Once all parsed commands have begun, count their bytes until they are answered."""
+        flow = self.flow
+        if flow.backlog_bytes and not self._backlog:
+            if self._pending:
+                flow.hold_input(flow.backlog_bytes, self.answered_count + len(self._pending))
+            flow.backlog_bytes = 0
 
     def _begin_buffered(self) -> None:
         """Parse and begin buffered commands until the client's time slice is over.
@@ -417,7 +437,9 @@ class RedisSession:
         parser = self._parser
         turn = self.state.turn
         while parser.more and not self._backlog and self._has_room():
-            self._begin_all(parser.take())
+            held = parser.count_buffered()
+            commands = parser.take()
+            self._begin_all(commands, held - parser.count_buffered())
             if turn.is_over():
                 break
         if parser.error is not None and not self._backlog and not self.closing:
@@ -432,7 +454,7 @@ class RedisSession:
             or not self.flow.has_room()
             or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
             or len(self._pending) >= self.state.unanswered_max
-            or self.flow.waits_for_pool(len(self._pending), self.state.unanswered_max)
+            or self.is_at_gate
             or not self._users.is_confirmed(self._wake_up)
         )
 
@@ -472,18 +494,13 @@ class RedisSession:
         is_over = False
         while backlog and self._has_room() and not is_over:
             count = min(len(backlog), CLIENT_STEP_COMMANDS)
-            left = self._run([backlog.popleft() for _ in range(count)])
+            left = self._run_admitted([backlog.popleft() for _ in range(count)])
             backlog.extendleft(reversed(left))
             is_over = bool(left) or self.state.turn.is_over()
-        if self.flow.backlog_bytes and not backlog:
-            taken, self.flow.backlog_bytes = self.flow.backlog_bytes, 0
-            if self._pending:
-                self._count_unanswered(taken)
+        self._count_begun()
         parser = self._parser
         if not backlog and (parser.error is not None or (parser.more and not is_over)):
-            held = parser.count_buffered()
             self._begin_buffered()
-            self._count_taken(held - parser.count_buffered())
 
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
@@ -599,7 +616,6 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
-        self.flow.note_pending(0, False)
         self.flow.replies.end_pipeline()
         if self.receipts is not None:
             self.receipts.end()
@@ -608,6 +624,7 @@ class RedisSession:
         self._backlog.clear()
         self.flow.backlog_bytes = 0
         self._parser.clear()
+        self._leave_gate()
 
     def client_left(self, read_since_s: float, known_s: float = 0.0) -> None:
         """Note that the client has closed its socket, which was read since `read_since_s`.
@@ -922,6 +939,79 @@ class RedisSession:
             self.note_unsent(reply if slot.reply is PENDING else slot.reply)
         self._drop_replies()
         self.give_up()
+
+    # --- admission ------------------------------------------------------------------------------
+
+    def _run_admitted(self, commands: list[list[bytes]]) -> list[list[bytes]]:
+        """Like `_run`, but stop at the first write if that needs an admission, and gets none."""
+        if self._admitted_bytes >= 0:
+            return self._run(commands)
+        size = self._outstanding_bytes()
+        if size <= CLIENT_SHORT_BYTES:
+            return self._run(commands)
+        at = self._first_write(commands)
+        is_lone = at == len(commands) - 1 and not (self._pending or self._parser.count_buffered())
+        if at == len(commands) or (is_lone and size <= CLIENT_LONG_BYTES):
+            return self._run(commands)
+        if at:  # these may choose the database, or say that the client wants no replies
+            left = self._run(commands[:at])
+            if left or not self._has_room():
+                return [] if self.closing else left + commands[at:]
+        return self._run(commands[at:]) if self._enter_gate() else commands[at:]
+
+    def _outstanding_bytes(self) -> int:
+        """Return the size of all received commands that are not executed yet."""
+        size = self.flow.unanswered_bytes + self.flow.backlog_bytes + self._parser.count_buffered()
+        return size if self.transaction is None else size + self.transaction.held_bytes
+
+    def _first_write(self, commands: list[list[bytes]]) -> int:
+        """Return the position of the first command that may write, or the number of commands."""
+        name = None
+        for at, args in enumerate(commands):
+            if args[0] != name and self.is_authenticated:
+                name = args[0]
+                upper = name.upper()
+                is_queued = self.transaction is not None and upper != b"EXEC"
+                if not is_queued and may_write(self._table.get(upper, _NO_ENTRY)):
+                    return at
+        return len(commands)
+
+    def _enter_gate(self) -> bool:
+        """Ask for an admission for the received input, and return whether it may begin at once."""
+        gate = self.state.gates[self.database, self._outstanding_bytes() > CLIENT_LONG_BYTES]
+        if gate is not self._gate:
+            self._leave_gate()
+        self._gate = gate
+        self.origin.is_refusable = False  # the rest might run without its beginning
+        self.is_at_gate = not gate.enter(self)
+        if not self.is_at_gate:
+            self._admitted_bytes = self._parser.count_buffered()
+        return not self.is_at_gate
+
+    def admit(self) -> int:
+        """See `gate.Applicant`."""
+        self.is_at_gate, self._admitted_bytes = False, self._parser.count_buffered()
+        self._wake_up()
+        return self._flight_bytes()
+
+    def _flight_bytes(self) -> int:
+        """Return the cost of the commands in flight, and of the admitted ones that soon are."""
+        size, count = self.flow.unanswered_bytes, len(self._pending)
+        if not self.is_at_gate:
+            size, count = size + self.flow.backlog_bytes, count + len(self._backlog)
+            unparsed_count = self._admitted_bytes // self._command_bytes
+            more = max(0, min(unparsed_count, self.state.unanswered_max - count))
+            size, count = size + more * self._command_bytes, count + more
+            if self.transaction is not None:
+                size += self.transaction.held_bytes
+        assert self._gate is not None
+        return size + count * self._gate.command_bytes
+
+    def _leave_gate(self) -> None:
+        gate, self._gate = self._gate, None
+        if gate is not None:
+            self.is_at_gate, self._admitted_bytes = False, -1
+            gate.leave(self)
 
     # --- the hot loop ---------------------------------------------------------------------------
 
@@ -1329,6 +1419,10 @@ class RedisSession:
         self.state.router.scheduler.add(job)
         return PENDING
 
+    def count_in_flight(self, size: int) -> None:
+        """Count `size` more bytes of input until the current command, an EXEC, is answered."""
+        self.flow.hold_input(size, self.answered_count + len(self._pending) + 1)
+
     def pause_commands(self) -> None:
         """Begin no other command until the current one, a barrier, has answered its PENDING."""
         self.flow.awaits_reply = True
@@ -1355,9 +1449,12 @@ class RedisSession:
         """Recompute `is_full`. Begin to close the session if the client's input has ended and all
         its commands have begun."""
         has_more = bool(self._backlog) or self._parser.more
-        self.flow.note_pending(len(self._pending), has_more)
-        if has_more and self.flow.waits_for_pool(len(self._pending), self.state.unanswered_max):
-            self.origin.is_refusable = False  # the rest would run without its beginning
+        if self._gate is not None:
+            is_blocked = self.blocker is not None or self.flow.is_output_blocked
+            if is_blocked or not (has_more or self._pending):
+                self._leave_gate()
+            else:
+                self._gate.count(self, self._flight_bytes())
         if self._ending and not has_more:
             self.closing = True
         if self.blocker is not None:  # only reading shows that a client has gone

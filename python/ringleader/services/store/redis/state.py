@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 import zlib
+from collections import defaultdict
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
@@ -15,6 +16,7 @@ from ringleader.limits import (
     CLIENTS_BYTES_MAX,
     CLIENTS_MAX,
     SCRIPTS_ACROSS_SHARDS_MAX,
+    SHARD_WAN_INFLIGHT_BYTES_MAX,
 )
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.scheduler import DeferredReply, Semaphore
@@ -29,6 +31,7 @@ from ringleader.services.store.redis.blocked import BlockedCommands
 from ringleader.services.store.redis.cluster_info import ClusterInfo
 from ringleader.services.store.redis.dispatch import Entry
 from ringleader.services.store.redis.flow import ReplyPool
+from ringleader.services.store.redis.gate import Gate
 from ringleader.services.store.redis.links import Links
 from ringleader.services.store.redis.misfits import Misfits
 from ringleader.services.store.redis.peer_watch import PeerWatch
@@ -92,6 +95,7 @@ class ServerState(Generic[S]):
         clients_max: open connections.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection.
+        gate_bytes_max: the limit of each `Gate`.
         output_bytes_max: size of one reply.
         idle_s_max: a connection that sends nothing for this long is closed; 0: never.
         turn: limits the time that clients get in each iteration of the event loop; by default there
@@ -119,6 +123,8 @@ class ServerState(Generic[S]):
         dropped_commands: the received commands that were not executed, and got no error either.
         held_bytes: memory held for all clients, as of the last check.
         reply_pool: bounds the replies in flight of all connections together.
+        gates: bound the writes in flight. Each database has one for long pipelines and one for
+            short ones, so that an application does not queue behind a bulk load.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
     """
@@ -135,6 +141,7 @@ class ServerState(Generic[S]):
         clients_max: int = CLIENTS_MAX,
         clients_bytes_max: int = CLIENTS_BYTES_MAX,
         unanswered_max: int = CLIENT_UNANSWERED_MAX,
+        gate_bytes_max: int = SHARD_WAN_INFLIGHT_BYTES_MAX,
         output_bytes_max: int = CLIENT_OUTPUT_BYTES_MAX,
         idle_s_max: int = 0,
         port: int = 0,
@@ -200,6 +207,9 @@ class ServerState(Generic[S]):
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.reply_pool = ReplyPool()
+        self.gates: dict[tuple[int, bool], Gate] = defaultdict(
+            lambda: Gate(gate_bytes_max, router.clock.now_s)
+        )
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
         self.is_overloaded = False

@@ -33,7 +33,7 @@ from ringleader.runtime.base.replies import NULL_ARRAY, OK, CommandError, Reply,
 from ringleader.runtime.base.scheduler import DeferredReply, Steps
 from ringleader.runtime.base.streams import held_bytes, too_large
 from ringleader.runtime.config.slots import slot_of
-from ringleader.runtime.groups.routing import MappedWaiter, ReplyWaiter
+from ringleader.runtime.groups.routing import PENDING, MappedWaiter, ReplyWaiter
 from ringleader.services.store.machine.commands import (
     INTERNAL,
     DataCommand,
@@ -423,6 +423,8 @@ def exec_(session: RedisSession, args: list[bytes], waiter: ReplyWaiter) -> Repl
         if transaction.failed:
             raise CommandError("EXECABORT Transaction discarded because of previous errors.")
         reply = transaction.execute(waiter)
+        if reply is PENDING:
+            session.count_in_flight(transaction.held_bytes)
     finally:
         if reply is not BLOCKED:
             _forget(session)

@@ -1,0 +1,198 @@
+"""Pipelines of writes wait while enough is in flight, and nothing else waits for them."""
+
+from __future__ import annotations
+
+import pytest
+from services.store.redis.conversation import Talk
+from services.store.redis.fake_router import FakeRouter
+from support.resp import encoded
+
+from ringleader import limits
+
+BYTES_MAX = 200_000
+VALUE = "x" * 5000
+
+
+def pipeline(key: str, count: int = 20) -> bytes:
+    """Return writes of which 20 take half of the gate."""
+    return encoded("SET", key, VALUE) * count
+
+
+class Node:
+    """Clients of one node, whose shard commits and whose time passes only on request."""
+
+    def __init__(self) -> None:
+        self.now_s = 1000.0
+        self.router = FakeRouter(deferred=True, shard_count=1)
+        self.router.clock.now_s = lambda: self.now_s
+        self.state = Talk(self.router, gate_bytes_max=BYTES_MAX, clock_s=lambda: self.now_s).state
+        self.talks: list[Talk] = []
+
+    def client(self, *pieces: bytes) -> Talk:
+        self.talks.append(talk := Talk(self.router, state=self.state))
+        for data in pieces:
+            talk.session.receive(data)
+        return talk
+
+    def fill(self) -> list[Talk]:
+        return [self.client(pipeline("bulk")) for _ in range(2)]
+
+    def step(self, seconds: float = 0.1, commits: bool = True) -> None:
+        self.now_s += seconds
+        if commits:
+            self.router.commit()
+        for gate in self.state.gates.values():
+            gate.poll()
+        while woken := [it for it in self.talks if it.woken or it.session.can_resume()]:
+            for talk in woken:
+                talk.woken.clear()
+                talk.session.drain()
+
+    def finish(self) -> None:
+        while self.router.is_dirty:
+            self.step()
+        assert {gate.flight_bytes for gate in self.state.gates.values()} == {0}
+
+    @property
+    def is_overloaded(self) -> bool:
+        return any(gate.is_overloaded for gate in self.state.gates.values())
+
+
+def test_a_bulk_load_is_served_in_order_and_is_no_overload() -> None:
+    node = Node()
+    talks = [node.client(pipeline("bulk")) for _ in range(20)]
+    for at in range(0, 20, 2):
+        assert node.router.begun_count == 20 * (at + 2)
+        assert not any(it.session.origin.is_refusable for it in talks[at:])
+        node.step(0.5)
+        assert [it.read() for it in talks[at : at + 2]] == [[b"OK"] * 20] * 2
+    assert not node.is_overloaded
+
+
+def test_small_commands_count_with_more_than_their_size() -> None:
+    node = Node()
+    pushes = encoded("INCR", "a") * 400
+    for _ in range(20):
+        node.client(pushes)
+    each_bytes = len(pushes) + 400 * (BYTES_MAX // limits.CLIENTS_FLIGHT_COMMANDS)
+    assert node.router.begun_count == 400 * (BYTES_MAX // each_bytes + 1) < 8000
+
+
+def test_a_transaction_waits_at_its_end_and_counts_whole() -> None:
+    node = Node()
+    pieces = encoded("MULTI"), pipeline("a"), encoded("EXEC")
+    talks = [node.client(*pieces) for _ in range(3)]
+    assert [it.session.is_at_gate for it in talks] == [False, False, True]
+    assert talks[2].read() == [b"OK", *[b"QUEUED"] * 20]
+    node.finish()
+    assert talks[2].read() == [[b"OK"] * 20]
+
+
+def test_a_lone_pipeline_is_not_held_up_by_its_own_bytes() -> None:
+    node = Node()
+    node.client(*[pipeline("a")] * 10)
+    assert node.router.begun_count == 200
+
+
+@pytest.mark.parametrize(
+    "data",
+    [encoded("PING") * 5000, encoded("GET", "k" * 100) * 1000, encoded("MGET", *["k" * 99] * 999)],
+    ids=["PING", "GET", "MGET"],
+)
+def test_reads_do_not_wait(data: bytes) -> None:
+    node = Node()
+    node.fill()
+    talk = node.client(data)
+    assert (talk.session.unanswered_count, bool(talk.read())) == (0, True)
+
+
+@pytest.mark.parametrize("count", [1, 5])
+def test_the_writes_of_an_application_do_not_wait_behind_a_bulk_load(count: int) -> None:
+    node = Node()
+    for _ in range(10):
+        node.client(pipeline("bulk"))
+    talk = node.client(pipeline("a", count))
+    node.step()
+    assert talk.read() == [b"OK"] * count
+
+
+def test_a_pipeline_that_arrives_in_pieces_moves_to_the_long_ones() -> None:
+    node = Node()
+    node.fill()
+    for _ in range(4):
+        node.client(pipeline("short", 10))
+    talk = node.client(*[pipeline("a", 5)] * 4)
+    node.step(commits=False)
+    node.talks[2].session.close()
+    assert talk.session.is_at_gate
+    node.finish()
+    assert talk.read() == [b"OK"] * 20
+
+
+def test_connections_that_never_stop_sending_take_turns_with_others() -> None:
+    node = Node()
+    senders = node.fill()
+    talk = node.client(pipeline("a"))
+    for _ in range(2):
+        for sender in senders:
+            sender.session.receive(pipeline("bulk"))
+        node.step()
+    assert talk.read() == [b"OK"] * 20
+
+
+@pytest.mark.parametrize("obstacle", ["BRPOP", "unread replies", "closed"])
+def test_blocked_connections_keep_nobody_out(obstacle: str) -> None:
+    node = Node()
+    if obstacle == "BRPOP":
+        for _ in range(2):
+            node.client(pipeline("a", 1) + encoded("BRPOP", "queue", 0) + pipeline("a", 40))
+        node.step()
+        node.step()
+        assert all(it.session.blocker for it in node.talks)
+    for talk in [] if node.talks else node.fill():
+        talk.session.close() if obstacle == "closed" else talk.session.set_blocked_output(True)
+    assert not node.client(pipeline("b")).session.is_at_gate
+
+
+def test_commands_that_get_no_answer_keep_others_out_only_for_a_while() -> None:
+    node = Node()
+    node.fill()
+    talk = node.client(pipeline("a"))
+    node.step(limits.OVERLOAD_REPORT_S - 1, commits=False)
+    assert talk.session.is_at_gate
+    node.step(2, commits=False)
+    assert node.router.begun_count == 60
+    node.finish()
+
+
+@pytest.mark.parametrize(
+    ("is_muted", "is_overloaded", "is_dropped"),
+    [(True, True, False), (False, False, False), (False, True, True)],
+)
+def test_a_sender_that_closes_while_it_waits_loses_its_writes_only_if_it_has_given_up(
+    is_muted: bool, is_overloaded: bool, is_dropped: bool
+) -> None:
+    node = Node()
+    node.fill()
+    pushes = encoded("RPUSH", "events", VALUE) * 20
+    talk = node.client(encoded("CLIENT", "REPLY", "OFF") * is_muted + pushes)
+    assert talk.session.is_at_gate
+    node.now_s, node.state.is_overloaded = node.now_s + 2, is_overloaded
+    talk.session.client_left(0)
+    talk.session.lose_socket()
+    node.finish()
+    assert node.router.stores[0].read([b"LLEN", b"events"]) == 20 * (not is_dropped)
+    assert node.state.dropped_commands == 20 * is_dropped
+
+
+def test_a_growing_queue_mostly_serves_the_newest_and_still_serves_the_oldest() -> None:
+    node = Node()
+    while not node.is_overloaded:
+        assert node.now_s < 1003
+        for _ in range(5):
+            node.client(pipeline("peak"))
+        node.step(0.25)
+    waiting = [it for it in node.talks if it.session.is_at_gate]
+    for _ in range(4):
+        node.step()
+    assert [it for it in waiting if not it.session.is_at_gate] == [waiting[0], *waiting[-7:]]
