@@ -116,10 +116,9 @@ SECTIONS: dict[str, tuple[str, dict[str, str]]] = {
             "the time to authenticate": "{CLIENT_HANDSHAKE_SECONDS}",
             "a command before authentication": "{CLIENT_PREAUTH_ARGUMENTS_MAX} arguments, of "
             "{CLIENT_PREAUTH_BULK_BYTES_MAX} each",
-            "the connections that have not authenticated": "{CLIENT_UNAUTHENTICATED_MAX}, beyond "
-            "which the oldest is closed",
-            "the first TLS message, and again the rest of the handshake": "{CLIENT_TLS_SECONDS}, "
-            "or {TLS_HANDSHAKE_GRACE_SECONDS} while {TLS_HANDSHAKES_MAX} others wait",
+            "the connections that have not authenticated, or finished their TLS "
+            "handshake": "{CLIENT_UNAUTHENTICATED_MAX}, beyond which an old one is closed",
+            "the first TLS message, and again the rest of the handshake": "{CLIENT_TLS_SECONDS}",
             "the time to send one command": "{CLIENT_PARTIAL_SECONDS}, plus a second for each "
             "{CLIENT_PARTIAL_BYTES_PER_SECOND}",
             "the time for which a client reads none of its replies": "{CLIENT_STALLED_SECONDS}",

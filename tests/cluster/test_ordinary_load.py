@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import resource
 import shutil
+import socket
 import ssl
 import subprocess
 import sys
@@ -10,7 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
@@ -159,6 +161,39 @@ def test_the_cluster_of_init_serves_a_user_with_tls_and_real_values(tmp_path: Pa
         cluster.wait_ready()
         check_that_nothing_is_shed(cluster, "us-1", 5000)
         assert bulk_load(cluster, "us-1", 100, 100) == {"b'OK'": 10_000}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("has_tls", "at_once"), [(False, 2000), (True, 200)])
+def test_a_pool_of_2000_opens_although_its_program_pauses(
+    tmp_path: Path, has_tls: bool, at_once: int
+) -> None:
+    """A slow machine cannot do more handshakes at once before the first one times out."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 4096), hard))
+    with Initialized(tmp_path, {"eu": 1, "us": 1, "ap": 1}) as cluster, ExitStack() as stack:
+        if not has_tls:
+            for file in tmp_path.glob("made/*/cluster.toml"):
+                file.write_text(file.read_text("utf-8").replace("clients = true", ""), "utf-8")
+            cluster.tls = None
+        cluster.start()
+        node, pool = cluster.nodes["eu-1"], []
+        for _ in range(2000):
+            sock = socket.create_connection((node.host, node.port))
+            if cluster.tls:
+                sock = cluster.tls.wrap_socket(
+                    sock, server_hostname=node.host, do_handshake_on_connect=False
+                )
+                sock.setblocking(False)
+                with suppress(ssl.SSLWantReadError):
+                    sock.do_handshake()
+            pool.append(stack.enter_context(Connection(sock)))
+            if len(pool) % at_once == 0:
+                time.sleep(1.5)
+                for connection in pool[-at_once:]:
+                    connection.sock.settimeout(30)
+                    connection.send(("AUTH", *cluster.login))
+        assert [it.reply() for it in pool] == [b"OK"] * 2000
 
 
 @pytest.mark.soak

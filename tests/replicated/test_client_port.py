@@ -194,7 +194,7 @@ def test_idle_connections_keep_no_client_out(
     monkeypatch: pytest.MonkeyPatch, secret: str | None
 ) -> None:
     monkeypatch.setattr(limits, "OBJECT_CLIENTS_MAX", 2)
-    monkeypatch.setattr(limits, "OBJECT_HANDSHAKES_MAX", 2)
+    monkeypatch.setattr(limits, "CLIENT_UNAUTHENTICATED_MAX", 2)
     credentials = secret and credentials_of_token(TOKEN)
     with alone(secret=secret) as (_, address), contextlib.ExitStack() as stack:
         idle = [stack.enter_context(dial(address)) for _ in range(6)]

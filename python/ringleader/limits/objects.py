@@ -159,9 +159,8 @@ OBJECT_BACKUP_TIMEOUT_S: Final = 30.0
 OBJECT_BACKUP_SLACK_S: Final = 5.0
 
 # --- the client port of replicated objects ------------------------------------------------------
-#: Connections to one member, and its unfinished TLS handshakes.
+#: Connections to one member.
 OBJECT_CLIENTS_MAX: Final = 4096
-OBJECT_HANDSHAKES_MAX: Final = 256
 #: A client's first message, its later ones, and a member's messages.
 OBJECT_HELLO_BYTES_MAX: Final = 256
 OBJECT_REQUEST_FRAME_BYTES_MAX: Final = OBJECT_ARGUMENTS_BYTES_MAX + 2**20

@@ -32,8 +32,9 @@ CLIENT_PREAUTH_ARGUMENTS_MAX: Final = 10
 CLIENT_PREAUTH_BULK_BYTES_MAX: Final = 2**14
 #: Bytes read at a time from a client that has not authenticated.
 CLIENT_PREAUTH_READ_BYTES: Final = 2**12
-#: Clients that have not authenticated. For a new one, the oldest is closed.
-CLIENT_UNAUTHENTICATED_MAX: Final = 2**10
+#: Clients that have not authenticated, or finished their TLS handshake. This bounds their memory.
+#: For a new one, an old one is closed.
+CLIENT_UNAUTHENTICATED_MAX: Final = 2**12
 #: If this many commands or bytes are unanswered, the node stops reading from the connection.
 CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
@@ -184,12 +185,9 @@ CLOSE_WAIT_S_MAX: Final = 2.5
 CLOSE_POLL_S: Final = 0.02
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
-#: TLS handshakes that begin in one turn of the event loop (each takes 1 ms or more), and handshakes
-#: that are unfinished. For a new one, those that have taken longer than TLS_HANDSHAKE_GRACE_SECONDS
-#: are closed.
-TLS_HANDSHAKES_TURN: Final = 2
-TLS_HANDSHAKES_MAX: Final = 64
-TLS_HANDSHAKE_GRACE_SECONDS: Final = 1.0
+#: The CPU time for which a port answers TLS hellos in a short turn of the event loop, and at most.
+TLS_TURN_SECONDS: Final = 0.005
+TLS_TURN_SECONDS_MAX: Final = 0.02
 #: If only a part of a client's TLS hello has arrived, the node tries again after this time.
 TLS_HELLO_RETRY_SECONDS: Final = 0.01
 #: If accepting a connection fails (no file descriptors left), the node tries again after this time.

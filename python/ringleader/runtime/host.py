@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 import ssl
 import threading
 import time
@@ -36,7 +35,7 @@ from ringleader.limits import (
     WAL_SEGMENT_BYTES,
 )
 from ringleader.runtime.net import progress, resolver, sockets
-from ringleader.runtime.net.acceptor import Acceptor, connecting
+from ringleader.runtime.net.listener import Listener
 from ringleader.storage import directory
 
 _T = TypeVar("_T")
@@ -147,17 +146,12 @@ class Host:
         return keep_from_children(server, lambda it: it.sockets)
 
     async def listen_for_clients(
-        self,
-        factory: Callable[[], asyncio.BaseProtocol],
-        host: str,
-        port: int,
-        wants_more: Callable[[], bool],
-        drops: Callable[[socket.socket], bool] = lambda sock: False,
-    ) -> Acceptor:
-        """Listen on a port to which many may connect at once. `acceptor.py` describes the hooks."""
-        acceptor = Acceptor(connecting(factory, drops), wants_more)
-        await acceptor.listen(host, port, CLIENT_BACKLOG_MAX)
-        return acceptor
+        self, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int, **options: Any
+    ) -> Listener:
+        """Listen on a port to which many may connect at once, with the options of `Listener`."""
+        listener = Listener(factory, **options)
+        await listener.listen(host, port, CLIENT_BACKLOG_MAX)
+        return listener
 
     async def connect(
         self,

@@ -11,7 +11,6 @@ work before it noticed, and answer nobody in time.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import socket
 from collections.abc import Callable
 from typing import final
@@ -79,33 +78,3 @@ class Acceptor:
                 self._count_max = count
                 return
         self._count_max = min(self._count_max + 1, CLIENTS_CLOSED_PER_TURN)
-
-
-def connecting(
-    factory: Callable[[], asyncio.BaseProtocol], drops: Callable[[socket.socket], bool]
-) -> Callable[[socket.socket, object], None]:
-    """Return the function that connects each accepted socket to a new protocol, without TLS.
-    It closes those for which `drops` is true, which costs far less."""
-    loop = asyncio.get_running_loop()
-    tasks: dict[asyncio.Task[object], socket.socket] = {}
-
-    def take(sock: socket.socket, address: object) -> None:
-        if drops(sock):
-            sock.close()
-            return
-        with contextlib.suppress(OSError):  # some systems refuse it after a reset
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        task: asyncio.Task[object] = loop.create_task(loop.connect_accepted_socket(factory, sock))
-        tasks[task] = sock
-        task.add_done_callback(end)
-
-    def end(task: asyncio.Task[object]) -> None:
-        sock = tasks.pop(task)
-        if task.cancelled():
-            sock.close()
-        elif (error := task.exception()) is not None:
-            sock.close()
-            if not isinstance(error, OSError):
-                raise error
-
-    return take

@@ -8,8 +8,9 @@ sent first, and `original_tls_errors` raises the original error instead of a lat
 from __future__ import annotations
 
 import ssl
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any
 
@@ -80,6 +81,19 @@ def original_tls_errors() -> Iterator[None]:
         _failures.reset(token)
 
 
+def handshake_cost_s(context: ssl.SSLContext) -> float:
+    """Measure the CPU time in which a server answers a client's hello. Its key decides that."""
+    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    client.check_hostname = False
+    hello, answer = ssl.MemoryBIO(), ssl.MemoryBIO()
+    with suppress(ssl.SSLError):
+        client.wrap_bio(answer, hello).do_handshake()
+    began_s = time.thread_time()
+    with suppress(ssl.SSLError):
+        context.wrap_bio(hello, answer, server_side=True).do_handshake()
+    return time.thread_time() - began_s or 0.001  # the clock of Windows is too coarse
+
+
 def describe_failure(error: BaseException | None, *, is_embedded: bool = False) -> tuple[str, str]:
     """Explain a failed TLS handshake: return a short reason, and a sentence about the other side.
 
@@ -109,7 +123,9 @@ def describe_failure(error: BaseException | None, *, is_embedded: bool = False) 
 
 
 def describe_client_failure(error: BaseException) -> str:
-    """Return the label for a client's failed handshake, or "" if the cause was not TLS."""
+    """Return the label for a client's failed handshake, or "" if it has merely left."""
+    if isinstance(error, TimeoutError):
+        return "slow TLS handshake"
     if isinstance(error, ssl.SSLError) and error.reason in _PLAIN_TEXT:
         return "no TLS"
     return "failed TLS handshake" if describe_failure(error)[0] else ""

@@ -1,56 +1,73 @@
-"""A TLS listener that counts connections from the moment they are accepted.
+"""Accepts the connections of a port by one policy, with or without TLS.
 
 asyncio's own server calls the protocol only after the handshake. Until then silent connections
 would not be counted, and could use up the file descriptors of the process.
 
-A handshake costs a millisecond or more, and a client may start many at once. So a handshake begins
-only when the client's hello is complete, and only a few begin in each turn of the event loop. Idle
-connections cannot keep others out: at the limit, the oldest silent one is closed.
+A client may start many handshakes at once. So one begins only when the client's hello is complete,
+and each turn of the event loop begins only as many as fit into a budget of time. That grows
+with the turns of a busy node, which would otherwise starve new clients. Further connections wait in
+the kernel. An unfinished connection is closed after its timeout, or if the port has no room for a
+new one. So idle connections cannot keep others out.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import socket
 import ssl
-from collections import deque
+import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from itertools import islice
+from typing import Any, Final
 
 from ringleader.limits import (
     CLIENT_KEEPALIVE_SECONDS,
+    CLIENT_TLS_SECONDS,
+    CLIENTS_CLOSED_PER_TURN,
     MISFIT_LOG_S,
-    TLS_HANDSHAKE_GRACE_SECONDS,
-    TLS_HANDSHAKES_MAX,
-    TLS_HANDSHAKES_TURN,
     TLS_HELLO_RETRY_SECONDS,
+    TLS_TURN_SECONDS,
+    TLS_TURN_SECONDS_MAX,
 )
-from ringleader.runtime.net.acceptor import Acceptor, connecting
-from ringleader.runtime.net.handshake import original_tls_errors
+from ringleader.runtime.net import departure
+from ringleader.runtime.net.acceptor import Acceptor
+from ringleader.runtime.net.handshake import handshake_cost_s, original_tls_errors
 
 #: A TLS handshake record: its type, header size and maximum size.
 _HANDSHAKE = 22
 _HEAD_BYTES = 5
 _RECORD_BYTES = _HEAD_BYTES + 2**14
+#: The part of a long turn's time that the next one may spend on handshakes.
+_TURN_PART: Final = 0.75
+#: The cost of a handshake changes with the certificate, and with the machine's other work.
+_MEASURE_PERIOD_S: Final = 2.0
+#: The event that is logged for a connection which is closed for lack of room.
+NO_ROOM: Final = (
+    "closed a connection that had not logged in, because the port has no room; "
+    "find out who holds so many, or raise the limit of clients"
+)
 
 
-class TlsListener:
-    """A TLS server that bounds unfinished handshakes, and creates a protocol for each finished one.
+class Listener:
+    """Listens on a port, bounds the unfinished connections, and gives the others a protocol.
 
     Args:
         factory: makes the protocols.
-        context: the server's TLS context.
+        context: the server's TLS context, or None.
         seconds: timeout for a client's hello, and again for the handshake.
-        admits: whether to accept another connection, given the number of unfinished handshakes. It
-            counts its refusals. A refused connection is closed silently: TLS has no message for
-            that.
-        failed: called with the address and the error of each failed handshake.
-        accept: takes the place of the event loop's `connect_accepted_socket` (`native_tls.py`).
+        admits: whether there is room for another connection with TLS, given the number of
+            unfinished ones. It counts its refusals. An unfinished connection is then closed, or
+            else the new one. That is silent: TLS has no message for it.
+        wants_more: whether to accept another connection in this turn.
+        drops: whether to close a connection without TLS unread, which costs far less.
+        failed: called with the address and the error of each failed or overdue handshake.
+        accept: takes the place of `connect_accepted_socket` for TLS (`native_tls.py`).
         plain: makes the protocols for clients whose first byte begins no handshake. Without it,
             their handshake fails.
-        warn: logs such a client now and then, because it would be refused if TLS were required.
+        warn: logs such clients, and the connections that the listener closes, now and then.
 
     Attributes:
         sockets: the listening sockets.
@@ -59,34 +76,45 @@ class TlsListener:
     def __init__(
         self,
         factory: Callable[[], asyncio.BaseProtocol],
-        context: ssl.SSLContext,
+        context: ssl.SSLContext | None = None,
         *,
-        seconds: float,
-        admits: Callable[[int], bool],
+        seconds: float = CLIENT_TLS_SECONDS,
+        admits: Callable[[int], bool] = lambda count: True,
+        wants_more: Callable[[], bool] = lambda: True,
+        drops: Callable[[socket.socket], bool] = lambda sock: False,
         failed: Callable[[object, Exception], None] = lambda address, error: None,
         accept: Callable[..., Awaitable[object]] | None = None,
         plain: Callable[[], asyncio.BaseProtocol] | None = None,
         warn: Callable[..., object] = lambda event, **fields: None,
     ) -> None:
-        self._acceptor = Acceptor(self._take, self._wants_more)
+        self._loop = loop = asyncio.get_running_loop()
+        self._seconds, self._admits, self._drops, self._failed = seconds, admits, drops, failed
+        self._connect_tls = partial(
+            accept or loop.connect_accepted_socket,
+            factory,
+            ssl=context,
+            ssl_handshake_timeout=seconds,
+        )
+        self._plain = plain if context else factory
+        #: The handshakes that may begin in one turn.
+        self._turn_count = CLIENTS_CLOSED_PER_TURN
+        #: The CPU time of one handshake, and when that was measured.
+        self._context, self._cost_s, self._measured_s = context, TLS_TURN_SECONDS, -math.inf
+        self._acceptor = Acceptor(
+            self._take if context else self._take_plain,
+            lambda: wants_more() and len(self._ready) <= self._turn_count,
+        )
         self.sockets = self._acceptor.sockets
-        self._factory = factory
-        self._context = context
-        self._seconds = seconds
-        self._admits = admits
-        self._failed = failed
-        self._loop = asyncio.get_running_loop()
-        self._connect = accept or self._loop.connect_accepted_socket
-        self._take_plain = connecting(plain, lambda sock: False) if plain else None
-        self._warn, self._warned_s = warn, -math.inf
-        #: Connections without a complete hello, and their addresses; oldest first.
+        self._warn = warn
+        self._warned_s: dict[str, float] = {}
+        #: The connections without a complete hello, those whose handshake can begin, and those
+        #: whose handshake is in progress. Each has its address, and the oldest comes first.
         self._silent: dict[socket.socket, object] = {}
-        #: Connections whose handshake can begin.
-        self._ready: deque[tuple[socket.socket, object]] = deque()
+        self._ready: dict[socket.socket, object] = {}
+        self._handshakes: dict[socket.socket, object] = {}
         self._begins = False
-        #: Handshakes in progress, and when they began.
-        self._handshakes: dict[asyncio.Task[None], float] = {}
-        #: Sockets whose task has not run yet. If it is cancelled, `_end` must close them.
+        #: The tasks that make transports, and the sockets whose task has not run yet.
+        self._tasks: dict[socket.socket, asyncio.Task[None]] = {}
         self._fresh: set[socket.socket] = set()
 
     async def listen(self, host: str, port: int, backlog: int) -> None:
@@ -96,112 +124,133 @@ class TlsListener:
             OSError: an address is not available. No socket stays open.
         """
         await self._acceptor.listen(host, port, backlog)
+        self._port = self.sockets[0].getsockname()[1]
 
-    def _wants_more(self) -> bool:
-        """Return whether the next turn could begin another handshake. Otherwise a connection had
-        better wait in the kernel, where it counts against no limit."""
-        return len(self._silent) + len(self._ready) < TLS_HANDSHAKES_TURN
-
-    def _take(self, sock: socket.socket, address: object) -> None:
-        """Keep an accepted connection if there is room, and wait for its TLS client hello."""
-        if not self._admits(self.unfinished_count) and not self._make_room():
+    def _take_plain(self, sock: socket.socket, address: object) -> None:
+        assert self._plain is not None
+        if self._drops(sock):
             sock.close()
             return
+        with contextlib.suppress(OSError):  # some systems refuse it after a reset
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._start(sock, partial(self._loop.connect_accepted_socket, self._plain))
+
+    def _take(self, sock: socket.socket, address: object) -> None:
+        """Make room for an accepted connection, and wait for its TLS client hello."""
+        if not self._admits(self.unfinished_count):
+            # A flood fills one of these stages, so the clients in the others go on.
+            stage = max(self._silent, self._handshakes, self._ready, key=len) or {sock: address}
+            oldest = next(iter(stage))
+            self._log(NO_ROOM, stage[oldest])
+            self._drop(oldest)
+            if oldest is sock:
+                return
         self._silent[sock] = address
-        self._loop.add_reader(sock, self._peek, sock)
-        self._loop.call_later(self._seconds, self._drop, sock)
+        self._peek(sock)
+        if sock in self._silent:
+            self._loop.call_later(self._seconds, self._expire, sock)
 
-    def _make_room(self) -> bool:
-        """Close the connection that has been silent for longest. Return False if there is none."""
-        for sock in self._silent:
-            self._drop(sock)
-            return True
-        return False
-
-    def _drop(self, sock: socket.socket) -> None:
+    def _expire(self, sock: socket.socket) -> None:
         """Close a connection if its TLS client hello has still not arrived."""
         if sock in self._silent:
-            del self._silent[sock]
+            self._report_timeout(self._silent[sock])
+            self._drop(sock)
+
+    def _report_timeout(self, address: object) -> None:
+        self._log("closed a client that did not finish its TLS handshake in time", address)
+        self._failed(address, TimeoutError())
+
+    def _drop(self, sock: socket.socket) -> None:
+        """Close an unfinished connection."""
+        if sock in self._silent:
             self._loop.remove_reader(sock)
+        for stage in (self._silent, self._ready, self._handshakes):
+            stage.pop(sock, None)
+        if task := self._tasks.get(sock):
+            task.cancel()
+        else:
             sock.close()
 
     def _peek(self, sock: socket.socket) -> None:
         """Peek at the received bytes. If the TLS client hello is complete, queue the handshake."""
+        if sock not in self._silent:
+            return
+        self._loop.remove_reader(sock)
         try:
             data = sock.recv(_RECORD_BYTES, socket.MSG_PEEK)
         except (BlockingIOError, InterruptedError):
+            self._loop.add_reader(sock, self._peek, sock)
             return
         except OSError:
             data = b""
         if not data:
             self._drop(sock)
-            return
-        self._loop.remove_reader(sock)
-        if self._take_plain and data[0] != _HANDSHAKE:
+        elif self._plain and data[0] != _HANDSHAKE:
             address = self._silent.pop(sock)
-            self._log_plain(sock, address)
+            self._log("client without TLS", address)
             self._take_plain(sock, address)
         elif _is_whole(data):
-            self._ready.append((sock, self._silent.pop(sock)))
+            self._ready[sock] = self._silent.pop(sock)
             self._begin_soon()
-        else:  # poll: the unread bytes would trigger the reader in every turn
-            self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._peek_again, sock)
+        else:  # poll: the unread bytes would trigger a reader in every turn
+            self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._peek, sock)
 
-    def _log_plain(self, sock: socket.socket, address: object) -> None:
-        """Log a client without TLS, at most once in `MISFIT_LOG_S`."""
-        if (now_s := self._loop.time()) >= self._warned_s + MISFIT_LOG_S:
-            self._warned_s = now_s
-            self._warn("client without TLS", host=host_of(address), port=sock.getsockname()[1])
-
-    def _peek_again(self, sock: socket.socket) -> None:
-        if sock in self._silent:
-            self._loop.add_reader(sock, self._peek, sock)
+    def _log(self, event: str, address: object) -> None:
+        """Log an event of a client, at most once in `MISFIT_LOG_S`."""
+        if (now_s := self._loop.time()) >= self._warned_s.get(event, -math.inf) + MISFIT_LOG_S:
+            self._warned_s[event] = now_s
+            self._warn(event, host=host_of(address), port=self._port)
 
     def _begin_soon(self) -> None:
         if not self._begins:
             self._begins = True
-            self._loop.call_soon(self._begin)
+            self._loop.call_soon(self._begin, time.monotonic())
 
-    def _begin(self) -> None:
-        """Begin a few of the queued TLS handshakes.
-
-        If too many are in progress, the oldest one is cancelled, unless it has only just begun.
-        """
+    def _begin(self, asked_s: float) -> None:
+        """Begin the TLS handshakes of this turn, except for clients that have left meanwhile."""
         self._begins = False
-        now_s = self._loop.time()
-        for _ in range(min(TLS_HANDSHAKES_TURN, len(self._ready))):
-            if len(self._handshakes) >= TLS_HANDSHAKES_MAX:
-                task, began_s = next(iter(self._handshakes.items()))
-                if now_s - began_s < TLS_HANDSHAKE_GRACE_SECONDS:
-                    self._loop.call_later(TLS_HELLO_RETRY_SECONDS, self._begin_soon)
-                    return
-                del self._handshakes[task]
-                task.cancel()
-            sock, address = self._ready.popleft()
-            task = self._loop.create_task(self._shake_hands(sock, address), name="TLS handshake")
-            self._handshakes[task] = now_s
-            self._fresh.add(sock)
-            task.add_done_callback(partial(self._end, sock))
+        now_s = time.monotonic()
+        if self._context and len(self._ready) > 1 and now_s > self._measured_s + _MEASURE_PERIOD_S:
+            self._cost_s, self._measured_s = handshake_cost_s(self._context), now_s
+        budget_s = min(max(TLS_TURN_SECONDS, (now_s - asked_s) * _TURN_PART), TLS_TURN_SECONDS_MAX)
+        self._turn_count = min(math.ceil(budget_s / self._cost_s), CLIENTS_CLOSED_PER_TURN)
+        for sock in [*islice(self._ready, self._turn_count)]:
+            if departure.waited_s(sock) > 0:
+                self._drop(sock)
+            else:
+                self._handshakes[sock] = self._ready.pop(sock)
+                self._start(sock, self._connect_tls)
         if self._ready:
             self._begin_soon()
 
-    def _end(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
-        """Forget a finished handshake, and close its socket if its task never ran."""
-        self._handshakes.pop(task, None)
-        if sock in self._fresh:
-            self._fresh.discard(sock)
-            sock.close()
+    def _start(self, sock: socket.socket, connect: Callable[..., Awaitable[object]]) -> None:
+        task = self._tasks[sock] = self._loop.create_task(self._connect(sock, connect))
+        self._fresh.add(sock)
+        task.add_done_callback(partial(self._end, sock))
 
-    async def _shake_hands(self, sock: socket.socket, address: object) -> None:
-        """Run the TLS handshake of an accepted socket, and report a failure to `failed`."""
+    async def _connect(
+        self, sock: socket.socket, connect: Callable[..., Awaitable[object]]
+    ) -> None:
+        """Give a socket its transport, which closes it after a failure or a cancellation."""
         self._fresh.discard(sock)
         try:
             with original_tls_errors():
-                await self._connect(
-                    self._factory, sock, ssl=self._context, ssl_handshake_timeout=self._seconds
-                )
-        except (OSError, EOFError) as error:  # the transport has closed the socket
-            self._failed(address, error)
+                await connect(sock)
+        except (OSError, EOFError) as error:
+            if sock not in self._handshakes:
+                sock.close()
+            elif isinstance(error, ConnectionAbortedError):  # as all transports report a timeout
+                self._report_timeout(self._handshakes[sock])
+            else:
+                self._failed(self._handshakes[sock], error)
+
+    def _end(self, sock: socket.socket, task: asyncio.Task[None]) -> None:
+        """Forget a finished task, and close its socket if it never ran."""
+        del self._tasks[sock]
+        self._handshakes.pop(sock, None)
+        if sock in self._fresh:
+            self._fresh.discard(sock)
+            sock.close()
 
     @property
     def unfinished_count(self) -> int:
@@ -215,17 +264,12 @@ class TlsListener:
     def close(self) -> None:
         """Stop accepting, and cancel unfinished handshakes. Established connections stay open."""
         self.stop_accepting()
-        for sock in list(self._silent):
+        for sock in [*self._silent, *self._ready, *self._handshakes]:
             self._drop(sock)
-        for sock, _ in self._ready:
-            sock.close()
-        self._ready.clear()
-        for task in self._handshakes:
-            task.cancel()
 
     async def wait_closed(self) -> None:
         """Wait until the TLS handshakes that `close` cancelled have ended."""
-        await asyncio.gather(*self._handshakes, return_exceptions=True)
+        await asyncio.gather(*self._tasks.values(), return_exceptions=True)
 
 
 def host_of(name: object) -> str:

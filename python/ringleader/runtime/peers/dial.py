@@ -37,7 +37,7 @@ from ringleader.runtime.config.names import is_name
 from ringleader.runtime.host import Host
 from ringleader.runtime.monitor import logs
 from ringleader.runtime.net.handshake import describe_failure, original_tls_errors
-from ringleader.runtime.net.listener import TlsListener, host_of
+from ringleader.runtime.net.listener import Listener, host_of
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.advice import ADVICE
 from ringleader.runtime.peers.dial_back import DialBack
@@ -145,7 +145,7 @@ class Dialer:
         self._add_peers(config.nodes)
         self.links: dict[Link[Peer], None] = {}
         self.unidentified: dict[Link[Peer], None] = {}
-        self._server: asyncio.AbstractServer | TlsListener | None = None
+        self._server: asyncio.AbstractServer | Listener | None = None
         self._dialling: dict[Peer, asyncio.Task[None]] = {}
         self.is_stopping = False
         self._random = random.Random(host.random_bits(64))
@@ -164,7 +164,7 @@ class Dialer:
         accept = partial(Link, self, self.codec, None)
         host, port = self.own.listen, self.own.listen_port("peer_port")
         if self._server_ssl is not None:
-            self._server = listener = TlsListener(
+            self._server = listener = Listener(
                 accept,
                 self._server_ssl,
                 seconds=PEER_HANDSHAKE_SECONDS,

@@ -13,7 +13,7 @@ from ringleader.consensus.raft.wire import CODEC
 from ringleader.errors import FormatError
 from ringleader.limits import PEER_HANDSHAKE_SECONDS, PEER_UNAUTHENTICATED_MAX
 from ringleader.runtime.host import Host
-from ringleader.runtime.net.listener import TlsListener
+from ringleader.runtime.net.listener import Listener
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.reader import FrameReader
@@ -32,7 +32,7 @@ class RpcServer:
         self.open: dict[_Connection, None] = {}
         #: When a node last began the handshake of peers.
         self.dialled_s = -math.inf
-        self.listener: asyncio.Server | TlsListener | None = None
+        self.listener: asyncio.Server | Listener | None = None
 
     async def start(self, host: str, port: int, context: ssl.SSLContext | None) -> None:
         """Start to listen. Raises OSError if the port is not available."""
@@ -40,7 +40,7 @@ class RpcServer:
         if context is None:
             self.listener = await self.host.listen(accept, host, port)
         else:
-            self.listener = TlsListener(
+            self.listener = Listener(
                 accept, context, seconds=PEER_HANDSHAKE_SECONDS, admits=lambda count: count < most
             )
             await self.listener.listen(host, port, most)
@@ -52,7 +52,7 @@ class RpcServer:
             listener.close()
         for connection in list(self.open):
             connection.transport.abort()
-        if isinstance(listener, TlsListener):
+        if isinstance(listener, Listener):
             await listener.wait_closed()
 
     def was_dialled_within(self, seconds: float) -> bool:

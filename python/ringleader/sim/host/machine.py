@@ -116,13 +116,14 @@ class _Thread(Executor):
 
 
 class _Listener:
-    """An open port, as an `asyncio.Server` whose only socket is itself."""
+    """An open port, as an `asyncio.Server` or a `Listener` whose only socket is itself."""
 
     def __init__(self, host: SimHost, port: int) -> None:
         self.sockets = [self]
         self.getsockname = lambda: (host.address, port)
         self.setsockopt = lambda *option: None
-        self.close = partial(host.ports.pop, port, None)
+        self.close = self.stop_accepting = partial(host.ports.pop, port, None)
+        self.unfinished_count = 0
 
     async def wait_closed(self) -> None:
         """Return at once."""
@@ -260,7 +261,7 @@ class SimHost(Host):
         self.ports[port] = factory
         return _Listener(self, port)
 
-    async def listen_for_clients(self, factory: Any, host: str, port: int, *hooks: Any) -> Any:
+    async def listen_for_clients(self, factory: Any, host: str, port: int, **options: Any) -> Any:
         """Open a port. A simulated connection is accepted at once."""
         return await self.listen(factory, host, port)
 

@@ -31,11 +31,11 @@ from services.store.redis.fake_router import FakeCoordinator, FakeRouter
 from support import waiting
 from support.resp import encoded
 
-from ringleader.limits import CLIENT_GIVE_UP_SECONDS, TLS_HANDSHAKES_TURN
+from ringleader.limits import CLIENT_GIVE_UP_SECONDS, TLS_TURN_SECONDS
 from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.config.password import admin_password
 from ringleader.runtime.net.handshake import TlsContext
-from ringleader.runtime.net.listener import TlsListener
+from ringleader.runtime.net.listener import NO_ROOM, Listener
 from ringleader.runtime.net.tls import any_port
 from ringleader.services.store.redis.requests import RequestLimits
 from ringleader.services.store.redis.server import ClientSettings, RedisConnection, RedisServer
@@ -844,18 +844,26 @@ def test_only_an_overloaded_node_drops_a_client_that_left_before_it_was_accepted
     run(main())
 
 
+@pytest.mark.parametrize("has_certificate", [False, True])
 @pytest.mark.parametrize(
     ("obstacle", "at_once"), [("", 20), ("late newcomers", 1), ("many logins", 1)]
 )
 def test_a_turn_accepts_many_clients_unless_that_does_harm(
-    run: Callable[[Any], Any], obstacle: str, at_once: int
+    run: Callable[[Any], Any], obstacle: str, at_once: int, has_certificate: bool
 ) -> None:
+    settings = {
+        "unauthenticated_max": 1 if obstacle == "many logins" else 100,
+        "tls": ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER) if has_certificate else None,
+        "allows_plain": True,
+    }
+
     async def main() -> None:
-        async with serving(unauthenticated_max=1 if obstacle == "many logins" else 100) as server:
+        async with serving(**settings) as server:
             server.waiting.has_room = lambda: obstacle != "late newcomers"
             with contextlib.ExitStack() as clients:
                 for _ in range(20):
-                    clients.enter_context(socket.create_connection(("127.0.0.1", server.port)))
+                    client = socket.create_connection(("127.0.0.1", server.port))
+                    clients.enter_context(client).sendall(encoded("PING"))
                 while not server.connections:
                     await asyncio.sleep(0)
                 assert len(server.connections) == at_once
@@ -985,21 +993,24 @@ class TestTls:
 
         run(main())
 
-    def test_few_handshakes_begin_in_a_turn(
-        self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    @pytest.mark.parametrize(("turn_s", "count"), [(-1, 2), (0.0135, 5)], ids=["idle", "busy"])
+    def test_the_handshakes_of_a_turn_fit_into_its_budget(
+        self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch, turn_s: float, count: int
     ) -> None:
         """They cost more than anything else that an unauthenticated client can ask for."""
         context, trusting = contexts(tmp_path)
         hello = client_hello(trusting)
         begun: list[int] = []
-        begin = TlsListener._begin
+        begin = Listener._begin
 
-        def counting(listener: TlsListener) -> None:
+        def counting(listener: Listener, asked_s: float) -> None:
             before = len(listener._handshakes)
-            begin(listener)
+            begin(listener, time.monotonic() - turn_s)
             begun.append(len(listener._handshakes) - before)
 
-        monkeypatch.setattr(TlsListener, "_begin", counting)
+        monkeypatch.setattr(Listener, "_begin", counting)
+        cost = "ringleader.runtime.net.listener.handshake_cost_s"
+        monkeypatch.setattr(cost, lambda context: TLS_TURN_SECONDS / 2)
 
         async def main() -> None:
             async with contextlib.AsyncExitStack() as stack:
@@ -1010,32 +1021,61 @@ class TestTls:
                 await asyncio.sleep(0.05)
                 assert not begun
                 for client in clients:
-                    await client.send(hello[100:])
+                    client.writer.write(hello[100:])
+                time.sleep(0.02)  # so that the server finds them all in one turn
                 for client in clients:
                     assert await client.reader.read(100)
                 assert sum(begun) == 12
-                assert max(begun) <= TLS_HANDSHAKES_TURN
+                assert max(begun) == count
 
         run(main())
 
-    def test_who_does_not_end_its_handshake_makes_room(
-        self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    @pytest.mark.parametrize("stage", ["silent", "handshake", "login"])
+    def test_strangers_are_closed_only_to_make_room_for_a_client_with_the_password(
+        self, run: Callable[[Any], Any], tmp_path: Path, stage: str
     ) -> None:
         context, trusting = contexts(tmp_path)
-        monkeypatch.setattr("ringleader.runtime.net.listener.TLS_HANDSHAKES_MAX", 2)
-        monkeypatch.setattr("ringleader.runtime.net.listener.TLS_HANDSHAKE_GRACE_SECONDS", 0.2)
-        hello = client_hello(trusting)
 
         async def main() -> None:
             async with contextlib.AsyncExitStack() as stack:
-                server = await stack.enter_async_context(serving(tls=context))
-                for _ in range(2):
-                    client = await stack.enter_async_context(wire(server))
-                    await client.send(hello)
-                    assert await client.reader.read(100)
+                served = serving(tls=context, password="p", unauthenticated_max=3)
+                server = await stack.enter_async_context(served)
+                server.logger, state = Mock(), server.state
+                options = {"ssl": trusting} if stage == "login" else {}
+                strangers, (listener,) = [], server._listeners
+                for _ in range(3):
+                    strangers.append(await stack.enter_async_context(wire(server, **options)))
+                    if stage == "handshake":
+                        await strangers[-1].send(client_hello(trusting))
+                        assert await strangers[-1].reader.read(100)
+                    while listener.unfinished_count != len(strangers) * (stage != "login"):
+                        await asyncio.sleep(0.001)
+                assert not server.logger.warning.called
                 async with wire(server, ssl=trusting) as client:
-                    await client.send(encoded("PING"))
-                    assert await client.line() == b"+PONG\r\n"
+                    await client.send(encoded("AUTH", "p"))
+                    assert await client.line() == b"+OK\r\n"
+                await strangers[0].rest()
+                assert listener.unfinished_count + len(state.unauthenticated) == 2
+                assert state.rejected_connections + state.displaced_connections == 1
+                assert [it.args for it in server.logger.warning.call_args_list] == [(NO_ROOM,)]
+
+        run(main())
+
+    @pytest.mark.parametrize("says_hello", [False, True])
+    def test_a_handshake_that_times_out_is_counted_and_logged(
+        self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch, says_hello: bool
+    ) -> None:
+        context, trusting = contexts(tmp_path)
+        monkeypatch.setattr("ringleader.runtime.host.Listener", partial(Listener, seconds=0.1))
+
+        async def main() -> None:
+            async with serving(tls=context) as server:
+                server.logger = Mock()
+                async with wire(server) as client:
+                    await client.send(client_hello(trusting) * says_hello)
+                    await client.rest()
+                await until(lambda: server.state.timed_out_connections == 1)
+                assert "handshake in time" in server.logger.warning.call_args.args[0]
 
         run(main())
 
@@ -1060,7 +1100,7 @@ class TestTls:
     def test_without_descriptors_it_waits(self, run: Callable[[Any], Any], tmp_path: Path) -> None:
         context, trusting = contexts(tmp_path)
 
-        class Listener:
+        class Exhausted:
             """A socket that accepts at the third attempt."""
 
             def __init__(self, real: socket.socket) -> None:
@@ -1082,9 +1122,9 @@ class TestTls:
         async def main() -> None:
             async with serving(tls=context) as server:
                 (listener,) = server._listeners
-                assert isinstance(listener, TlsListener)
+                assert isinstance(listener, Listener)
                 [real] = listener.sockets
-                slow: Any = Listener(real)
+                slow: Any = Exhausted(real)
                 listener._loop.remove_reader(real)
                 listener.sockets[:] = [slow]
                 listener._loop.add_reader(slow, listener._acceptor._accept, slow)
@@ -1103,7 +1143,7 @@ class TestTls:
         async def main() -> None:
             async with serving(tls=context) as server:
                 (listener,) = server._listeners
-                assert isinstance(listener, TlsListener)
+                assert isinstance(listener, Listener)
                 [real] = listener.sockets
                 listener._loop.remove_reader(real)
                 listener._acceptor._wants_more = lambda: False
@@ -1113,7 +1153,7 @@ class TestTls:
                     listener._begins = True  # so that it does not begin by itself
                     await one.send(b"no hello")
                     await until(lambda: bool(listener._ready))
-                    listener._begin()
+                    listener._begin(time.monotonic())
                     accept_one()
                     assert (len(listener._handshakes), len(listener._silent)) == (1, 1)
                     await server.drain()

@@ -6,21 +6,19 @@ import asyncio
 import re
 import ssl
 from collections import Counter
+from functools import partial
 from typing import Any, cast
 
 from ringleader.limits import (
     CELL_DRAIN_STEP_S,
     CELL_DRAIN_STEPS,
     CELL_UNAUTHENTICATED_MAX,
-    CLIENT_BACKLOG_MAX,
-    CLIENT_TLS_SECONDS,
 )
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.monitor import logs
-from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import describe_client_failure
-from ringleader.runtime.net.listener import TlsListener, host_of, is_local_connection
+from ringleader.runtime.net.listener import Listener, host_of, is_local_connection
 from ringleader.services.locks.cell import Cell
 from ringleader.services.locks.connection import ENDING, ClientConnection
 
@@ -62,7 +60,7 @@ class LockListener:
         self.clients_max = clients_max
         self.cell: Cell | None = None
         self.refused: Counter[str] = Counter()
-        self._listener: Acceptor | TlsListener | None = None
+        self._listener: Listener | None = None
 
     @property
     def is_open(self) -> bool:
@@ -75,22 +73,25 @@ class LockListener:
         Raises:
             OSError: the address is not available.
         """
-        if context is None:
-            self._listener = await self._host.listen_for_clients(
-                lambda: _Connection(self), host, port, self._wants_more
-            )
-        else:
-            listener = TlsListener(
-                lambda: _Connection(self),
-                context,
-                seconds=CLIENT_TLS_SECONDS,
-                admits=lambda count: count < min(CELL_UNAUTHENTICATED_MAX, self.clients_max),
-                failed=self._note_handshake,
-                plain=(lambda: _Connection(self)) if self.config.tls.allow_plain else None,
-                warn=logs.get_logger("ringleader.locks").warning,
-            )
-            await listener.listen(host, port, CLIENT_BACKLOG_MAX)
-            self._listener = listener
+        factory = partial(_Connection, self)
+        self._listener = await self._host.listen_for_clients(
+            factory,
+            host,
+            port,
+            context=context,
+            admits=self._admits,
+            wants_more=self._wants_more,
+            failed=self._note_handshake,
+            plain=factory if self.config.tls.allow_plain else None,
+            warn=logs.get_logger("ringleader.locks").warning,
+        )
+
+    def _admits(self, handshakes_count: int) -> bool:
+        """Return whether there is room for another TLS handshake, and count a refusal."""
+        has_room = handshakes_count < min(CELL_UNAUTHENTICATED_MAX, self.clients_max)
+        if not has_room:
+            self.refused["not authenticated"] += 1
+        return has_room
 
     def _wants_more(self) -> bool:
         """Return whether further connections would not displace those that have yet to log in."""

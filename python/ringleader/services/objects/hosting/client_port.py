@@ -22,7 +22,7 @@ from ringleader.runtime.config.cluster import Tls
 from ringleader.runtime.groups.routing import Origin
 from ringleader.runtime.monitor.health import LocalNodeStatus
 from ringleader.runtime.net.handshake import TlsContext
-from ringleader.runtime.net.listener import TlsListener, keep_alive
+from ringleader.runtime.net.listener import Listener, keep_alive
 from ringleader.runtime.routing.refusals import RefusalKind, refusal_kind
 from ringleader.runtime.service import Worker
 from ringleader.runtime.start import listen
@@ -64,7 +64,7 @@ class ClientPort(Worker):
         self.refusals: Counter[str] = Counter()
         self.is_draining = False
         self._context, self._client_ca = context, client_ca
-        self._listener: TlsListener | asyncio.Server | None = None
+        self._listener: Listener | None = None
         self._announced = frames.Routes([], [], "")
         self._connections_max = self._handshakes_max = 0
 
@@ -75,7 +75,7 @@ class ClientPort(Worker):
         files = descriptors.open_max()
         wanted = min(limits.OBJECT_CLIENTS_MAX, self.runtime.config.limits.clients_max)
         self._connections_max = min(wanted, files // 2)
-        self._handshakes_max = min(limits.OBJECT_HANDSHAKES_MAX, files // 8)
+        self._handshakes_max = min(limits.CLIENT_UNAUTHENTICATED_MAX, files // 4)
         await listen(self.runtime.own, "port", self._listen())
 
     def renew_tls(self, tls: Tls) -> None:
@@ -84,21 +84,22 @@ class ClientPort(Worker):
             self._context.successor = client_tls.port_of_files(tls, self._client_ca)
 
     async def _listen(self) -> None:
-        own, factory = self.runtime.own, partial(ClientConnection, self)
-        port = own.listen_port("port")
-        if self._context is None:
-            self._listener = await self.runtime.host.listen(factory, own.listen, port)
-        else:
-            self._listener = TlsListener(
-                factory,
-                self._context,
-                seconds=limits.CLIENT_TLS_SECONDS,
-                admits=self._admits_handshake,
-                failed=lambda address, error: self.refusals.update(["client certificate"]),
-            )
-            await self._listener.listen(own.listen, port, limits.CLIENT_BACKLOG_MAX)
+        runtime = self.runtime
+        self._listener = await runtime.host.listen_for_clients(
+            partial(ClientConnection, self),
+            runtime.own.listen,
+            runtime.own.listen_port("port"),
+            context=self._context,
+            admits=self._admits_handshake,
+            failed=self._note_handshake,
+            warn=runtime.logger.warning,
+        )
         for each in self._listener.sockets:
             keep_alive(each)
+
+    def _note_handshake(self, address: object, error: Exception) -> None:
+        is_slow = isinstance(error, TimeoutError)
+        self.refusals["client handshakes" if is_slow else "client certificate"] += 1
 
     def _admits_handshake(self, unfinished: int) -> bool:
         if unfinished >= self._handshakes_max:
@@ -126,7 +127,7 @@ class ClientPort(Worker):
             await asyncio.sleep(self.runtime.config.tick_ms / 1000)
         for connection in list(self.connections):
             connection.close("it has stopped")
-        if isinstance(self._listener, TlsListener):
+        if self._listener is not None:
             await self._listener.wait_closed()
         await asyncio.sleep(2 * _GOODBYE_S)
         await asyncio.sleep(0)  # the transports close their sockets in the next iteration

@@ -30,7 +30,6 @@ from typing import Any, Final, Protocol, cast, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
-    CLIENT_BACKLOG_MAX,
     CLIENT_DRAIN_SECONDS,
     CLIENT_GIVE_UP_SECONDS,
     CLIENT_HANDSHAKE_SECONDS,
@@ -40,7 +39,6 @@ from ringleader.limits import (
     CLIENT_READ_AHEAD_BYTES,
     CLIENT_STALLED_SECONDS,
     CLIENT_SWEEP_SECONDS,
-    CLIENT_TLS_SECONDS,
     CLIENT_UNANSWERED_MAX,
     CLIENT_UNAUTHENTICATED_MAX,
     CLIENTS_BYTES_MAX,
@@ -54,9 +52,8 @@ from ringleader.limits import (
 from ringleader.runtime.groups.routing import CommandRouter
 from ringleader.runtime.host import SYSTEM, Host
 from ringleader.runtime.net import departure
-from ringleader.runtime.net.acceptor import Acceptor
 from ringleader.runtime.net.handshake import describe_client_failure
-from ringleader.runtime.net.listener import TlsListener, is_local_connection, keep_alive
+from ringleader.runtime.net.listener import NO_ROOM, Listener, is_local_connection, keep_alive
 from ringleader.runtime.net.native_tls import native_accept
 from ringleader.runtime.users import Users
 from ringleader.services.store.redis.cluster_info import ClusterInfo
@@ -99,7 +96,7 @@ class ClientSettings:
         allows_plain: whether a server with TLS also serves clients without it.
         readonly_lag_s: how old READONLY reads may be, unless a client sets another bound.
         clients_max: open connections.
-        unauthenticated_max: open connections that have not authenticated.
+        unauthenticated_max: open connections that have not authenticated, or finished a handshake.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection. At the limit, reading pauses.
         gate_bytes_max: bytes in flight at which further pipelines of writes wait (`gate.py`).
@@ -264,7 +261,7 @@ class RedisServer:
         self._sweeps_count = 0
         #: The connections with replies for the next `flush`.
         self.woken: list[RedisConnection] = []
-        self._listeners: list[Acceptor | TlsListener] = []
+        self._listeners: list[Listener] = []
         self._sweeper: asyncio.TimerHandle | None = None
         self._all_closed: asyncio.Event | None = None
 
@@ -298,24 +295,19 @@ class RedisServer:
 
     async def _listen(self, port: int) -> int:
         """Listen on a port, with TLS if that is configured, and return the port's number."""
-        host, tls = self.settings.host, self.settings.tls
-        listener: Acceptor | TlsListener
-        if tls is None:
-            listener = await self._host.listen_for_clients(
-                self._accepted, host, port, self._wants_more, self._drops
-            )
-        else:
-            listener = TlsListener(
-                partial(self._accepted, is_native=self._accept_tls is not None),
-                tls,
-                seconds=CLIENT_TLS_SECONDS,
-                admits=self._admits,
-                failed=self._on_failed_handshake,
-                accept=self._accept_tls,
-                plain=self._accepted if self.settings.allows_plain else None,
-                warn=self._warn,
-            )
-            await listener.listen(host, port, CLIENT_BACKLOG_MAX)
+        listener = await self._host.listen_for_clients(
+            partial(self._accepted, is_native=self._accept_tls is not None),
+            self.settings.host,
+            port,
+            context=self.settings.tls,
+            admits=self._admits,
+            wants_more=self._wants_more,
+            drops=self._drops,
+            failed=self._on_failed_handshake,
+            accept=self._accept_tls,
+            plain=self._accepted if self.settings.allows_plain else None,
+            warn=self._warn,
+        )
         self._listeners.append(listener)
         for each in listener.sockets:
             keep_alive(each)
@@ -349,19 +341,37 @@ class RedisServer:
         return True
 
     def _admits(self, handshakes_count: int) -> bool:
-        """Return whether another TLS handshake may begin. Unfinished ones count as clients."""
+        """Return whether there is room for another TLS handshake. Unfinished ones count as clients
+        that have not authenticated. At a limit, the larger of those two groups loses one."""
         state = self.state
-        is_full = len(state.sessions) + handshakes_count >= state.clients_max
-        has_room = not is_full or state.unauthenticated  # one of them will be closed
-        if has_room and handshakes_count < self.settings.unauthenticated_max:
+        if not self._is_full(handshakes_count):
+            return True
+        if len(state.unauthenticated) > handshakes_count:
+            self._displace()
             return True
         state.connections_count += 1
         state.rejected_connections += 1
         return False
 
+    def _is_full(self, handshakes_count: int = 0) -> bool:
+        state = self.state
+        return (
+            len(state.sessions) + handshakes_count >= state.clients_max
+            or len(state.unauthenticated) + handshakes_count >= self.settings.unauthenticated_max
+        )
+
+    def _displace(self) -> None:
+        """Close the oldest client that has not authenticated."""
+        number, session = next(iter(self.state.unauthenticated.items()))
+        self.state.displaced_connections += 1
+        self.state.warn_rarely(NO_ROOM, address=session.address)
+        self.connections[number].abort()
+
     def _on_failed_handshake(self, address: object, error: Exception) -> None:
         """Count a client that cannot complete a TLS handshake, unless it has merely left."""
-        if reason := describe_client_failure(error):
+        if isinstance(error, TimeoutError):
+            self.state.timed_out_connections += 1
+        elif reason := describe_client_failure(error):
             self.state.misfits.note_handshake(address, reason)
 
     def _accepted(self, *, is_native: bool = False) -> asyncio.BaseProtocol:
@@ -388,15 +398,12 @@ class RedisServer:
 
         At a limit, close the oldest unauthenticated client to make room.
         """
-        state = self.state
-        is_full = len(state.sessions) >= state.clients_max
-        if not is_full and len(state.unauthenticated) < self.settings.unauthenticated_max:
+        if not self._is_full():
             return True
-        for number in state.unauthenticated:
-            state.displaced_connections += 1
-            self.connections[number].abort()
-            return True
-        return not is_full
+        if not self.state.unauthenticated:
+            return False
+        self._displace()
+        return True
 
     def _call_soon(self, call: Callable[[], None]) -> None:
         self.loop.call_soon(call)
@@ -466,12 +473,12 @@ class RedisServer:
 
         Those are closed last, because a library that loses one may drop its other connections.
         """
-        shaking = [it for it in self._listeners if isinstance(it, TlsListener)]
         for listener in self._listeners:
-            (listener.stop_accepting if isinstance(listener, TlsListener) else listener.close)()
+            listener.stop_accepting()
         began_s, is_any_open = self.loop.time(), True
         while is_any_open and (waited_s := self.loop.time() - began_s) < CLOSE_WAIT_S_MAX:
-            is_any_open = waited_s < CLOSE_IDLE_S and any(it.unfinished_count for it in shaking)
+            has_handshakes = any(it.unfinished_count for it in self._listeners)
+            is_any_open = waited_s < CLOSE_IDLE_S and has_handshakes
             rest = deque(self.connections.values())
             while rest:
                 for connection in pop_for_turn(rest):
@@ -501,8 +508,7 @@ class RedisServer:
         while self._listeners:
             listener = self._listeners.pop()
             listener.close()
-            if isinstance(listener, TlsListener):
-                await listener.wait_closed()
+            await listener.wait_closed()
             await asyncio.sleep(0)
 
     def on_closed(self, unanswered_bytes: int) -> None:

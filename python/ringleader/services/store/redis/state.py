@@ -172,7 +172,7 @@ class ServerState(Generic[S]):
         self.turn = turn if turn is not None else TurnBudget()
         self.clock_s = clock_s
         self._warn = warn
-        self._warned_s = self._unanswered_s = 0.0
+        self._warned_s: dict[str, float] = {}
         self._whole_table = table
         self.table = dict(table)  # `commands.gates` changes it
         self.scripts = ScriptCache(node.sandbox or Sandbox())
@@ -217,24 +217,24 @@ class ServerState(Generic[S]):
         # CLIENT LIST shows the ids of all nodes, and JavaScript reads integers of up to 53 bits.
         self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
 
+    def warn_rarely(self, event: str, **fields: object) -> None:
+        """Log a warning, unless the same event was logged a short time ago."""
+        if (now_s := self.clock_s()) - self._warned_s.get(event, 0) >= CLIENT_WARNING_SECONDS:
+            self._warned_s[event] = now_s
+            self._warn(event, **fields)
+
     def refuse_web_page(self, address: str) -> None:
         """Count and log a client that is closed because it sent HTTP."""
         self.web_page_connections += 1
-        now_s = self.clock_s()
-        if now_s - self._warned_s >= CLIENT_WARNING_SECONDS:
-            self._warned_s = now_s
-            self._warn(
-                "client closed: it speaks HTTP, and may be a web page that tries to send commands",
-                address=address,
-            )
+        self.warn_rarely(
+            "client closed: it speaks HTTP, and may be a web page that tries to send commands",
+            address=address,
+        )
 
     def count_unanswered(self, address: str, error: str) -> None:
         """Count and log a client that is closed in place of the reply `error`."""
         self.unanswered_connections += 1
-        now_s = self.clock_s()
-        if now_s - self._unanswered_s >= CLIENT_WARNING_SECONDS:
-            self._unanswered_s = now_s
-            self._warn("client closed: its command got no answer", address=address, error=error)
+        self.warn_rarely("client closed: its command got no answer", address=address, error=error)
 
     def redeliver_in(self, databases: frozenset[int]) -> None:
         """Turn redelivery on in exactly these databases, and take pops off the fast path for it."""
