@@ -41,7 +41,8 @@ def test_a_small_group_does_not_keep_the_log_of_a_large_one():
 
 def test_a_long_log_leaves_room_for_a_snapshot_without_a_warning():
     total, sizes = 20 * GB, {0: 4 * GB}
-    least = min(it for it in range(0, total, 10**7) if pinned_bytes_max(0, sizes, (it, total)))
+    frees = range(0, total, 10**7)
+    least = min(it for it in frees if pinned_bytes_max(0, sizes, (it, total)) == sizes[0])
     assert least - sizes[0] > space.low_bytes(total, space.reserve_bytes(total, sizes.values()))
     assert pinned_bytes_max(0, sizes, None) == 0
 
@@ -173,7 +174,7 @@ def test_the_snapshot_of_a_state_that_has_shrunk_counts_as_replay(monkeypatch):
 
 @pytest.mark.parametrize(("free", "segments"), [(900 * GB, 30), (50 * GB, 8), (10**6, 1)])
 def test_the_log_shrinks_with_the_room_and_without_any_write(free, segments):
-    node = Node(10**5, 10**5)
+    node = Node(2 * 10**4, 2 * 10**4)
     while node.wal.segment_count < 30:
         node.execute(1, 0, size=1000)
     node.space.usage = free, 1000 * GB
@@ -190,9 +191,23 @@ def test_a_log_that_cannot_shrink_writes_nothing_until_it_can():
     node.poll()
     batch_count = node.wal.batch_count
     assert (node.poll(), node.wal.batch_count, node.wal.segment_count) == ([], batch_count, 4)
-    node.space.usage = 10**6, GB
+    node.space.usage = 102_000, GB  # with any more log, no snapshot would fit again
     node.poll()
     assert node.wal.segment_count == 1
+
+
+@pytest.mark.parametrize("sizes", [[40_000], [5000] * 8])
+def test_a_nearly_full_disk_does_not_rewrite_its_data_for_each_segment(sizes):
+    node = Node(*sizes)
+    node.space.usage = 10**6, GB
+    written = longest = 0
+    for at in range(48):
+        node.execute(at % len(sizes), 0, size=1000)
+        longest = max(longest, node.wal.segment_count)
+        written += sum(sizes[it] for it in node.poll())
+    assert node.space.is_tight
+    assert written <= 48_000 * limits.SHARD_SNAPSHOT_DIVISOR
+    assert longest <= 12
 
 
 def test_a_node_without_room_replaces_the_snapshot_of_a_state_that_has_shrunk():

@@ -3,12 +3,12 @@
 - **The log's size.** A replica's log stays in proportion to its state. All groups share one log on
   the disk, so a quiet group's entries also pin all later segments until it takes a snapshot. That
   writes the whole group. So it waits until the log is as long as all the node's data, and these
-  snapshots together write no more than the log does. A small group need not wait that long, and
-  none waits if the disk lacks the room.
+  snapshots together write no more than the log does. A small group need not wait that long. If the
+  disk lacks the room, each waits only for a part of that, so that its snapshot is still worth it.
 - **The time of a restart.** A start loads the snapshots, and applies the entries after them. A few
   bytes of log can be costly, so the drivers measure the CPU time of their entries.
-- **A lack of room.** Just before a node would refuse writes, it gives up all old segments, and the
-  snapshots of states that have shrunk. That needs no write of a client.
+- **A lack of room.** Just before a node would refuse writes, it keeps no more log than that, and
+  replaces the snapshots of states that have shrunk. That needs no write of a client.
 - **A request** of the operator, or a graceful stop.
 
 A snapshot begins only if the disk has room for it. One that fails is discarded, and tried again.
@@ -59,9 +59,10 @@ def bound_log(replica: Replica, sizes: LogSizes) -> None:
 
 def pinned_bytes_max(number: int, sizes: Mapping[int, int], usage: tuple[int, int] | None) -> int:
     """Return how much of the log a group may pin, given the disk's free and total bytes."""
-    if not _is_ample(sizes, usage):
+    most = min(sum(sizes.values()), WAL_GROUP_FACTOR * sizes.get(number, 0))
+    if usage is None:
         return 0
-    return min(sum(sizes.values()), WAL_GROUP_FACTOR * sizes.get(number, 0))
+    return most if _is_ample(sizes, usage) else most // SHARD_SNAPSHOT_DIVISOR
 
 
 def _is_ample(sizes: Mapping[int, int], usage: tuple[int, int] | None) -> bool:
@@ -142,11 +143,19 @@ class SnapshotPolicy:
         replica = self._running.get(number)
         if replica is not None and replica.failed is None:
             most = pinned_bytes_max(number, self._sizes, self._disk.usage)
-            if self._wal.pinned_segments(number) * self._host.sizes.segment_bytes >= most:
+            pinned_bytes = self._wal.pinned_segments(number) * self._host.sizes.segment_bytes
+            if pinned_bytes >= most or self._is_last_chance():
                 replica.take_snapshot()
         elif number not in self._stuck:
             self._stuck.add(number)
             self._logger.warning("the log cannot shrink: a shard takes no snapshots", shard=number)
+
+    def _is_last_chance(self) -> bool:
+        """Return whether two more segments would leave no room for the largest snapshot. The log
+        could then never shrink again, and would fill the disk."""
+        largest = max((self._running[it].machine.snapshot_size for it in self._sizes), default=0)
+        free, _ = self._disk.usage or (0, 0)
+        return free < largest + 3 * self._host.sizes.segment_bytes  # `may_begin` needs one
 
     def on_discard(self, number: int, error: StorageError) -> None:
         """Report a snapshot that the log has discarded, and try it again after a pause."""
