@@ -169,6 +169,7 @@ def test_the_snapshot_of_a_state_that_has_shrunk_counts_as_replay(monkeypatch):
     node.execute(0, 0)
     assert node.poll() == []
     node.resize(0, 10)
+    node.space.usage = None  # which leaves only this reason
     assert node.poll() == [0]
 
 
@@ -210,13 +211,15 @@ def test_a_nearly_full_disk_does_not_rewrite_its_data_for_each_segment(sizes):
     assert longest <= 12
 
 
-def test_a_node_without_room_replaces_the_snapshot_of_a_state_that_has_shrunk():
+@pytest.mark.parametrize("usage", [EMPTY_DISK, (1000, GB)])
+def test_a_node_replaces_the_snapshot_of_a_state_that_has_shrunk(usage):
     node = Node(10**5)
     node.policy.request()
     node.execute(0, 0)
-    node.resize(0, 10)
+    node.resize(0, 60_000)
     assert node.poll() == []
-    node.space.usage = 1000, GB
+    node.resize(0, 10)
+    node.space.usage = usage
     assert node.poll() == [0]
 
 

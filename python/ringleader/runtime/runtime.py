@@ -148,6 +148,8 @@ class Runtime:
         )
         self.ready = False
         self.failed: str | None = None
+        #: The error of which `failed` is the text.
+        self.failure: StorageError | None = None
         #: Is set if the process must exit because of that, so that its supervisor restarts it.
         self.must_exit = asyncio.Event()
         self.timing_warning: str | None = None
@@ -318,7 +320,9 @@ class Runtime:
             if not isinstance(error, LogDamagedError):
                 if has_path:
                     raise
-                raise StorageError(text) from error
+                named = StorageError(text)
+                named.errno = error.errno
+                raise named from error
             if not admission.can_refetch:
                 raise LogDamagedError(f"{text}. {admission.remedy()}") from error
             admission.disks.damage = text
@@ -649,8 +653,8 @@ class Runtime:
 
     def _on_storage_failure(self, error: StorageError) -> None:
         """Mark the node as failed after an error of its disk, and log the first such error."""
-        if self.failed is None:
-            self.failed = str(error)
+        if self.failure is None:
+            self.failed, self.failure = str(error), error
             self.logger.error(
                 "the disk failed: this node acknowledges nothing until it is restarted",
                 error=str(error),

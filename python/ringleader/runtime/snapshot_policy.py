@@ -7,8 +7,10 @@
   disk lacks the room, each waits only for a part of that, so that its snapshot is still worth it.
 - **The time of a restart.** A start loads the snapshots, and applies the entries after them. A few
   bytes of log can be costly, so the drivers measure the CPU time of their entries.
-- **A lack of room.** Just before a node would refuse writes, it keeps no more log than that, and
-  replaces the snapshots of states that have shrunk. That needs no write of a client.
+- **A lack of room.** Just before a node would refuse writes, it keeps no more log than that. That
+  needs no write of a client.
+- **A state that has shrunk** to half of its snapshot. Another replica might lack the room to fetch
+  the old one.
 - **A request** of the operator, or a graceful stop.
 
 A snapshot begins only if the disk has room for it. One that fails is discarded, and tried again.
@@ -223,7 +225,7 @@ class SnapshotPolicy:
         if changed:
             self._bound_restart()
         if self._disk.usage is not None:
-            self._free_room()
+            self._free_room(changed)
         if self._wanted:
             self._follow_requests()
         if self.failure:
@@ -249,14 +251,14 @@ class SnapshotPolicy:
             self._running[number].take_snapshot()
             excess_s -= costs_s[number][1]
 
-    def _free_room(self) -> None:
-        """Give up what the node keeps only while its disk has room to spare."""
+    def _free_room(self, changed: Mapping[int, Replica]) -> None:
+        """Give up the log that the node keeps only while its disk has room to spare, and replace
+        the snapshots of states that have shrunk."""
         is_tight = self._disk.is_tight
         self._wal.segments_max = 1 if is_tight else WAL_SEGMENTS_MAX
-        if _is_ample(self._sizes, self._disk.usage):
-            return
-        self._wal.shrink()
-        for number in self._sizes if is_tight else ():
+        if not _is_ample(self._sizes, self._disk.usage):
+            self._wal.shrink()
+        for number in self._sizes.keys() & (self._sizes if is_tight else changed):
             replica = self._running[number]
             least = max(self._host.sizes.segment_bytes, 2 * replica.machine.snapshot_size)
             if replica.saved_bytes > least:

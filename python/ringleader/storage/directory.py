@@ -56,7 +56,7 @@ _seeking = threading.Lock()
 
 #: Advice for the operator, by errno.
 _ADVICE = {
-    errno.ENOSPC: "free some space there, then start the node again",
+    errno.ENOSPC: "free some space there or enlarge the disk, then start the node again",
     errno.EDQUOT: "raise the quota or free some space there, then start the node again",
     errno.EFBIG: "raise the file size limit, then start the node again",
     errno.EIO: "the disk may be failing: check the system log before you start the node again",

@@ -96,6 +96,9 @@ def sync_names(directory: Path) -> None:
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         descriptors.sync(fd)
+    except OSError as error:
+        error.filename = str(directory)  # the error of a sync names no file
+        raise
     finally:
         os.close(fd)
 
