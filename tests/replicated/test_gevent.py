@@ -77,13 +77,39 @@ use_database()
 """
 
 
-@pytest.mark.ci
-@pytest.mark.skipif(not importlib.util.find_spec("gevent"), reason="It needs the package gevent.")
-@pytest.mark.parametrize("is_preloaded", ["", "preloaded"])
-def test_other_greenlets_see_no_event_loop(is_preloaded: str) -> None:
+WITH_REAL_THREADS = f"""\
+import sys
+from gevent import monkey
+monkey.patch_all(thread=False)
+from dataclasses import dataclass
+from ringleader.replicated import command, connect, query
+
+{inspect.getsource(Counter)}
+with connect(Counter, sys.argv[1], token=sys.argv[2]) as client:
+    assert [client.get().add() for _ in range(3)] == [1, 2, 3]
+"""
+
+pytestmark = [
+    pytest.mark.ci,
+    pytest.mark.skipif(
+        not importlib.util.find_spec("gevent"), reason="It needs the package gevent."
+    ),
+]
+
+
+def run_client(program: str, *more: str) -> None:
     [port], secret = free_ports(1), new_secret()
     with replicate(Counter, port=port, secret=secret):
-        arguments = [f"localhost:{port}", client_token(secret), is_preloaded]
-        line = [sys.executable, "-W", "ignore", "-c", PROGRAM, *arguments]
+        arguments = [f"localhost:{port}", client_token(secret), *more]
+        line = [sys.executable, "-W", "ignore", "-c", program, *arguments]
         ended = subprocess.run(line, capture_output=True, encoding="utf-8", timeout=TIMEOUT_S)
     assert (ended.returncode, ended.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("is_preloaded", ["", "preloaded"])
+def test_other_greenlets_see_no_event_loop(is_preloaded: str) -> None:
+    run_client(PROGRAM, is_preloaded)
+
+
+def test_a_client_connects_where_threads_are_not_patched() -> None:
+    run_client(WITH_REAL_THREADS)

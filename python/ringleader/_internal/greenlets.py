@@ -5,7 +5,8 @@ share that thread. With a loop in one of them, all would seem to be inside that 
 refuses their database queries, and no second loop can run.
 
 gevent's locks work across threads, as long as each thread waits in a hub of its own. Its selectors
-belong to the hub of the thread that makes them, so the new thread makes the loop.
+belong to the hub of the thread that makes them, even if threads are left unpatched. So the new
+thread always makes the loop.
 """
 
 from __future__ import annotations
@@ -32,25 +33,39 @@ class _PatchedLoop(asyncio.SelectorEventLoop):
         return await asyncio.wrap_future(start_thread(resolve, "ringleader resolver"))
 
 
-class _UnpatchedThread:
-    """A running daemon thread with an event loop. Any greenlet may wait for its end."""
+class LoopThread:
+    """A daemon thread that makes an event loop, and calls a function with it.
+
+    Raises:
+        OSError, RuntimeError: the system has no descriptor or no thread left.
+    """
 
     loop: asyncio.AbstractEventLoop
 
-    def __init__(self, monkey: Any, target: _Target) -> None:
-        start, new_lock = monkey.get_original("_thread", ["start_new_thread", "allocate_lock"])
+    def __init__(self, target: _Target, name: str) -> None:
+        monkey = sys.modules.get("gevent.monkey")
+        self._has_hub = monkey is not None and monkey.is_anything_patched()
         self._ended = threading.Event()
         self._error: Exception | None = None
+        self._thread: threading.Thread | None = None
+        start: Any = None
+        new_lock = threading.Lock
+        if monkey is not None and monkey.is_module_patched("threading"):
+            start, new_lock = monkey.get_original("_thread", ["start_new_thread", "allocate_lock"])
         self._has_begun = new_lock()
         self._has_begun.acquire()
-        start(self._run, (target,))
+        if start is None:
+            self._thread = threading.Thread(target=self._run, args=[target], name=name, daemon=True)
+            self._thread.start()
+        else:
+            start(self._run, (target,))
         self._has_begun.acquire()  # no other greenlet runs meanwhile, so none starts a second one
         if self._error is not None:
             raise self._error
 
     def _run(self, target: _Target) -> None:
         try:
-            self.loop = _PatchedLoop()
+            self.loop = _PatchedLoop() if self._has_hub else asyncio.SelectorEventLoop()
         except Exception as error:
             self._error = error
             return
@@ -59,28 +74,13 @@ class _UnpatchedThread:
         try:
             target(self.loop)
         finally:
-            sys.modules["gevent"].get_hub().destroy()  # it has descriptors and threads
+            if self._has_hub:
+                sys.modules["gevent"].get_hub().destroy()  # it has descriptors and threads
             self._ended.set()
 
     def join(self, timeout: float) -> None:
-        """Wait until the loop has ended, or for some seconds."""
-        self._ended.wait(timeout)
-
-
-LoopThread: TypeAlias = threading.Thread | _UnpatchedThread
-
-
-def start_loop(target: _Target, name: str) -> tuple[asyncio.AbstractEventLoop, LoopThread]:
-    """Call a function with a new event loop on a daemon thread, and return both.
-
-    Raises:
-        OSError, RuntimeError: the system has no descriptor or no thread left.
-    """
-    monkey = sys.modules.get("gevent.monkey")
-    if monkey is not None and monkey.is_module_patched("threading"):
-        unpatched = _UnpatchedThread(monkey, target)
-        return unpatched.loop, unpatched
-    loop = asyncio.SelectorEventLoop()
-    thread = threading.Thread(target=target, args=[loop], name=name, daemon=True)
-    thread.start()
-    return loop, thread
+        """Wait until the loop has ended, or for some seconds. Any greenlet may do that."""
+        if self._thread is None:
+            self._ended.wait(timeout)
+        else:
+            self._thread.join(timeout)

@@ -20,7 +20,7 @@ from itertools import count
 from typing import Any, cast
 
 from ringleader import limits
-from ringleader._internal.greenlets import LoopThread, start_loop
+from ringleader._internal.greenlets import LoopThread
 from ringleader._internal.threads import block_sigpipe
 from ringleader.errors import FormatError, Unavailable
 from ringleader.kernels import hashing
@@ -196,7 +196,8 @@ class RemoteDispatcher(Dispatcher):
         """Start to connect, and return the future that is done once a leader can be reached."""
         with self._starting:
             if self._thread is None and not self._is_closing:
-                self.loop, self._thread = start_loop(self._main, "ringleader client")
+                thread = LoopThread(self._main, "ringleader client")
+                self.loop, self._thread = thread.loop, thread
                 super()._post(self._run_posted)
         return super().opening()
 
