@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import copy
+import traceback
 from collections import OrderedDict, defaultdict, deque
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -361,6 +362,71 @@ def test_without_a_loop_nothing_searches_for_one(
     monkeypatch.delattr(tracker, "_invalidate_iterators")
     (stored := containers(name, 5)).do(lambda it: skip(it, lambda it: it.add(name, -1)))
     assert sorted(stored.loaded().get(name)) == [*range(5)]
+
+
+def insert_and_raise(state: Containers) -> None:
+    mapping = state.mapping
+    mapping[-1] = 1 // len(mapping)
+    mapping[-2] = 1 // 0
+
+
+def raise_another(state: Containers) -> None:
+    try:
+        insert_and_raise(state)
+    except ZeroDivisionError as error:
+        raise ZeroDivisionError("another") from error
+
+
+@pytest.mark.parametrize("step", [insert_and_raise, raise_another])
+def test_the_variables_of_a_failed_call_cause_no_search(
+    step: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def batch(state: Containers) -> None:
+        try:
+            attempt(state, step)
+        except ZeroDivisionError as error:
+            texts.append("".join(traceback.format_exception(error)))
+
+    texts: list[str] = []
+    monkeypatch.delattr(tracker, "_invalidate_iterators")
+    (stored := containers("mapping", 5)).do(batch)
+    assert [*stored.loaded().mapping] == [*range(5)]
+    assert "mapping[-2] = 1 // 0" in texts[-1]
+
+
+def test_a_generator_of_a_failed_call_ends_before_the_rollback() -> None:
+    def renaming(state: State) -> Any:
+        try:
+            yield
+        finally:
+            rename(state)
+
+    def step(state: State) -> None:
+        next(generator := renaming(state))
+        raise ZeroDivisionError(type(generator))
+
+    (stored := Stored()).do(lambda it: skip(it, step))
+    assert stored.loaded().name == ""
+
+
+def test_a_generator_of_the_outer_method_outlives_a_failed_call() -> None:
+    def errors() -> Any:
+        try:
+            raise KeyError
+        except KeyError as error:
+            yield error
+        yield "still running"
+
+    def batch(state: State) -> None:
+        def step(_: State) -> None:
+            raise ZeroDivisionError from next(generator)
+
+        generator = errors()
+        skip(state, step)
+        state.name = next(generator)
+
+    (stored := Stored()).do(batch)
+    assert stored.loaded().name == "still running"
 
 
 # --- costs ----------------------------------------------------------------------------------------

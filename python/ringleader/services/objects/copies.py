@@ -7,6 +7,7 @@ field that a call does not use costs nothing, and undoing a call means not savin
 
 from __future__ import annotations
 
+import sys
 import threading
 from types import MemberDescriptorType
 from typing import Any, Final
@@ -28,7 +29,7 @@ from ringleader.services.objects.kept import KeptItems, KeptValue
 from ringleader.services.objects.models import Model
 from ringleader.services.objects.pages import decode
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
-from ringleader.services.objects.savepoints import InnerCalls, Savepoints
+from ringleader.services.objects.savepoints import InnerCalls, Savepoints, clear_frames
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
 
@@ -295,6 +296,7 @@ class LiveCopy:
     def _call_with_savepoint(self, function: Any, args: Any, kwargs: Any) -> Any:
         instance, attributes = self._state
         before = self._paused(self._begin_savepoint, instance, attributes)
+        handled = sys.exception()
         try:
             return function(*args, **kwargs)
         except BaseException as error:
@@ -302,6 +304,7 @@ class LiveCopy:
                 raise
             # This stands unless the rollback ends, which even the limit of recursion can prevent.
             problem, self._undo_problem = self._undo_problem, "a command could not be undone"
+            clear_frames(error, handled)
             if why := self._paused(self._roll_back, instance, attributes, before):
                 self._undo_problem = (
                     f"the atomic command {function.__name__} raised {type(error).__name__} "

@@ -20,9 +20,11 @@ out again.
 from __future__ import annotations
 
 import threading
+import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from inspect import CO_GENERATOR
 from itertools import count
 from typing import Any, Protocol
 
@@ -51,6 +53,30 @@ class InnerCalls:
     def next_run(self) -> InnerCalls:
         """Return the calls of the run after this one."""
         return InnerCalls(self.failed.copy() if self.is_informative else None)
+
+
+def clear_frames(error: BaseException, handled: BaseException | None) -> None:
+    """Drop the variables of a call that has raised, before its changes are undone.
+
+    They would make containers seem shared, and the `finally` of a generator in one of them would
+    run after the rollback. The tracebacks keep their files and lines.
+
+    Args:
+        handled: the exception that was being handled when the call began. It is not the call's.
+    """
+    pending: list[BaseException | None] = [error]
+    met = {id(handled)}
+    while pending:
+        if (each := pending.pop()) is None or id(each) in met:
+            continue
+        met.add(id(each))
+        trace = each.__traceback__
+        if each is not error and trace and trace.tb_frame.f_code.co_flags & CO_GENERATOR:
+            trace = trace.tb_next  # the generator that has caught it may still be in use
+        traceback.clear_frames(trace)
+        pending += each.__cause__, each.__context__
+        if isinstance(each, BaseExceptionGroup):
+            pending += each.exceptions
 
 
 class Items(Protocol):
