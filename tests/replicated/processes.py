@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import logging
 import multiprocessing
-import os
 import random
 import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -25,6 +24,7 @@ from support.ports import free_ports
 from ringleader.replicated import (
     Member,
     OutcomeUnknown,
+    Table,
     Unavailable,
     client_token,
     command,
@@ -94,6 +94,11 @@ class Jobs:
     def retry(self, key: int) -> int:
         self.jobs[key].tries += 1
         return self.jobs[key].tries
+
+
+@dataclass
+class LazyJobs(Jobs):
+    jobs: Table[int, Job] = field(default_factory=Table)  # type: ignore[assignment]
 
 
 def call_until(stop: threading.Event, ledger: Ledger, journal: Path, caller: str) -> None:
@@ -190,36 +195,35 @@ def drop_log(member: Member[Ledger]) -> bool:
     return bool(member._node.call(lambda: replica.compact_through(1)))
 
 
-def raise_priority(_: Member[Any]) -> None:
-    """Let the member run before the processes of other tests. That needs root, and Linux."""
-    with suppress(PermissionError, FileNotFoundError):
-        for thread in os.listdir("/proc/self/task"):
-            os.setpriority(os.PRIO_PROCESS, int(thread), -20)
-        os.setsid()  # Linux may first divide the CPUs among sessions, and each node has its own
-        Path("/proc/self/autogroup").write_text("-20", "ascii")
-
-
 def upgrade(member: Member[Ledger]) -> None:
     member.upgrade()
 
 
 class Processes:
-    """The members a, b and c with TLS and client ports, and a client. A member d can join.
+    """Members with TLS and client ports, and a client. A member d can join a, b and c.
 
     Args:
+        initial: the names of the first members.
         is_busy: each member has a caller until it is first asked something, and takes a snapshot
             after every few dozen commands. Its log is then so short that others need snapshots.
     """
 
     def __init__(
-        self, root: Path, consensus: str, cls: type = Ledger, *, is_busy: bool = False
+        self,
+        root: Path,
+        consensus: str,
+        cls: type = Ledger,
+        *,
+        initial: str = "abc",
+        is_busy: bool = False,
     ) -> None:
         _FORKS.set_forkserver_preload(["ringleader.replicated", "uvloop", __name__])
-        ports = free_ports(8)
+        self._initial, names = initial, sorted({*initial, "d"})
+        ports = free_ports(2 * len(names))
         self.journal = root / "journal"
         self.journal.touch()
-        self.peers = {name: f"127.0.0.1:{it}" for name, it in zip("abcd", ports, strict=False)}
-        self._ports = dict(zip("abcd", ports[4:], strict=True))
+        self.peers = {name: f"127.0.0.1:{it}" for name, it in zip(names, ports, strict=False)}
+        self._ports = dict(zip(names, ports[len(names) :], strict=True))
         self._root, self._cls, self._is_busy = root, cls, is_busy
         self._common = {"secret": new_secret(), "consensus": consensus}
         self._running: dict[str, tuple[Any, Connection]] = {}
@@ -227,7 +231,7 @@ class Processes:
         self.client = connect(cls, addresses, token=client_token(self._common["secret"]))
 
     def __enter__(self) -> Self:
-        self.start("abc", self._cls)
+        self.start(self._initial, self._cls, self._initial)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -255,6 +259,13 @@ class Processes:
         for name in names:
             self._running[name][0].kill()
         assert [self._join(name) for name in names] == [-9] * len(names)
+
+    def reap(self) -> str:
+        """Return the names of the members that have ended by themselves, and forget those."""
+        ended = [name for name, (process, _) in self._running.items() if not process.is_alive()]
+        for name in ended:
+            self._join(name)
+        return "".join(ended)
 
     def stop(self, name: str) -> None:
         self._running[name][1].send(None)

@@ -75,6 +75,12 @@ OBJECT_CONVERSION_S: Final = 600.0
 OBJECT_INNER_FAILURES_MAX: Final = 10_000
 #: Savepoints stop comparing the unused items of tables whenever this many values have been added.
 OBJECT_TRACKED_VALUES: Final = 256
+#: A member that has stood still during a method adds this multiple of that time to its election
+#: timeouts, up to a limit. It keeps that for a multiple of the method's time, again up to a limit.
+OBJECT_STALL_SLACK_FACTOR: Final = 1.5
+OBJECT_STALL_SLACK_S_MAX: Final = 60.0
+OBJECT_STALL_KEPT_FACTOR: Final = 10
+OBJECT_STALL_KEPT_S_MAX: Final = 600.0
 #: The event loop waits this long for a thread's methods, before it turns to other work.
 OBJECT_INLINE_S: Final = 0.002
 #: A method that can neither wait nor loop runs on the event loop, if its object and its arguments

@@ -631,7 +631,8 @@ class Runtime:
         for replica in self.registry.running.values():
             replica.set_election_slack(slack_ticks)
         self._allow_for_large_frame("")
-        warning = config.timing_warning(self.name, measured)
+        fastest = {peer: peers.fastest_rtt_ms(peer) for peer in measured}
+        warning = config.timing_warning(self.name, fastest)
         if warning is not None and self.timing_warning is None:
             self.logger.warning(warning)
         self.timing_warning = warning

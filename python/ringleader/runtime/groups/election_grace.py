@@ -24,6 +24,7 @@ class ElectionGrace:
     def __init__(self, groups: Mapping[int, Replica], wal: Wal, tick_ms: int) -> None:
         self._groups = groups
         self._wal = wal
+        self._tick_s = tick_ms / 1000
         self._period_ticks = max(1, int(DISK_SILENT_S * 1000 / tick_ms))
         self._written_bytes = wal.written_bytes
         #: The bytes written recently. The figure falls by `DISK_BUSY_BYTES` in each period.
@@ -48,6 +49,8 @@ class ElectionGrace:
             core = replica.core
             if count <= core.config.heartbeat_ticks:
                 return  # all groups have the same interval, for which an idle node sleeps
+            if 2 * count > core.config.election_ticks:
+                replica.allow_for_stall(count, self._tick_s)
             is_awake = replica.driver.on_wake is None  # `Quiescer` does the same for quiesced ones
             if is_awake and not replica.leads:
                 core.deadline += count - core.config.heartbeat_ticks

@@ -1087,6 +1087,12 @@ class Replica:
         """Lengthen the election timeout by `ticks`, to allow for a slow network."""
         self.core.slack_ticks = ticks
 
+    def allow_for_stall(self, ticks: int, tick_s: float) -> None:
+        """Learn that the process has just stood still for much of an election timeout, or longer.
+
+        A replica whose next leader would repeat the cause can extend its election timeout here.
+        """
+
     def allow_for_large_frame(self, sender: str, ticks: int) -> None:
         """Extend election timeouts by up to `ticks`, as a very large message delays heartbeats.
 

@@ -567,6 +567,10 @@ class Peers:
         """Return the smoothed round trip time to a peer in ms, or None if none was measured yet."""
         return self._peer(peer_name).smoothed_ms
 
+    def fastest_rtt_ms(self, peer_name: str) -> float:
+        """Return the shortest recent round trip to a peer in ms, which no brief stall inflates."""
+        return min((rtt_ms for rtt_ms, _ in self._peer(peer_name).round_trips), default=0.0)
+
     def abouts(self) -> dict[str, About | None]:
         """Return the feature level, disk id and other state that each peer last reported.
 

@@ -17,6 +17,8 @@ cdef class Guard:
     cdef public bint is_revoked
     cdef dict _running
     cdef double _paused_s
+    cdef tuple _slow
 
     cpdef tuple begin(self, deadline_s, where)
+    @cython.locals(ended=double)
     cpdef end(self, tuple ticket)

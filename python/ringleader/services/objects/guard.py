@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final, Protocol, TypeAlias
 
 from ringleader.errors import DeadlineExceeded
-from ringleader.limits import OBJECT_CONVERSION_S
+from ringleader.limits import OBJECT_CONVERSION_S, OBJECT_SLOW_METHOD_S
 from ringleader.services.objects import results
 from ringleader.services.objects.copies import Abandoned
 
@@ -45,7 +45,7 @@ class Guard:
         is_local: whether the method runs on its caller's thread, which can still ask the leader.
     """
 
-    __slots__ = ("_paused_s", "_running", "is_local", "is_revoked", "timer")
+    __slots__ = ("_paused_s", "_running", "_slow", "is_local", "is_revoked", "timer")
 
     def __init__(self, timer: Callable[[], float], *, is_local: bool = False) -> None:
         self.timer = timer
@@ -54,6 +54,8 @@ class Guard:
         self._running: dict[float, Ticket] = {}
         #: The time that does not count towards the deadline of that method.
         self._paused_s = 0.0
+        #: The start, the end and the name of the last method that was slow.
+        self._slow: tuple[float, float, str] | None = None
 
     def begin(self, deadline_s: float, where: str) -> Ticket:
         """Note that a method begins."""
@@ -84,7 +86,15 @@ class Guard:
         """Return the time at which a method ends, or raise `Abandoned` if it was revoked."""
         if self._running.pop(ticket[0], None) is None:
             raise Abandoned
-        return self.timer()
+        ended = self.timer()
+        if ended - ticket[0] > OBJECT_SLOW_METHOD_S:
+            self._slow = ticket[0], ended, ticket[2]
+        return ended
+
+    def recent(self) -> list[tuple[float, float, str]]:
+        """Return the start, the end and the name of the running method and of the last slow one."""
+        running = [(it[0], self.timer(), it[2]) for it in self._running.copy().values()]
+        return running if self._slow is None else [*running, self._slow]
 
     def revoke(self, *, at_once: bool = False) -> Ticket | None:
         """Take the job away if its method is overdue, and return that method."""

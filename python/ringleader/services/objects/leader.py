@@ -9,6 +9,10 @@ commands ran on is the state that it changes, whatever entries a change of leade
 A batch that has no effect ends the `Draft`, and its requests are routed again. No result is given
 to a caller before its batch has taken effect.
 
+A method that holds the GIL stops its member's heartbeats, and the next leader runs it again. So a
+leader that has stood still during a method gives its successors that long before it campaigns. Once
+each member has had its turn, the method can end. As with any slack, no lease depends on that.
+
 Before its first entry, and under replay, this is an ordinary `Replica`.
 """
 
@@ -22,7 +26,14 @@ from typing import Any, Final, NamedTuple
 
 from ringleader.consensus.driver import Driver
 from ringleader.errors import VersionError
-from ringleader.limits import OBJECT_RUN_CALLS_MAX, SHARD_QUEUE_COMMANDS_MAX
+from ringleader.limits import (
+    OBJECT_RUN_CALLS_MAX,
+    OBJECT_STALL_KEPT_FACTOR,
+    OBJECT_STALL_KEPT_S_MAX,
+    OBJECT_STALL_SLACK_FACTOR,
+    OBJECT_STALL_SLACK_S_MAX,
+    SHARD_QUEUE_COMMANDS_MAX,
+)
 from ringleader.runtime.base.callbacks import ignore
 from ringleader.runtime.base.replies import ReplyError
 from ringleader.runtime.groups.interfaces import ReplicaClock
@@ -102,6 +113,8 @@ class ObjectReplica(Replica):
     Args:
         runner: runs the jobs. One job with commands runs at a time, beside any number of queries.
         on_alarm_failed: gets a sentence on each alarm of a batch that has failed.
+        on_stall: gets the seconds for which the member has just stood still. It returns the
+            duration of the longest method that ran meanwhile, or 0 if none did.
 
     Attributes:
         draft: what this leader expects the state to be, or None.
@@ -122,6 +135,7 @@ class ObjectReplica(Replica):
         on_refused: Callable[..., None],
         on_unknown: Callable[..., None],
         on_alarm_failed: Callable[[list[str]], None] = ignore,
+        on_stall: Callable[[float], float] = lambda seconds: 0.0,
         **more: Any,
     ) -> None:
         super().__init__(
@@ -141,6 +155,36 @@ class ObjectReplica(Replica):
         #: The requests of the job that runs.
         self._running: list[_Request] | None = None
         self._batch_count = 0
+        self._on_stall = on_stall
+        #: The slack of the election timeout after a stall, and the time at which it ends.
+        self._stall_ticks, self._stall_until_s = 0, 0.0
+
+    # --- stalls --------------------------------------------------------------------------------
+
+    @property
+    def expects_stalls(self) -> bool:
+        """Whether the election timeout is longer, because a method has stopped this member."""
+        return self._stall_ticks > 0
+
+    def allow_for_stall(self, ticks: int, tick_s: float) -> None:
+        """Expect the next leaders to stand still as long, if a method may have been the cause."""
+        if not (self.leads or self.expects_stalls):
+            return
+        if method_s := self._on_stall(ticks * tick_s):
+            slack = min(OBJECT_STALL_SLACK_FACTOR * ticks, OBJECT_STALL_SLACK_S_MAX / tick_s)
+            kept_s = min(OBJECT_STALL_KEPT_FACTOR * method_s, OBJECT_STALL_KEPT_S_MAX)
+            self._stall_ticks = max(self._stall_ticks, int(slack))
+            self._stall_until_s = max(self._stall_until_s, self.clock.now_s() + kept_s)
+            self.core.slack_ticks = max(self.core.slack_ticks, self._stall_ticks)
+
+    def set_election_slack(self, ticks: int) -> None:
+        """Lengthen the election timeout by `ticks`, or by the slack after a stall until it ends."""
+        has_ended = self.expects_stalls and self.clock.now_s() > self._stall_until_s
+        if has_ended:
+            self._stall_ticks = 0
+        super().set_election_slack(max(ticks, self._stall_ticks))
+        if has_ended:
+            self.driver.wake()  # a quiesced follower has noted its longer timeout
 
     # --- requests ------------------------------------------------------------------------------
 

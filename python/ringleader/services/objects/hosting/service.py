@@ -104,6 +104,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         #: When the wait for other members was last logged, and with which cause.
         self._logged_wait = (-math.inf, "")
         self._platform_warning: str | None = None
+        #: A sentence on the last stall that could cause an election, while replicas allow for it.
+        self._stall_warning: str | None = None
 
     # --- replicas -------------------------------------------------------------------------------
 
@@ -177,7 +179,10 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         self.members = MemberTable(runtime)
         self.workers = self._make_workers(runtime.name, runtime.loop, runtime.wake, runtime.logger)
         self.make_replica = partial(
-            ObjectReplica, runner=self.workers, on_alarm_failed=self._log_failed_alarms
+            ObjectReplica,
+            runner=self.workers,
+            on_alarm_failed=self._log_failed_alarms,
+            on_stall=self._explain_stall,
         )
         if self.watchdog is not None:
             self.watchdog.stop()
@@ -228,6 +233,10 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         calls = self.calls
         if self.workers is not None:
             self.workers.poll()
+        if self._stall_warning and not any(
+            isinstance(it, ObjectReplica) and it.expects_stalls for it in self.runtime.shards
+        ):
+            self._stall_warning = None
         calls.expire()
         calls.poll_watches()
         needs_old_classes = False
@@ -303,6 +312,21 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
     def _log_failed_alarms(self, failures: list[str]) -> None:
         more = f", and {len(failures) - 1} more alarms have failed" if failures[1:] else ""
         self.runtime.logger.warning(failures[0] + more)
+
+    def _explain_stall(self, seconds: float) -> float:
+        """Warn of the methods that ran during a stall, and return the duration of the longest."""
+        methods = {} if self.workers is None else self.workers.methods_during(seconds)
+        if methods and 1000 * seconds >= self.runtime.config.election_ms:
+            names = " and ".join(sorted(methods))
+            warning = (
+                f"this member stood still for {seconds:.1f} s during {names}, so a failover is "
+                "slower for a while. If that method holds the GIL, divide its long calls into C, "
+                "and keep large data in a Table"
+            )
+            if warning != self._stall_warning:  # each shard reports the same stall
+                self.runtime.logger.warning(warning)
+            self._stall_warning = warning
+        return max(methods.values(), default=0.0)
 
     def _fits(self, shard: int, machine: ObjectMachine) -> bool:
         """Return whether the classes fit a replica that has caught up. If not, stop the member."""
@@ -410,7 +434,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         )
 
     def _warnings(self) -> list[str]:
-        found = [self._platform_warning] if self._platform_warning else []
+        found = [it for it in (self._platform_warning, self._stall_warning) if it]
         stuck = [] if self.workers is None else sorted({*self.workers.stuck.values()})
         found += [
             f"{name} has exceeded its deadline, and still occupies a thread" for name in stuck

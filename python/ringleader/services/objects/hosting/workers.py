@@ -160,6 +160,16 @@ class Workers:
             self._logger.error(_FAILED, exc_info=error)
         self._busy.pop(worker)(error)
 
+    def methods_during(self, seconds: float) -> dict[str, float]:
+        """Return the whole duration of each method that ran for most of the last seconds."""
+        since = time.perf_counter() - seconds
+        found: dict[str, float] = {}
+        for guard in (self._guard, *(worker.guard for worker in (*self._idle, *self._busy))):
+            for began, ended, name in guard.recent():
+                if ended - max(began, since) > seconds / 2:
+                    found[name] = max(ended - began, found.get(name, 0.0))
+        return found
+
     def poll(self) -> None:
         """Stop the methods that are overdue, and continue their jobs on other threads."""
         self.stuck = {worker: name for worker, name in self.stuck.items() if worker.is_alive()}
