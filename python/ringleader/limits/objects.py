@@ -75,6 +75,10 @@ OBJECT_CONVERSION_S: Final = 600.0
 OBJECT_INNER_FAILURES_MAX: Final = 10_000
 #: Savepoints stop comparing the unused items of tables whenever this many values have been added.
 OBJECT_TRACKED_VALUES: Final = 256
+#: A run with savepoints watches this many uses of a plain dict's keys instead of comparing it. Each
+#: savepoint allows one more for so many items, whose comparison would cost about as much.
+OBJECT_WATCHED_USES: Final = 10_000
+OBJECT_COMPARED_ITEMS_PER_USE: Final = 64
 #: A member that has stood still during a method adds this multiple of that time to its election
 #: timeouts, up to a limit. It keeps that for a multiple of the method's time, again up to a limit.
 OBJECT_STALL_SLACK_FACTOR: Final = 1.5

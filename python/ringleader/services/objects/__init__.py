@@ -29,6 +29,7 @@ layouts       where the values of each class have their parts
 cache         lends the kept values to calls, and limits what `memory` counts for them
 savepoints    undoes an atomic command that another method has called
 tracker       finds the changes since a savepoint, which `restoring` undoes in place
+watched       spares savepoints the comparison of a plain dict that is used by keys
 fields        loads the fields that a call uses, and finds their changes
 copies        runs a method on a live copy of an object
 readers       runs queries on the committed rows

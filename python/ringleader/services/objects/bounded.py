@@ -8,6 +8,7 @@ raised while it had only read. Code passes only if all of these are known to be 
 2. Each global and each attribute that it names.
 3. Each class whose values it can reach, because an operator or an attribute may run a class's code.
 
+It also recognizes an instruction that reads a dict only to use one of its keys (`watched.py`).
 Anything unknown fails, which costs the method only a thread or a comparison.
 """
 
@@ -20,8 +21,10 @@ from collections.abc import Collection, Mapping, Set
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, IntEnum, StrEnum
+from functools import lru_cache
 from itertools import pairwise
 from types import (
+    CodeType,
     FunctionType,
     GetSetDescriptorType,
     MappingProxyType,
@@ -65,6 +68,20 @@ _BOUNDED_OPCODES: Final = _READING_OPCODES | {
     "LIST_APPEND", "LIST_EXTEND", "LIST_TO_TUPLE", "SET_ADD", "SET_UPDATE", "MAP_ADD",
     "DICT_UPDATE", "PUSH_EXC_INFO", "CHECK_EXC_MATCH", "POP_EXCEPT", "RERAISE",
 }  # fmt: skip
+
+#: The instructions with which a key may be computed: those that only add to the stack, and those
+#: that replace its top values with a result.
+_PUSHING_OPCODES: Final = frozenset((
+    "NOP", "PUSH_NULL", "LOAD_CONST", "LOAD_SMALL_INT", "LOAD_GLOBAL", "LOAD_DEREF",
+    "LOAD_FAST", "LOAD_FAST_CHECK", "LOAD_FAST_BORROW", "LOAD_FAST_LOAD_FAST",
+    "LOAD_FAST_BORROW_LOAD_FAST_BORROW",
+))  # fmt: skip
+_COMPUTING_OPCODES: Final = frozenset((
+    "LOAD_ATTR", "LOAD_METHOD", "PRECALL", "CALL", "BINARY_OP", "BINARY_SUBSCR", "UNARY_NEGATIVE",
+    "BUILD_TUPLE", "BUILD_STRING", "FORMAT_VALUE", "FORMAT_SIMPLE",
+))  # fmt: skip
+#: The methods of a dict that use one key.
+_KEYED_METHODS: Final = frozenset(("get", "pop", "setdefault"))
 
 #: The types of the globals that a bounded method may use. One that is None may become a function.
 _CONSTANTS: Final = frozenset((bool, int, float, str, bytes))
@@ -142,6 +159,33 @@ def is_known(value: Any, met: Met) -> bool:
     return is_record or cls in _KNOWN - _CONTAINERS
 
 
+@lru_cache(4096)
+def uses_one_key(code: CodeType, offset: int, name: str) -> bool:
+    """Return whether the code at an offset reads this attribute, only to use one key of it.
+
+    Then the attribute's value never leaves the stack, and nothing can see its type.
+    """
+    first, *rest = [it for it in _instructions_of(code) if it.offset >= offset]
+    if (first.offset, first.opname, first.argval, _effect(first)) != (offset, "LOAD_ATTR", name, 0):
+        return False
+    following = rest[0]
+    if following.opname in ("LOAD_METHOD", "LOAD_ATTR"):  # a method that is called adds a value
+        return following.argval in _KEYED_METHODS and _effect(following) == 1
+    if following.opname == "CONTAINS_OP":
+        return True
+    depth = 0  # the number of values above the attribute's
+    for at, instruction in enumerate(rest):
+        if depth == 1 and _is_subscript(rest[at : at + 3]):
+            return True
+        is_computing = depth > 0 and instruction.opname in _COMPUTING_OPCODES
+        if not is_computing and instruction.opname not in _PUSHING_OPCODES:
+            return False
+        depth += _effect(instruction)
+        if is_computing and depth < 1:
+            return False
+    return False
+
+
 def _reads(
     function: Any,
     code: list[dis.Instruction],
@@ -170,9 +214,25 @@ def _reads(
 
 def _instructions(function: Any) -> list[dis.Instruction]:
     """Return the instructions of a function, or none for any other callable."""
-    if type(function) is not FunctionType:
-        return []
-    return [it for it in dis.get_instructions(function) if it.opname != "EXTENDED_ARG"]
+    return _instructions_of(function.__code__) if type(function) is FunctionType else []
+
+
+def _instructions_of(code: CodeType) -> list[dis.Instruction]:
+    return [it for it in dis.get_instructions(code) if it.opname != "EXTENDED_ARG"]
+
+
+def _effect(instruction: dis.Instruction) -> int:
+    """Return by how many values an instruction makes the stack grow."""
+    return dis.stack_effect(instruction.opcode, instruction.arg)
+
+
+def _is_subscript(code: list[dis.Instruction]) -> bool:
+    """Return whether some code begins by getting, setting or deleting an item, as `+=` does too."""
+    if [(it.opname, it.arg) for it in code[:2]] == [("COPY", 2), ("COPY", 2)]:
+        code = code[2:]
+    if code[0].opname == "BINARY_OP":
+        return code[0].argrepr == "[]"
+    return code[0].opname in ("BINARY_SUBSCR", "STORE_SUBSCR", "DELETE_SUBSCR")
 
 
 def _names(code: list[dis.Instruction]) -> set[str]:

@@ -22,6 +22,7 @@ cdef class LiveCopy:
     cdef public bint saves_queries
     cdef object _state
     cdef object _savepoints
+    cdef dict _watched
     cdef object _inner
     cdef object _undo_problem
     cdef object _guard
@@ -38,6 +39,7 @@ cdef class LiveCopy:
     cdef _lent(self)
     cdef _stored(self)
     cdef _row(self, row)
+    cdef read(self, Py_ssize_t at, dict attributes)
     cpdef load(self, Py_ssize_t at, dict attributes)
     @cython.locals(copy=LiveCopy)
     cpdef tuple call(self, Signature method, arguments, guard=*)

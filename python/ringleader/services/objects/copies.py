@@ -21,6 +21,7 @@ from ringleader.limits import (
     OBJECT_SLOW_METHOD_S,
 )
 from ringleader.services.objects import results
+from ringleader.services.objects.bounded import uses_one_key
 from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, advice
 from ringleader.services.objects.context import current
@@ -32,6 +33,7 @@ from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.savepoints import InnerCalls, Savepoints, clear_frames
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import encode
+from ringleader.services.objects.watched import WatchedDict
 
 _ABSENT: Final = object()
 _INT_MIN, _INT_MAX = -(2**63), 2**64 - 1
@@ -74,7 +76,7 @@ class _Loader:
 
     def _load(self, instance: Any) -> Any:
         copy = _get(instance, "__live_copy__")
-        return copy.load(self._at, _get_attributes(instance))
+        return copy.read(self._at, _get_attributes(instance))
 
 
 def _live_class(model: Model) -> type:
@@ -154,6 +156,8 @@ class LiveCopy:
         #: The run's `InnerCalls` once it has any, and the `Savepoints` of each run but the first.
         self._inner: Any = None
         self._savepoints: Any = None
+        #: The `WatchedDict` of each field that has one, by its position. Only savepoints need any.
+        self._watched: dict[int, WatchedDict] | None = None
         #: A clause on an inner call that could not be undone, or None.
         self._undo_problem: str | None = None
         self.alarms: dict[str, bytes | None] | None = None
@@ -210,6 +214,32 @@ class LiveCopy:
         """Do the same as `RowView.get`, without a call of Python code."""
         return self._edits.get(row, self._base.get(row))
 
+    def read(self, at: int, attributes: dict[str, Any]) -> Any:
+        """Return a field that is no attribute yet, or what stands for it in the reading code."""
+        if self._watched is not None and not self._is_loaded[at]:
+            with self._lock:
+                if (watched := self._watch(at, attributes)) is not None:
+                    return watched
+        return self.load(at, attributes)
+
+    def _watch(self, at: int, attributes: dict[str, Any]) -> WatchedDict | None:
+        """Return what stands for a stored plain dict, if the reading code uses only one key."""
+        name, row, _, slot = self._slots[at]
+        if self._watched is None or name in attributes or self._row(row) is None:
+            return None
+        if not slot.is_paged or slot.codec.lazy is not None or slot.codec.classes[0] is not dict:
+            return None
+        frame: Any = sys._getframe()
+        while frame.f_globals.get("__name__") == __name__:  # compiled code has no frames
+            frame = frame.f_back
+        if not uses_one_key(frame.f_code, frame.f_lasti, name):
+            return None
+        if (watched := self._watched.get(at)) is None:
+            values, kept = self._stored().load_untracked(slot)
+            watched = WatchedDict(values, kept, name, attributes, self._savepoints, self._paused)
+            self._watched[at] = watched
+        return watched if watched.count_use() else None
+
     def load(self, at: int, attributes: dict[str, Any]) -> Any:
         """Load a field, and make it an attribute of the instance."""
         name, row, scalar, slot = self._slots[at]
@@ -226,7 +256,9 @@ class LiveCopy:
                     value = self._sealed[at] = own
         if value is _ABSENT:
             with self._lock:  # several threads of a method may ask for a field at once
-                if name not in attributes:
+                if self._watched is not None and at in self._watched:
+                    self._paused(self._watched[at].expose)
+                elif name not in attributes:
                     attributes.setdefault(name, self._stored().load(slot))
         self._is_loaded[at] = True
         value = attributes.setdefault(name, value)
@@ -423,6 +455,7 @@ class LiveCopy:
         except (SnapshotRefused, Misfit) as error:
             return results.refusal(VersionError, str(error)), None
         self._state = instance, attributes
+        self._watched = None if self._savepoints is None else {}
         running = current.__dict__  # each use of `current` would look for this thread's part
         outer = running.get("name"), running.get("copy")
         running["name"], running["copy"] = self.name, self
@@ -440,8 +473,7 @@ class LiveCopy:
             running["name"], running["copy"] = outer
             self._state = None
             if self._savepoints is not None:
-                self._savepoints.close()
-                self._stored().savepoints = None
+                self._end_savepoints()
         if self._must_repeat() or self._undo_problem is not None:
             raise Interrupted
         if not has_raised:
@@ -473,6 +505,15 @@ class LiveCopy:
             self.has_run = True
             return result, None  # a command that only raises makes no object
         return result, {row: it for row, it in (self._initial | edits).items() if it is not None}
+
+    def _end_savepoints(self) -> None:
+        """Leave the instance as a run without savepoints would, so that it is saved alike."""
+        all_watched, self._watched = self._watched or {}, None
+        for at, watched in all_watched.items():
+            if not self._is_loaded[at]:
+                watched.set_attribute()
+        self._savepoints.close()
+        self._stored().savepoints = None
 
     def _result(self, method: Signature, value: Any) -> tuple[bytes, str]:
         """Return the encoding of a method's result, or else what is wrong with that."""

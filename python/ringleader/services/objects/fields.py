@@ -204,6 +204,14 @@ class Fields(Saving):
             raise self.unreadable(slot.key, error) from None
         return value
 
+    def load_untracked(self, slot: Slot) -> tuple[Any, KeptItems]:
+        """Do the same for a stored plain dict, but tell no savepoint. Also return its entry."""
+        savepoints, self.savepoints = self.savepoints, None
+        try:
+            return self.load(slot), self._sources[slot.key]
+        finally:
+            self.savepoints = savepoints
+
     def _expose(self, entry: KeptValue | KeptItems, *args: Any) -> Any:
         """Return what an entry loads for these arguments, which the method may change."""
         entry.field, entry.is_exposed = self.field, True

@@ -14,7 +14,7 @@ is rolled back.
 
 A batch over a table would compare more items with each inner call. So from time to time, the items
 to which the method has no reference are *parked*: nothing tracks them until the table hands them
-out again.
+out again. A plain dict is treated like a table for as long as it is used by keys (`watched.py`).
 """
 
 from __future__ import annotations
@@ -80,11 +80,11 @@ def clear_frames(error: BaseException, handled: BaseException | None) -> None:
 
 
 class Items(Protocol):
-    """A stored table, with the values that it has handed out by their numbers."""
+    """A stored table with the values that it has handed out by number, or a watched dict."""
 
-    values: dict[int, Any]
+    values: dict[Any, Any]
 
-    def park(self, number: int) -> None:
+    def park(self, number: Any, /) -> None:
         """Give a value to `note_loaded` again before its next use."""
 
 
@@ -94,11 +94,13 @@ class Savepoints:
     Attributes:
         tracker: must learn of each field that is loaded, before the method gets it.
         turn: belongs to the thread that is in an inner call, so that no other one's are undone.
+        count: how many savepoints have begun.
     """
 
     def __init__(self) -> None:
         self.tracker = Tracker()
         self.turn = threading.RLock()
+        self.count = 0
         #: For each open savepoint, the length of the undo log and the instance's attributes.
         self._open: list[tuple[int, dict[str, Any]]] = []
         #: The functions that undo the changes since the first open savepoint, with their arguments.
@@ -108,6 +110,11 @@ class Savepoints:
         self._pending: list[tuple[Items, int, Any]] = []
         #: Items are parked once the tracker has more values than this.
         self._tracked_max = OBJECT_TRACKED_VALUES
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a change may still be undone."""
+        return bool(self._open)
 
     def close(self) -> None:
         """Drop all references to values, which would seem shared when they are saved."""
@@ -143,6 +150,7 @@ class Savepoints:
 
     def begin(self, attributes: dict[str, Any]) -> None:
         """Open a savepoint, for an instance with these attributes."""
+        self.count += 1
         self._log_changes()
         self.tracker.add(attributes.values())
         self._track(self._pending)

@@ -40,9 +40,15 @@ _ITERATORS: Final = {type(iter(set[Any]()))} | {
 
 
 class Tracker:
-    """Tracks some values, and all within them. Its length is the number of flat shadows."""
+    """Tracks some values, and all within them. Its length is the number of flat shadows.
+
+    Attributes:
+        holders: for some values by `id`, the number of further references that are not the
+            method's, and that last for the whole run.
+    """
 
     def __init__(self) -> None:
+        self.holders: dict[int, int] = {}
         #: The `id` of each value that has a shadow of its own.
         self._ids: set[int] = set()
         #: The values with flat shadows, those in the same order, and their positions by `id`.
@@ -86,6 +92,20 @@ class Tracker:
             self._ids.discard(id(values[at]))
             self.add([values[at]])
 
+    def count_holders(self, values: list[Any]) -> None:
+        """Count the `holders` of kept values that the method has never got, and of all in them.
+
+        The caller must refer to them only through this list, which is changed.
+        """
+        at = 0
+        while at < len(values):
+            if not is_stored(values[at]):
+                values += _take(values[at])[1]
+            at += 1
+        counts = [*map(getrefcount, values)]
+        for value, count in zip(values, counts, strict=True):
+            self.holders[id(value)] = count - _ONLY_LISTED - 1  # one is its place in the object
+
     def changes(self) -> list[Former]:
         """Return the former state of each value that has changed since the last look."""
         nodes = []
@@ -105,7 +125,10 @@ class Tracker:
 
     def restore(self, value: Any, cls: type, parts: list[Any]) -> None:
         """Return a value to a state that `changes` has reported. `end_restoring` must follow."""
-        has_other_keys = put_parts(value, cls, _LAYOUTS[cls], parts)
+        self.note_restored(value, has_other_keys=put_parts(value, cls, _LAYOUTS[cls], parts))
+
+    def note_restored(self, value: Any, *, has_other_keys: bool) -> None:
+        """Note that a tracked value was changed by an undoing. `end_restoring` must follow."""
         at = self._positions[id(value)]
         self._restored[at] = has_other_keys or self._restored.get(at, False)
 
@@ -115,7 +138,8 @@ class Tracker:
         for at in restored:
             self._renew(at)
         for at, has_other_keys in restored.items():
-            if has_other_keys and shadows.changed([self._shadows[at]], _OWNERS):
+            owners = _OWNERS + self.holders.get(id(self._values[at]), 0)
+            if has_other_keys and shadows.changed([self._shadows[at]], owners):
                 _invalidate_iterators(self._values[at])
 
     def drop_unreachable(self, known: Counter[int]) -> None:
@@ -135,7 +159,8 @@ class Tracker:
         self.add(
             value
             for value, count in zip(values, counts, strict=True)
-            if count - _ONLY_LISTED != references[id(value)] or getweakrefcount(value)
+            if count - _ONLY_LISTED != references[id(value)] + self.holders.get(id(value), 0)
+            or getweakrefcount(value)
         )
 
 
