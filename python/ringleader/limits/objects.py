@@ -61,6 +61,9 @@ OBJECT_CHANGE_BYTES_MAX: Final = 2**26
 #: The leader proposes the commands that it has run once they have this size, or took this long.
 OBJECT_BATCH_BYTES: Final = 2**21
 OBJECT_BATCH_S: Final = 0.1
+#: A batch buffers up to this many writes of one command to a table, if each item fits a page. Other
+#: writes become rows at once, so that they count in full towards the limit of a command.
+OBJECT_BUFFERED_ITEMS: Final = 32
 #: The indexes of a large object that has none yet are logged in batches of this size.
 OBJECT_INDEX_BATCH_BYTES: Final = 2**18
 #: A method is stopped after this time, unless it has a deadline of its own.

@@ -25,6 +25,7 @@ from support.scale import seeds
 
 from ringleader.errors import SchemaError, StateError
 from ringleader.replicated import Table, TableQueue, TableSet, query
+from ringleader.services.objects import fields
 from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, codec_of
 from ringleader.services.objects.containers import ordinary
@@ -147,12 +148,12 @@ def test_a_stored_table_passes_the_tests_of_cpython() -> None:
 
     class Mapping(Table[Any, Any]):
         def __new__(cls, /, *args: Any, **kwargs: Any) -> Any:
-            items, fields = dict(*args, **kwargs), Fields(RowView({}))
+            items, saved = dict(*args, **kwargs), Fields(RowView({}))
             try:
-                fields.save(slot, items)
+                saved.save(slot, items)
             except Misfit:
                 return Table(items)
-            rows = RowView(fields.changes())  # type: ignore[arg-type]
+            rows = RowView(saved.changes())  # type: ignore[arg-type]
             return Fields(rows, Loan(Cache(), ("", ""), rows, None, True)).load(slot)
 
     namespace = {"type2test": Mapping, "test_popitem": None}  # it expects that to take no argument
@@ -275,9 +276,9 @@ def test_a_field_changes_to_a_lazy_type_and_back(
 ) -> None:
     def catalog(annotation: Any, factory: Any) -> Catalog:
         inner = make_dataclass("Inner", [("items", annotation, field(default_factory=factory))])
-        fields = [("items", annotation, field(default_factory=factory))]
-        fields += [("inner", inner, field(default_factory=inner))]
-        return Catalog(make_dataclass("Shelf", fields, namespace={"run": State.run}))
+        own = [("items", annotation, field(default_factory=factory))]
+        own += [("inner", inner, field(default_factory=inner))]
+        return Catalog(make_dataclass("Shelf", own, namespace={"run": State.run}))
 
     make = (lambda: defaultdict(int)) if factory is defaultdict else factory
     catalogs = [catalog(plain, make), catalog(lazy, lazy.__origin__)]
@@ -374,10 +375,11 @@ def test_each_method_does_what_that_of_the_built_in_type_does(name: str, count: 
 )
 def test_a_sweep_encodes_only_what_it_changes(jobs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     (stored := Stored(MODEL)).do(lambda it: fill(it, 200))
-    dumped, encoded = Fields.dumped, []
-    monkeypatch.setattr(Fields, "dumped", lambda *args: encoded.append(args[2]) or dumped(*args))
+    encode, encoded = fields.encode, []
+    monkeypatch.setattr(fields, "encode", lambda plain: encoded.append(plain) or encode(plain))
     stored.do(lambda it: [job.notes.append("x") for job in jobs(it) if job.rank == 77])
-    assert encoded == [job for job in jobs(stored.loaded()) if job.notes] == [Job(77, ["x"])]
+    assert encoded == [{"rank": 77, "notes": ["x"]}]
+    assert [job for job in jobs(stored.loaded()) if job.notes] == [Job(77, ["x"])]
 
 
 @pytest.mark.parametrize("is_stored", [False, True])

@@ -16,6 +16,7 @@ checksums     the vote on the replicas' checksums
 The leader runs the methods, and the log holds what they have changed:
 
 codec         checks values and encodes them, with `records` for classes that have fields
+simple        the short way for records of scalars
 shapes        whether one version of a type can read what another has stored
 methods       the arguments and results of methods
 models        a member's classes, and which of them fit a shard
@@ -24,6 +25,7 @@ pages, keys   the pages of a container's items, their directory, and the index o
 hashes        the hashes of keys, and all that those depend on
 containers    `Table`, `TableSet` and `TableQueue`, which load their items one by one
 tables        what a call has read and changed of those
+buffers       the items that a batch has written, until it encodes their pages
 kept          the decoded values of plain types and their changes, with `inner` for their tables
 layouts       where the values of each class have their parts
 cache         lends the kept values to calls, and limits what `memory` counts for them

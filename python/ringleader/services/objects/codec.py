@@ -23,7 +23,6 @@ import typing
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
-from itertools import chain
 from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -37,6 +36,7 @@ from ringleader.limits import LEVEL_MAX, OBJECT_NESTING_MAX
 from ringleader.services.objects import records, shapes
 from ringleader.services.objects.containers import LAZY, is_scanned, kind_of, ordinary
 from ringleader.services.objects.hashes import scheme_of
+from ringleader.services.objects.simple import SimpleRecord
 from ringleader.services.objects.values import encode
 
 #: The mutable values that a check of the state has met, by `id`. It is None for arguments and
@@ -122,7 +122,7 @@ class Codec(NamedTuple):
         factory: the `default_factory` of a defaultdict.
         lazy: the class of the values if that is a lazy container. `classes` has its plain type.
         scheme: for a mapping or a set, the scheme of the index of its keys (`hashes.py`).
-        load_many: does the same as `load` for a list, but faster. It may be None.
+        is_flat: whether the values are simple records, so that all of `dump` can be loaded.
     """
 
     shape: list[Any]
@@ -135,7 +135,7 @@ class Codec(NamedTuple):
     factory: Any = None
     lazy: Any = None
     scheme: int = 0
-    load_many: Callable[[list[Any]], list[Any]] | None = None
+    is_flat: bool = False
 
     @property
     def is_sealed(self) -> bool:
@@ -478,8 +478,6 @@ def load_all(codec: Codec, plains: list[Any]) -> list[Any]:
     """Load the items of a container. The result may be the list that was given."""
     if is_native(codec) and {*map(type, plains)} <= {*codec.classes}:
         return plains
-    if codec.load_many is not None and len(plains) > 2:
-        return codec.load_many(plains)
     return [*map(codec.load, plains)]
 
 
@@ -778,15 +776,7 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
             plain[""] = [field.key for field in record.fields if field.name in unset]
         return plain
 
-    # The plain form of a simple dataclass has its attributes as they are.
-    simple = [*loads, *(codec.classes[0] for codec in codecs if is_native(codec))]
-    is_simple = all(map(is_native, codecs)) and records.is_simple(record)
-
     def load(plain: Any) -> Any:
-        if type(plain) is dict and is_simple and [*plain, *map(type, plain.values())] == simple:
-            value: Any = object.__new__(cls)
-            value.__dict__.update(zip(loads, plain.values()))  # noqa: B905
-            return value
         values, unset = {}, set()
         for key, item in _expect(dict, plain).items():
             if (found := loads.get(key)) is not None:
@@ -810,28 +800,17 @@ def _record(record: records.Record, codecs: list[Codec], stored: dict[str, Any])
                     unset.add(field.name)
         return record.build(values, unset)
 
-    def load_many(plains: list[Any]) -> list[Any]:
-        """Check the plain forms of a simple dataclass all at once."""
-        keys, classes = simple[: len(loads)], simple[len(loads) :]
-        if {*map(type, plains)} != {dict} or [*chain(*plains)] != keys * len(plains):
-            return [*map(load, plains)]
-        items = [*chain(*map(dict.values, plains))]
-        if [*map(type, items)] != classes * len(plains):
-            return [*map(load, plains)]
-        values: list[Any] = [*map(object.__new__, [cls] * len(plains))]
-        attributes: list[Any] = [*map(vars, values)]
-        for at, key in enumerate(keys):
-            for own, item in zip(attributes, items[at :: len(keys)], strict=True):
-                own[key] = item
-        return values
-
     described = {field.key: [codec.shape, *_default_of(field, codec)] for field, codec in pairs}
     described |= dict.fromkeys(record.removed, shapes.REMOVED)
     shape = ["record", dict(sorted(described.items()))]
     is_immutable = record.is_frozen and all(codec.is_immutable for codec in codecs)
     has_records = not issubclass(cls, tuple) or any(codec.has_records for codec in codecs)
-    many = load_many if is_simple else None
-    return Codec(shape, dump, load, (cls,), is_immutable, has_records=has_records, load_many=many)
+    own = Codec(shape, dump, load, (cls,), is_immutable, has_records=has_records)
+    if not (all(map(is_native, codecs)) and records.is_simple(record)):
+        return own
+    classes = [codec.classes[0] for codec in codecs]
+    simple = SimpleRecord(cls, [*loads], classes, has_identity, dump, load)
+    return own._replace(dump=simple.dump, load=simple.load, is_flat=True)
 
 
 def _is_live(value: Any, cls: type) -> bool:
@@ -885,7 +864,7 @@ def _constrained(codec: Codec, metas: list[msgspec.Meta]) -> Codec:
         return plain
 
     return codec._replace(
-        dump=dump, load=lambda plain: checked(codec.load(plain)), parts=(), load_many=None
+        dump=dump, load=lambda plain: checked(codec.load(plain)), parts=(), is_flat=False
     )
 
 

@@ -1,6 +1,7 @@
 # C types for copies.py, which documents the fields.
 cimport cython
 
+from ringleader.services.objects.fields cimport Fields
 from ringleader.services.objects.signatures cimport Signature
 
 
@@ -11,11 +12,14 @@ cdef class LiveCopy:
     cdef readonly long level
     cdef public dict alarms
     cdef public object alarm_rows
+    cdef public dict buffers
+    cdef readonly dict flushed
+    cdef readonly list writes
     cdef object _base
     cdef object _loan
     cdef bint _only_reads
     cdef dict _edits
-    cdef object _fields
+    cdef Fields _fields
     cdef object _initial
     cdef readonly bint has_run
     cdef readonly bint is_unreadable
@@ -35,9 +39,10 @@ cdef class LiveCopy:
     cdef list _slots
 
     cdef _begin(self, dict attributes)
+    @cython.locals(fields=Fields)
     cdef _end(self)
     cdef _lent(self)
-    cdef _stored(self)
+    cdef Fields _stored(self)
     cdef _row(self, row)
     cdef read(self, Py_ssize_t at, dict attributes)
     cpdef load(self, Py_ssize_t at, dict attributes)
@@ -51,7 +56,7 @@ cdef class LiveCopy:
     @cython.locals(running=dict, attributes=dict, has_raised=bint)
     cdef tuple _run(self, Signature method, arguments)
     cdef tuple _result(self, Signature method, value)
-    @cython.locals(edits=dict, at=Py_ssize_t, found=Py_ssize_t, size=Py_ssize_t)
+    @cython.locals(edits=dict, at=Py_ssize_t, found=Py_ssize_t, size=Py_ssize_t, fields=Fields)
     cdef dict _save(self, instance, dict attributes)
 
 

@@ -22,6 +22,7 @@ from ringleader.limits import (
 )
 from ringleader.services.objects import results
 from ringleader.services.objects.bounded import uses_one_key
+from ringleader.services.objects.buffers import ItemWrites, TableBuffer
 from ringleader.services.objects.cache import Cache, Loan
 from ringleader.services.objects.codec import Misfit, advice
 from ringleader.services.objects.context import current
@@ -135,6 +136,9 @@ class LiveCopy:
         has_run: whether a call without an effect has raised on an object that does not exist.
         is_unreadable: whether the call has met a stored value that the class cannot load.
         saves_queries: set this to get the changes of a query too.
+        buffers: set this to the batch's buffers of the object by name, so that it buffers writes.
+        flushed: the rows of the buffers that the call has flushed, by name, even without an effect.
+        writes: the changes of the call that are not among its rows, if it has an effect.
     """
 
     def __init__(self, model: Model, name: str, rows: RowView | None, level: int = 1) -> None:
@@ -161,6 +165,9 @@ class LiveCopy:
         #: A clause on an inner call that could not be undone, or None.
         self._undo_problem: str | None = None
         self.alarms: dict[str, bytes | None] | None = None
+        self.buffers: dict[str, TableBuffer] | None = None
+        self.flushed: dict[str, RowEdits] | None = None
+        self.writes: list[ItemWrites] | None = None
 
     def _begin(self, attributes: dict[str, Any]) -> Any:
         """Return an instance of which nothing is loaded, and which has this empty dict."""
@@ -189,6 +196,7 @@ class LiveCopy:
         loan, self._loan = self._loan, None
         try:
             if fields is not None:
+                self.flushed = fields.flushed
                 fields.close()
         finally:
             if loan is not None:
@@ -207,7 +215,7 @@ class LiveCopy:
         if self._fields is None:
             saves = self.is_command or self.saves_queries
             self._fields = Fields(self._rows, self._lent(), self.level, saves)
-            self._fields.savepoints = self._savepoints
+            self._fields.savepoints, self._fields.buffers = self._savepoints, self.buffers
         return self._fields  # type: ignore[no-any-return]
 
     def _row(self, row: tuple[str, int]) -> Any:
@@ -386,6 +394,7 @@ class LiveCopy:
             outcome = copy._attempt(method, arguments)
             self.alarms, self.has_run = copy.alarms, copy.has_run
             self.is_unreadable = copy.is_unreadable
+            self.flushed, self.writes = copy.flushed, copy.writes
         return outcome
 
     def _must_repeat(self) -> bool:
@@ -402,6 +411,7 @@ class LiveCopy:
         copy._initial, copy._guard = self._initial, self._guard
         copy._inner, copy._savepoints = self._inner.next_run(), Savepoints()
         copy.alarm_rows, copy.saves_queries = self.alarm_rows, self.saves_queries
+        copy.buffers = self.buffers
         copy.alarms = None if alarms is None else alarms.copy()
         return copy
 
@@ -559,7 +569,7 @@ class LiveCopy:
         if found < len(attributes):
             model.check_attributes(instance, attributes)
         if self._fields is not None:
-            edits = self._fields.changes()
+            edits, self.writes = self._fields.changes(), self._fields.writes
         size = 0
         for data in edits.values():
             size += 0 if data is None else len(data)
@@ -604,7 +614,7 @@ class LiveCopy:
         if self._rows is None:
             return self.model.new()
         try:
-            return self.model.build([*map(self._stored().load, self.model.slots)])
+            return self.model.build([self._stored().load(slot) for slot in self.model.slots])
         except Interrupted:
             raise VersionError(_unreadable(self.model, self._fields)) from None
         finally:

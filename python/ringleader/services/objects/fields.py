@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Loads the fields that one call uses from an object's rows, and finds what the call has changed.
 
 A field has a *head* row. That holds the field's whole value, unless the field is a list, deque, set
@@ -12,7 +13,6 @@ from __future__ import annotations
 
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from itertools import count, islice
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeVar
@@ -27,6 +27,7 @@ from ringleader.limits import (
     OBJECT_INLINE_ITEMS,
     OBJECT_PIECE_ITEMS,
 )
+from ringleader.services.objects.buffers import ItemWrites, TableBuffer
 from ringleader.services.objects.cache import Cost, Damage, Entry, Loan
 from ringleader.services.objects.codec import (
     REFERENCE,
@@ -37,6 +38,7 @@ from ringleader.services.objects.codec import (
     Saving,
     check_container,
     is_native,
+    note,
     subscript,
 )
 from ringleader.services.objects.containers import LAZY, kind_of, may_have_cursors
@@ -97,7 +99,7 @@ class Interrupted(BaseException):
     """Ends a run of a method that cannot go on. The run has no effect, even if this is caught."""
 
 
-class Fields(Saving):
+class Fields:
     """The stored fields of one object, as one call uses them. One thread may use this.
 
     Args:
@@ -108,21 +110,26 @@ class Fields(Saving):
     Attributes:
         problem: the field or table with a value that the class cannot load, and the error.
         savepoints: set this before anything is loaded, if the run has any.
+        buffers: set this to the batch's buffers of the object by name, if it has any.
+        flushed: the rows of those that the call has flushed, by name. `rows` includes them.
+        writes: the writes that are left to the batch, in addition to `edits`.
     """
-
-    problem: tuple[str, Exception] | None = None
-    savepoints: Savepoints | None = None
-    opened, field = 0, ""
-    #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
-    _unchanged: tuple[str, ...] = ()
 
     def __init__(
         self, rows: RowView, loan: Loan | None = None, level: int = 1, saves: bool = True
     ) -> None:
         self.rows, self.level, self.saves = rows, level, saves
-        self.spill = self._spill if level >= features.NESTED_TABLES else None
-        self.decode: Callable[[bytes], Any] = partial(decode_with_tables, open=self.open_nested)
+        self.problem: tuple[str, Exception] | None = None
+        self.savepoints: Savepoints | None = None
+        self.opened, self.field, self._has_ended = 0, "", False
+        self._seen = seen = Saving()
+        seen.level, seen.spill = level, self._spill if level >= features.NESTED_TABLES else None
+        #: The fields whose `KeptValue` the call has neither changed nor put elsewhere.
+        self._unchanged: tuple[str, ...] = ()
         self.edits: RowEdits = {}
+        self.buffers: dict[str, TableBuffer] | None = None
+        self.flushed: dict[str, RowEdits] = {}
+        self.writes: list[ItemWrites] = []
         self._loan = loan
         #: What each field was loaded from, by stored name: a `KeptValue`, `KeptItems` or a table.
         self._sources: dict[str, Any] = {}
@@ -139,11 +146,13 @@ class Fields(Saving):
 
         The caller must have dropped its own references to the values, or else they are forgotten.
         """
-        self.clear()
-        self.spill, self.decode, self.savepoints, self.saves = None, _ended, None, False
+        self._seen.clear()
+        self._seen.spill, self.savepoints = None, None
+        self._has_ended, self.saves = True, False
         while self._tables:
-            self._tables.pop().close()
-        self._sources, self._nested, self._containers = {}, {}, []
+            table = self._tables.pop()
+            table.close()
+        self._sources, self._nested, self._containers, self.buffers = {}, {}, [], None
         loan, self._loan = self._loan, None
         exposed, self._exposed = self._exposed, []
         if loan is not None and exposed:
@@ -151,6 +160,24 @@ class Fields(Saving):
             _note_costs(loan, exposed)
 
     # --- what tables need ----------------------------------------------------------------------
+
+    def decode(self, data: Any) -> Any:
+        """Decode a row or an item, in which references to other tables may occur."""
+        if self._has_ended:
+            raise RuntimeError(
+                "a container of a replicated object was used after its call had ended"
+            )
+        if type(data) is bytes and REFERENCE_START not in data:
+            return _decode(data)
+        return decode_with_tables(data, self.open_nested)
+
+    def flush(self, name: str) -> None:
+        """Let `rows` hold the items that the batch has buffered for a table."""
+        if self.buffers and name in self.buffers and name not in self.flushed:
+            flushed = self.paused(self.buffers[name].flushed)
+            rows = RowView(self.rows.base)
+            rows.edits = self.rows.edits | flushed
+            self.rows, self.flushed[name] = rows, flushed
 
     def paused(self, work: Callable[..., Any], *args: Any) -> Any:
         """Do some work outside the method's deadline."""
@@ -176,11 +203,11 @@ class Fields(Saving):
 
     def dumped(self, codec: Codec, value: Any) -> bytes:
         """Check and encode a value."""
-        return encode(codec.dump(value, self))
+        return encode(codec.dump(value, self._seen))
 
     def check(self, codec: Codec, data: bytes) -> None:
         """Raise unless an encoding can be loaded."""
-        if not is_native(codec):
+        if not (codec.is_flat or is_native(codec)):
             codec.load(_decode_unopened(data))
 
     # --- loading -------------------------------------------------------------------------------
@@ -231,7 +258,8 @@ class Fields(Saving):
             kept = self.kept(KeptItems, name, codec)
             return self.paused(self._expose, kept, name, codec), kept
         value = object.__new__(codec.lazy)
-        value._items = table_of(self, name, codec)
+        # A table within a value may be erased with that, so it is never buffered.
+        value._items = table_of(self, name, codec, None if name[0] == "@" else self.buffers)
         self._tables.append(value._items)
         return value, value._items
 
@@ -277,10 +305,12 @@ class Fields(Saving):
             self.edits[row] = data
 
     def _save(self, name: str, codec: Codec, value: Any, source: Any) -> None:
-        check_container(codec, value, self)
         if type(value) in LAZY and value._items is source:
+            note(value, self._seen)
             source.save()
-        elif not (
+            return
+        check_container(codec, value, self._seen)
+        if not (
             type(source) is KeptItems
             and type(value) is codec.classes[0]
             and source.save(self, name, value)
@@ -327,10 +357,6 @@ class Fields(Saving):
         return {row: data for row, data in edits.items() if data != get(row)}
 
 
-def _ended(data: bytes) -> Any:
-    raise RuntimeError("a container of a replicated object was used after its call had ended")
-
-
 def _end_call(entries: list[Kept]) -> None:
     for entry in entries:
         if entry.is_whole:
@@ -365,13 +391,13 @@ def _references(rows: Iterable[tuple[str, int]], contents: Iterable[bytes | None
     """Return the names of the tables to which some rows refer."""
     found: set[str] = set()
 
-    def note(code: int, data: memoryview) -> None:
+    def collect(code: int, data: memoryview) -> None:
         if code == REFERENCE:
             found.add(table_name(data))
 
     for (name, _), data in zip(rows, contents, strict=True):
         if data and REFERENCE_START in data and not is_derived(name):
-            _decode(data, ext_hook=note)
+            _decode(data, ext_hook=collect)
     return found
 
 

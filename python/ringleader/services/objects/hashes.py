@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Hashes keys alike in every process, which Python's own `hash` does not, for stored indexes.
 
 Equal keys must have equal hashes, so a hash depends on more than the stored bytes of its key. An
@@ -124,7 +125,7 @@ def stable_hash(key: Any) -> int:
         return stable_hash(key.item())
     if _compares_all_fields(cls):
         fields = dataclasses.fields(cls)
-        return _of_parts(sorted(stable_hash(getattr(key, field.name)) for field in fields))
+        return _of_parts(sorted([stable_hash(getattr(key, field.name)) for field in fields]))
     raise NoStableHash
 
 

@@ -1,6 +1,7 @@
 # C types for jobs.py, which documents the fields.
 cimport cython
 
+from ringleader.services.objects.buffers cimport ItemWrites
 from ringleader.services.objects.copies cimport LiveCopy
 from ringleader.services.objects.guard cimport Guard, MethodCounters
 from ringleader.services.objects.signatures cimport Signature
@@ -22,6 +23,7 @@ cdef class CommandJob:
     cdef long _level
     cdef bint _may_have_alarms
     cdef dict _views
+    cdef dict _buffers
     cdef object _kept_up
     cdef dict _forms
     cdef object _counted
@@ -38,7 +40,7 @@ cdef class CommandJob:
     @cython.locals(stored=dict, new=dict, replies=list)
     cdef _run_calls(self, run, session, Guard guard, context)
     cdef tuple _find(self, fingerprint)
-    @cython.locals(copy=LiveCopy, edits=dict, ticket=tuple, seconds=double)
+    @cython.locals(copy=LiveCopy, edits=dict, ticket=tuple, seconds=double, writes=ItemWrites)
     cdef tuple _run_command(self, model, Signature method, name, arguments, Guard guard, alarm)
     cdef _keep_up(self, model, tuple key, view)
     cdef _view(self, tuple key)

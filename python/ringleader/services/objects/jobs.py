@@ -28,6 +28,7 @@ from ringleader.limits import (
 )
 from ringleader.runtime.groups.sessions import Session, SessionId
 from ringleader.services.objects import entries, repeats, results, rows
+from ringleader.services.objects.buffers import TableBuffer
 from ringleader.services.objects.codec import Saving
 from ringleader.services.objects.context import CommandContext, current
 from ringleader.services.objects.copies import Abandoned, LiveCopy
@@ -135,6 +136,8 @@ class CommandJob:
         self._forms, self._level = draft.binding.forms, machine.level()
         #: The rows of the objects that the job has used, with its changes.
         self._views: dict[tuple[str, str], RowView | None] = {}
+        #: The buffers of those objects' tables by name. The views lack their items.
+        self._buffers: dict[tuple[str, str], dict[str, TableBuffer]] = {}
         #: The method of the last command, and its counters.
         self._counted: Signature | None = None
         self._counters = MethodCounters()
@@ -180,6 +183,7 @@ class CommandJob:
                 if run.session is not None:
                     self._run_calls(run, run.session, guard, context)
                 self.done += 1
+            self._flush_all()
         finally:
             current.context = None
 
@@ -312,6 +316,8 @@ class CommandJob:
         ):
             self._keep_up(model, key, view)
         copy = LiveCopy(model, name, view, self._level)
+        if view is not None and not self._drops:  # `has_defaults` reads only rows
+            copy.buffers = self._buffers.setdefault(key, {})
         if self._may_have_alarms:
             copy.alarm_rows = self._view((ALARMS, rows.owner_of(*key)))
         if alarm is not None:
@@ -323,6 +329,10 @@ class CommandJob:
         if method is not self._counted:
             self._counted, self._counters = method, self._machine.counters_of(model, method)
         self._counters.add(result, seconds)
+        if copy.flushed:
+            for table, flushed in copy.flushed.items():
+                del self._buffers[key][table]
+                self._record(key, False, flushed)
         if alarm is not None and method.is_atomic and result.startswith(results.FAILED):
             return result, False  # it has changed nothing, so it may run again
         if edits is None and not (copy.has_run and copy.alarms):
@@ -333,12 +343,24 @@ class CommandJob:
             return result, True
         if edits or view is None:
             self._record(key, view is None, edits)
+        for writes in copy.writes or ():
+            writes.buffer.add(writes)
+            self._buffers[key][writes.buffer.name] = writes.buffer
+            self._size += writes.size
         if self._drops and model.may_drop and model.has_defaults(self._view(key)):
             self._record(key, True, None)
             self._record((DROPPED, model.kind), True, {})
         elif len(edits) > 1 and self._level >= features.OBJECT_INDEXES:  # it may have become large
             self._keep_up(model, key, self._view(key))
         return result, True
+
+    def _flush_all(self) -> None:
+        """Add the buffered items to the changes."""
+        for key, buffers in self._buffers.items():
+            if buffers:
+                while buffers:
+                    self._record(key, False, buffers.popitem()[1].flushed())
+                self._keep_up(self._draft.binding.models[key[0]], key, self._view(key))
 
     def _keep_up(self, model: Model, key: tuple[str, str], view: Any) -> None:
         """Index the tables of a large object and erase removed fields, outside any deadline."""
@@ -368,6 +390,7 @@ class CommandJob:
     def _record(self, key: tuple[str, str], is_new: bool, edits: RowEdits | None) -> None:
         if is_new or edits is None:
             self._views.pop(key, None)
+            self._buffers.pop(key, None)
             self._draft.indexed.discard(key)
         elif (view := self._views.get(key)) is not None:
             view.edits.update(edits)

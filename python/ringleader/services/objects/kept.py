@@ -307,7 +307,7 @@ class KeptItems(Kept):
             return False  # each would move all later items
         for number in self._stale:
             if number not in changed and number not in gone:
-                changed[number] = pages.item(number)
+                changed[number] = Raw(pages.item(number) or b"")
         self.inner.release([*gone, *changed])
         self._remove([bisect_left(self._numbers, number) for number in sorted(gone)])
         order = sorted(changed)

@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Finds the number of a key among the stored items of a dict or set, by a stored hash index.
 
 The index grows and shrinks by linear hashing (Litwin, 1980), so a change of one key rewrites at
@@ -6,9 +7,9 @@ most a few buckets. `hashes.py` has the hash function.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
+from ringleader.kernels import paging
 from ringleader.limits import OBJECT_BUCKET_KEYS
 from ringleader.services.objects.hashes import LOW_BITS, stable_hash
 from ringleader.services.objects.pages import decode
@@ -19,6 +20,16 @@ from ringleader.services.objects.values import encode
 INDEX: Final = "#"
 #: The bits of a hash that an index keeps.
 _HASH: Final = 2**32 - 1
+
+
+def hash_of(key: Any) -> int:
+    """Return the hash under which an index has a key, or raise `NoStableHash`."""
+    return stable_hash(key) & _HASH
+
+
+def hashes_of(keys: dict[int, Any]) -> dict[int, int]:
+    """Do the same for some keys by number."""
+    return {number: hash_of(key) for number, key in keys.items()}
 
 
 class KeyIndex:
@@ -46,15 +57,16 @@ class KeyIndex:
         self._stored_count: int = self._count
         self.is_stored: bool = stored_scheme == scheme
         self.is_usable = self.is_stored and self._count > 0
-        #: The hashes and the numbers in each bucket that has been read.
+        #: The hashes and the numbers in each bucket that has been opened for a change.
         self._buckets: dict[int, list[list[int]]] = {}
         self._changed: set[int] = set()
 
-    def _addresses(self, hashes: list[int]) -> list[int]:
-        count, mask = self._count, (1 << (self._count - 1).bit_length()) - 1
-        return [
-            it if (it := each >> LOW_BITS & mask) < count else it & mask >> 1 for each in hashes
-        ]
+    def _address(self, hash: int) -> int:
+        mask = 0
+        while mask < self._count - 1:
+            mask = 2 * mask + 1
+        address = hash >> LOW_BITS & mask
+        return address if address < self._count else address & mask >> 1
 
     def _bucket(self, address: int) -> list[list[int]]:
         if (bucket := self._buckets.get(address)) is None:
@@ -62,13 +74,14 @@ class KeyIndex:
             bucket = self._buckets[address] = [[], []] if data is None else decode(data)
         return bucket
 
-    def candidates(self, key: Any) -> list[int]:
-        """Return the numbers of the items whose keys may equal this one."""
-        hash = stable_hash(key) & _HASH
-        hashes, numbers = self._bucket(*self._addresses([hash]))
-        if (count := hashes.count(hash)) < 2:
-            return [numbers[hashes.index(hash)]] if count else []
-        return [number for each, number in zip(hashes, numbers, strict=True) if each == hash]
+    def candidates(self, hash: int) -> list[int]:
+        """Return the numbers of the items whose keys have this hash."""
+        address = self._address(hash)
+        if (bucket := self._buckets.get(address)) is None:
+            data = self._rows.get((self._name, address))
+            return [] if data is None else paging.numbers_in(data, hash)
+        hashes, numbers = bucket
+        return [numbers[at] for at in range(len(hashes)) if hashes[at] == hash]
 
     def reset(self, size: int | None) -> None:
         """Become empty with room for some keys, or with None say that there can be no index."""
@@ -77,42 +90,43 @@ class KeyIndex:
         self._buckets = {address: [[], []] for address in self._changed}
         self.size, self.is_usable = 0, size is not None
 
-    def add(self, keys: Mapping[int, Any]) -> None:
-        """Add the keys of some items, by number."""
-        self.size += len(keys)
+    def add(self, hashes: dict[int, int]) -> None:
+        """Add the hashes of some items' keys, by number."""
+        self.size += len(hashes)
         while self.size > self._count * OBJECT_BUCKET_KEYS:
             self._buckets[self._count] = [[], []]  # an unfinished indexing may have left a row
             self._changed.add(self._count)
             self._count += 1
             self._spread(self._count - 1 - (1 << (self._count - 1).bit_length()) // 2)
-        self._put([stable_hash(key) & _HASH for key in keys.values()], keys)
+        for number, hash in hashes.items():
+            self._put(hash, number)
 
-    def remove(self, key: Any, number: int) -> None:
-        """Remove the key of an item."""
-        [address] = self._addresses([stable_hash(key) & _HASH])
+    def remove(self, hash: int, number: int) -> None:
+        """Remove the hash of an item's key."""
+        address = self._address(hash)
         hashes, numbers = self._bucket(address)
-        del hashes[at := numbers.index(number)], numbers[at]
+        at = numbers.index(number)
+        del hashes[at], numbers[at]
         self._changed.add(address)
         self.size -= 1
         while self._count > 1 and 4 * self.size < self._count * OBJECT_BUCKET_KEYS:
             self._count -= 1
             self._spread(self._count)
 
-    def _put(self, hashes: list[int], numbers: Iterable[int]) -> None:
-        addresses = self._addresses(hashes)
-        buckets = {address: self._bucket(address) for address in {*addresses}}
-        self._changed.update(buckets)
-        for address, hash, number in zip(addresses, hashes, numbers, strict=True):
-            bucket = buckets[address]
-            bucket[0].append(hash)
-            bucket[1].append(number)
+    def _put(self, hash: int, number: int) -> None:
+        address = self._address(hash)
+        hashes, numbers = self._bucket(address)
+        hashes.append(hash)
+        numbers.append(number)
+        self._changed.add(address)
 
     def _spread(self, address: int) -> None:
         """Put the keys of a bucket where they belong, after the number of buckets has changed."""
         hashes, numbers = self._bucket(address)
         self._buckets[address] = [[], []]
         self._changed.add(address)
-        self._put(hashes, numbers)
+        for hash, number in zip(hashes, numbers, strict=True):
+            self._put(hash, number)
 
     def write(self, size: int, out: RowEdits) -> None:
         """Add the rows that have changed, for a table that now has this many keys."""

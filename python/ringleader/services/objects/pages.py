@@ -1,3 +1,4 @@
+# cython: auto_pickle=False
 """Stores the items of a container in pages, so that a call reads and writes only a few of them.
 
 Each item has a number, and the numbers give the order of the items. A page holds consecutive items
@@ -10,13 +11,14 @@ Without one, as below feature level 7, the ids are collected from all rows of th
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping
-from itertools import chain, repeat
+from collections.abc import Iterator
+from itertools import repeat
 from typing import Any, Final, TypeAlias
 
 import msgspec
 from msgspec import Raw
 
+from ringleader.kernels import paging
 from ringleader.limits import OBJECT_BLOCK_BITS, OBJECT_PAGE_BYTES, OBJECT_PAGE_ITEMS
 from ringleader.services.objects.rows import HEAD, RowEdits, RowView
 from ringleader.services.objects.values import encode
@@ -28,6 +30,8 @@ Edits: TypeAlias = dict[int, bytes | None]
 DIRECTORY: Final = "/"
 #: Without a directory, all ids are in one block, which has this number.
 _ONLY_BLOCK: Final = -(2**63)
+#: Up to this many items are replaced one by one in the bytes of their page.
+_FEW: Final = 8
 
 decode: Final = msgspec.msgpack.Decoder().decode
 split: Final = msgspec.msgpack.Decoder(tuple[list[int], list[Raw]]).decode
@@ -58,9 +62,8 @@ class Pages:
         self._root: list[int] = [_ONLY_BLOCK] if root is None else decode(root)
         self._blocks: dict[int, list[int]] = {}
         self._all: dict[int, bytes] | None = None
-        #: The items of the pages that were used by id, and those of the last such page.
-        self._opened: dict[int, dict[int, Raw]] = {}
-        self._last: dict[int, Raw] = {}
+        #: The number and the encoding of the item that was used last.
+        self._last: tuple[int | None, bytes | None] = None, None
 
     def _block(self, number: int) -> list[int]:
         if (ids := self._blocks.get(number)) is None:
@@ -79,8 +82,7 @@ class Pages:
             at = bisect_right(root, first >> OBJECT_BLOCK_BITS) - 1
             ids = self._block(root[at])
             position = bisect_right(ids, first) - 1
-            stop, step = (-1, -1) if backwards else (len(ids), 1)
-            yield from map(ids.__getitem__, range(position, stop, step))
+            yield from ids[position::-1] if backwards else ids[position:]
             root = root[:at] if backwards else root[at + 1 :]
         for number in reversed(root) if backwards else root:
             yield from reversed(self._block(number)) if backwards else self._block(number)
@@ -88,8 +90,8 @@ class Pages:
     def find(self, number: int) -> int | None:
         """Return the id of the page that would hold an item, or None if it comes before all."""
         at = bisect_right(self._root, number >> OBJECT_BLOCK_BITS)
-        for block in self._root[max(0, at - 2) : at][::-1]:
-            ids = self._block(block)
+        for block in range(at - 1, max(at - 3, -1), -1):
+            ids = self._block(self._root[block])
             if position := bisect_right(ids, number):
                 return ids[position - 1]
         return None
@@ -106,10 +108,12 @@ class Pages:
         if self._all is not None:
             return self._all
         if self.has_directory:
-            ids = [*chain.from_iterable(map(self._block, self._root))]
+            ids = [id for number in self._root for id in self._block(number)]
             rows = ids if not ids or ids[0] >= 0 else map(row_of, ids)
             found = self._rows.get_all([*zip(repeat(self._name), rows)])
-            self._all = dict(zip(ids, found if all(found) else map(self.data, ids), strict=True))
+            if not all(found):
+                found = [self.data(id) for id in ids]
+            self._all = dict(zip(ids, found, strict=True))
         else:
             name, merged = self._name, self._rows.merged().items()
             pages = [(id + (id < 0), it) for (own, id), it in merged if own == name and id != HEAD]
@@ -122,57 +126,34 @@ class Pages:
         rows = [(self._name, row_of(id)) for id in self.ids()]
         return rows + [(self._name + DIRECTORY, id) for id in blocks]
 
-    def items(self, id: int) -> dict[int, Raw]:
-        """Return the encodings of a page's items, by number."""
-        if (items := self._opened.get(id)) is None:
-            items = self._opened[id] = items_in(self.data(id))
-        self._last = items
-        return items
-
-    def item(self, number: int) -> Any:
+    def item(self, number: int) -> bytes | None:
         """Return the encoding of an item, or None if there is none with this number."""
-        if (found := self._last.get(number)) is not None:
-            return found
-        return None if (id := self.find(number)) is None else self.items(id).get(number)
+        known, data = self._last
+        if known != number:
+            id = self.find(number)
+            data = None if id is None else paging.item_in(self.data(id), number)
+            self._last = number, data
+        return data
 
     def all_items(self) -> Iterator[tuple[int, Raw]]:
         """Yield the number and the encoding of each item."""
         for id in self.ids():
             yield from zip(*split(self.data(id)), strict=True)
 
-    def write(self, edits: Mapping[int, bytes | None], out: RowEdits, *, may_list: bool) -> bool:
+    def write(self, edits: Edits, out: RowEdits, *, may_list: bool) -> bool:
         """Add the rows that differ after these edits of items, and return whether a directory is.
 
         Args:
             may_list: begin a directory if the table needs one.
         """
-        if len(edits) == 1 and self.has_directory and self._write_in_place(edits, out):
-            return True
-        changed: dict[int, dict[int, Raw]] = {}
-        numbers = sorted(edits)
-        first: int | None = None
-        last = self.find(numbers[-1]) if numbers else None
-        for number in numbers:
-            id = last if last is None or number >= last else self.find(number)
-            if id is not None and id not in changed:
-                changed[id] = self.items(id).copy()
-            elif id is None:  # a page before all others leaves room for further items at its front
-                if first is None:
-                    is_empty = next(self.ids(), None) is None
-                    first = numbers[0] - (0 if is_empty else numbers[0] % OBJECT_PAGE_ITEMS)
-                    changed[first] = {}
-                id = first
-            if (data := edits[number]) is None:
-                changed[id].pop(number, None)
-            else:
-                changed[id][number] = Raw(data)
         pages: Edits = {}
-        for id, items in changed.items():
-            pages[id] = None
-            if (order := sorted(items)) != [*items]:
-                items = {number: items[number] for number in order}
-            if items:
-                pages.update(paginate(id, items))
+        for id, numbers in self._by_page(edits).items():
+            page = None if self.find(id) is None else self.data(id)
+            if self.has_directory and (replaced := _replaced(page, numbers, edits)) is not None:
+                out[self._name, row_of(id)] = replaced
+            else:
+                pages[id] = None
+                pages.update(_edited(id, page, numbers, edits))
         for id, data in pages.items():
             out[self._name, row_of(id)] = data
         if self.has_directory:
@@ -185,17 +166,21 @@ class Pages:
             self._list(pages, [], out)
         return self.has_directory or may_list
 
-    def _write_in_place(self, edits: Mapping[int, bytes | None], out: RowEdits) -> bool:
-        """Write the usual edit, which sets one item and fits its page. Else return False."""
-        [(number, data)] = edits.items()
-        if data is None or (id := self.find(number)) is None:
-            return False
-        numbers, raws = split(self.data(id))
-        at, end = bisect_left(numbers, number), bisect_right(numbers, number)
-        numbers[at:end], raws[at:end] = [number], [Raw(data)]
-        if (page := page_of(numbers, raws)) is not None:
-            out[self._name, row_of(id)] = page
-        return page is not None
+    def _by_page(self, edits: Edits) -> dict[int, list[int]]:
+        """Return the numbers of some edits in order, by the id of the page that gets them."""
+        found: dict[int, list[int]] = {}
+        order = sorted(edits)
+        first: int | None = None
+        last = self.find(order[-1]) if order else None
+        for number in order:
+            id = last if last is None or number >= last else self.find(number)
+            if id is None:  # a page before all others leaves room for further items at its front
+                if first is None:
+                    is_empty = next(self.ids(), None) is None
+                    first = number - (0 if is_empty else number % OBJECT_PAGE_ITEMS)
+                id = first
+            found.setdefault(id, []).append(number)
+        return found
 
     def _list(self, pages: Edits, root: list[int], out: RowEdits) -> None:
         """Add the rows of the directory that change if these pages come and go."""
@@ -214,6 +199,30 @@ class Pages:
             out[name, HEAD] = encode(sorted(kept))
 
 
+def _replaced(page: bytes | None, edited: list[int], edits: Edits) -> bytes | None:
+    """Return a page after the usual edits, which replace a few items and fit. Else return None."""
+    if len(edited) > _FEW:
+        return None
+    for number in edited:
+        if page is None or (data := edits[number]) is None:
+            return None
+        page = paging.with_item(page, number, data)
+    return page if page is not None and len(page) <= OBJECT_PAGE_BYTES else None
+
+
+def _edited(id: int, page: bytes | None, edited: list[int], edits: Edits) -> dict[int, bytes]:
+    """Return the pages that take the place of one, or of none, after any edits of its items."""
+    numbers, raws = ([], []) if page is None else split(page)
+    for number in edited:
+        at, data = bisect_left(numbers, number), edits[number]
+        if at < len(numbers) and numbers[at] == number:
+            del numbers[at], raws[at]
+        if data is not None:
+            numbers.insert(at, number)
+            raws.insert(at, Raw(data))
+    return _pages_of(id, numbers, raws) if numbers else {}
+
+
 def page_of(numbers: list[int], raws: list[Any]) -> bytes | None:
     """Return the page with some encoded items, or None if they need none or several."""
     if not 0 < len(raws) <= OBJECT_PAGE_ITEMS:
@@ -225,7 +234,10 @@ def page_of(numbers: list[int], raws: list[Any]) -> bytes | None:
 
 def paginate(id: int, items: dict[int, Any]) -> dict[int, bytes]:
     """Fill pages with encoded items in their order. The first page has this id."""
-    numbers, raws = [*items], [*items.values()]
+    return _pages_of(id, [*items], [*items.values()])
+
+
+def _pages_of(id: int, numbers: list[int], raws: list[Any]) -> dict[int, bytes]:
     if (data := page_of(numbers, raws)) is not None:
         return {id: data}
     pages = {}

@@ -1,9 +1,13 @@
+# cython: auto_pickle=False
 """What one call has read and changed of a container whose items are in pages.
 
 A table never changes its stored rows. It keeps each item that the call has set or read. `save`
 encodes those that were set, and those whose shadows show a change or a second owner, as in
 `kept.py`. An iteration decodes a page at a time. The methods for items are those of an
 `OrderedDict` or a `deque`, for the lazy containers of `containers.py`.
+
+A dict or a set reads its items through a `TableBuffer`, and leaves its writes to the batch if that
+buffers them (`buffers.py`). It flushes a shared buffer before it uses or writes whole pages.
 
 A *damaged* table has a key more than once, because a change of the class has made two keys equal,
 or release 0.6.0 has missed one. An iteration meets all its items, and a lookup finds the last.
@@ -26,6 +30,8 @@ import msgspec
 
 from ringleader._internal import features
 from ringleader.kernels import shadows
+from ringleader.limits import OBJECT_BUFFERED_ITEMS, OBJECT_PAGE_BYTES
+from ringleader.services.objects.buffers import ItemWrites, TableBuffer
 from ringleader.services.objects.cache import Damage, Entry
 from ringleader.services.objects.codec import (
     REFERENCE,
@@ -40,7 +46,7 @@ from ringleader.services.objects.codec import (
 )
 from ringleader.services.objects.containers import LAZY, is_scanned, may_have_cursors
 from ringleader.services.objects.hashes import NoStableHash
-from ringleader.services.objects.keys import KeyIndex
+from ringleader.services.objects.keys import hash_of, hashes_of
 from ringleader.services.objects.layouts import LAYOUTS
 from ringleader.services.objects.memory import memory_of
 from ringleader.services.objects.pages import Edits, Pages, decode, split
@@ -56,6 +62,13 @@ split_pair: Final = msgspec.msgpack.Decoder(tuple[msgspec.Raw, msgspec.Raw]).dec
 _ABSENT: Final[Any] = object()
 _TABLE_HAS_CHANGED: Final = "the table has changed during an iteration"
 
+#: The attributes that `KeyedTable._open` assigns.
+_OPENED: Final = (
+    *("_pages", "_head", "_last", "_run", "values", "_parked", "_shadows", "next_number"),
+    *("_buffer", "_index", "_numbers", "_keys", "_gone", "_front", "_back", "_ends"),
+    *("_is_disordered", "_kept_keys"),
+)
+
 _Entry = TypeVar("_Entry", bound=Entry)
 
 
@@ -65,21 +78,27 @@ class Owner(Protocol):
     Attributes:
         edits: the rows that may have changed.
         level: the active feature level.
-        decode: decodes a row, in which references to other tables may occur.
-        opened: how many of those references have been followed.
+        opened: how many references to other tables have been followed.
         field: the name of the field whose values are being loaded.
         saves: whether the changes of the call will be saved.
         savepoints: must learn of each value that is handed out and of each change, if any.
+        writes: the writes that are left to the batch.
     """
 
     rows: RowView
     edits: RowEdits
     level: int
-    decode: Callable[[Any], Any]
     opened: int
     field: str
     saves: bool
     savepoints: Savepoints | None
+    writes: list[ItemWrites]
+
+    def decode(self, data: Any) -> Any:
+        """Decode a row or an item, in which references to other tables may occur."""
+
+    def flush(self, name: str) -> None:
+        """Let `rows` hold the items that the batch has buffered for a table."""
 
     def paused(self, work: Callable[..., Any], *args: Any) -> Any:
         """Do some work outside the method's deadline."""
@@ -182,19 +201,18 @@ class StoredTable:
         rewrite: gets the edits of items and the new head, and returns True if it writes the pages.
     """
 
-    def __init__(self, owner: Owner, name: str, codec: Codec, rewrite: Any = None) -> None:
+    def _setup(self, owner: Owner, name: str, codec: Codec, rewrite: Any) -> None:
         self._rewrite: Callable[[Edits, Any], bool] | None = rewrite
-        self._key, self._item = codec.parts[0], codec.parts[1] if codec.parts[1:] else None
+        self._key, self._item = codec.parts[0], codec.parts[1] if len(codec.parts) > 1 else None
         #: The stored rows that `clear` has made void.
         self._erased: list[tuple[str, int]] = []
         self.name, self.codec, self._owner, self._field = name, codec, owner, owner.field
         #: Counts the changes that end an iteration.
         self._version = 0
-        self._open(owner.rows)
 
-    def _open(self, rows: RowView) -> None:
-        self._pages, head = Pages(rows, self.name), rows.get((self.name, HEAD))
-        self._head: Any = None if head is None else decode(head)
+    def _begin(self, pages: Pages, head: Any) -> None:
+        """Stand for some stored items, of which nothing is loaded or changed yet."""
+        self._pages, self._head = pages, head
         #: The number and the plain form of the item that was used last.
         self._last: tuple[int | None, Any] = None, None
         #: The plain forms of the values around an iteration, which are loaded together.
@@ -220,9 +238,12 @@ class StoredTable:
         except Exception as error:
             raise self._owner.unreadable(self.name, error) from None
 
+    def _stored_item(self, number: int) -> Any:
+        return self._pages.item(number)
+
     def _plain(self, number: int) -> Any:
         if self._last[0] != number:
-            self._last = number, self._owner.decode(self._pages.item(number))
+            self._last = number, self._owner.decode(self._stored_item(number))
         return self._last[1]
 
     def _value(self, number: int) -> Any:
@@ -240,15 +261,22 @@ class StoredTable:
             plain = self._plain(number)
             plains = {number: plain if self._item is None else plain[1]}
         owner, codec, opened = self._owner, self.codec.parts[-1], self._owner.opened
-        values = self._loaded(load_all, codec, [*plains.values()])
-        self.values.update(zip(plains, values, strict=True))
-        if owner.savepoints is not None and not codec.is_sealed:
+        numbers, is_sealed = [*plains], codec.is_immutable and codec.is_sealed
+        if len(numbers) == 1:
+            values = [self._loaded(codec.load, plains[number])]
+        else:
+            values = self._loaded(load_all, codec, [*plains.values()])
+        for at in range(len(numbers)):
+            self.values[numbers[at]] = values[at]
+        if owner.savepoints is not None and not is_sealed:
             self._shadows.update(dict.fromkeys(plains, False))  # with shadows, none could be parked
             owner.savepoints.note_loaded(self, plains)
         elif owner.opened != opened:  # the tables within the values find their own changes
             self._shadows.update(dict.fromkeys(plains, False))
-        elif owner.saves and not codec.is_sealed:
-            self._shadows.update(zip(plains, shadows.take(values, LAYOUTS), strict=True))
+        elif owner.saves and not is_sealed:
+            taken = shadows.take(values, LAYOUTS)
+            for at in range(len(numbers)):
+                self._shadows[numbers[at]] = taken[at]
         return self.values[number]
 
     def _set(self, number: int, value: Any) -> None:
@@ -277,9 +305,10 @@ class StoredTable:
         """Return the values that were set, have changed or are shared, in order and by number."""
         owners = 0 if self.codec.parts[-1].is_immutable else 1
         numbers = [*self._shadows]
-        positions = shadows.changed([*self._shadows.values()], owners)
+        changed = [numbers[at] for at in shadows.changed([*self._shadows.values()], owners)]
+        changed.sort()
         values = self.values | self._parked if self._parked else self.values
-        return {number: values[number] for number in sorted(numbers[at] for at in positions)}
+        return {number: values[number] for number in changed}
 
     # --- savepoints ----------------------------------------------------------------------------
 
@@ -305,14 +334,13 @@ class StoredTable:
         self.values[number], self._shadows[number] = value, False
 
     def _note_attributes(self, *names: str) -> None:
-        """Let the savepoints undo the next assignments to some attributes, or to any."""
+        """Let the savepoints undo the next assignments to some attributes."""
         if (savepoints := self._owner.savepoints) is not None:
-            own = vars(self)
-            former = {name: own[name] for name in names or own.keys() - {"_version"}}
-            savepoints.note_undo(self._put_attributes, former)
+            savepoints.note_undo(self._put_attributes, {it: getattr(self, it) for it in names})
 
     def _put_attributes(self, former: dict[str, Any]) -> None:
-        vars(self).update(former)
+        for name, value in former.items():
+            setattr(self, name, value)
         self._resized()
 
     # --- saving --------------------------------------------------------------------------------
@@ -334,15 +362,32 @@ class StoredTable:
 
 
 class KeyedTable(StoredTable):
-    """The items of a dict or a set. Its head is the next number."""
+    """The items of a dict or a set. Its head is the next number.
 
-    #: Whether `scan` has returned a cursor in this call.
-    is_scanned = False
+    Args:
+        buffers: those of the batch by name, if it may buffer the writes of this table.
 
-    def _open(self, rows: RowView) -> None:
-        super()._open(rows)
+    Attributes:
+        is_scanned: whether `scan` has returned a cursor in this call.
+    """
+
+    def __init__(
+        self,
+        owner: Owner,
+        name: str,
+        codec: Codec,
+        rewrite: Any = None,
+        buffers: dict[str, TableBuffer] | None = None,
+    ) -> None:
+        self._setup(owner, name, codec, rewrite)
+        self.is_scanned, self._may_buffer = False, buffers is not None
+        shared = None if buffers is None else buffers.get(name)
+        self._open(TableBuffer(owner.rows, name, codec.scheme) if shared is None else shared)
+
+    def _open(self, buffer: TableBuffer) -> None:
+        self._begin(buffer.pages, buffer.head)
         self.next_number: int = self._head or 0
-        self._index = KeyIndex(rows, self.name, self.codec.scheme)
+        self._buffer, self._index = buffer, buffer.index
         if self._index.is_stored and self._index.duplicates:
             self._note_damage(self._index.duplicates)
         #: The number of each key that was found or added, and the reverse.
@@ -359,6 +404,16 @@ class KeyedTable(StoredTable):
         self._is_disordered = False
         self._kept_keys: _KeptKeys | None = None
 
+    def _flush(self) -> None:
+        """Get pages and an index that hold all stored items, and belong to this call alone."""
+        if self._buffer.is_shared:
+            self._owner.flush(self.name)
+            self._buffer = TableBuffer(self._owner.rows, self.name, self.codec.scheme)
+            self._pages, self._index = self._buffer.pages, self._buffer.index
+
+    def _stored_item(self, number: int) -> Any:
+        return self._buffer.item(number)
+
     def _key_of(self, plain: Any) -> Any:
         return self._loaded(self._key.load, plain if self._item is None else plain[0])
 
@@ -372,6 +427,7 @@ class KeyedTable(StoredTable):
 
     def _stored_keys(self) -> _KeptKeys:
         if self._kept_keys is None:
+            self._flush()
             kept = self._owner.kept(_KeptKeys, self.name, self.codec)
             self._owner.paused(kept.load, self._pages.all_data(), self._keys_in)
             self._kept_keys = kept
@@ -441,11 +497,12 @@ class KeyedTable(StoredTable):
 
     def clear(self) -> None:
         """Remove all items. No number is used again, on which replicas of release 0.4.0 rely."""
+        self._flush()
         if self._front or self._back or next(self._pages.ids(), None) is not None:
-            self._note_attributes()
+            self._note_attributes("_erased", *_OPENED)
             number = self.next_number
             self._erased = [*self._erased, *self._pages.all_rows(), *self._index.all_rows()]
-            self._open(NO_ROWS)
+            self._open(TableBuffer(NO_ROWS, self.name, self.codec.scheme))
             self.next_number = number
             self._resized()
 
@@ -466,7 +523,7 @@ class KeyedTable(StoredTable):
     def _first_stored(self) -> int:
         """Return a number that is no higher than any which the stored items have or had."""
         first = next(self._pages.ids(), None)
-        return self._head or 0 if first is None else next(iter(self._pages.items(first)))
+        return self._head or 0 if first is None else split(self._pages.data(first))[0][0]
 
     def _number_of(self, key: Any) -> int:
         if (number := self._find(key)) is None:
@@ -476,19 +533,20 @@ class KeyedTable(StoredTable):
     def _find(self, key: Any) -> int | None:
         if (number := self._numbers.get(key)) is not None or self._head is None:
             return number
-        for number in sorted(self._candidates(key), reverse=True):
+        for number in reversed(self._candidates(key)):
             if number not in self._gone and (own := self._key_of(self._plain(number))) == key:
                 self._numbers[self._keys.setdefault(number, own)] = number
                 return number
         return None
 
-    def _candidates(self, key: Any) -> Iterable[int]:
+    def _candidates(self, key: Any) -> list[int]:
+        """Return the numbers of the stored items that may have a key, in order."""
         if self._index.is_usable:
             try:
-                return self._index.candidates(key)
+                return sorted(self._index.candidates(hash_of(key)))
             except NoStableHash:
                 pass
-        return self._stored_keys().numbers.get(key, ())
+        return sorted(self._stored_keys().numbers.get(key, ()))
 
     def _append(self, key: Any, value: Any) -> None:
         self._back[self.next_number] = None
@@ -543,6 +601,7 @@ class KeyedTable(StoredTable):
 
     def _runs(self, backwards: bool, start: int | None = None) -> Iterator[tuple[Any, Any]]:
         """Yield the numbers and the keys of the items, without the pages before `start`."""
+        self._flush()
         if self._is_disordered:
             self._is_disordered = False
             for end in (self._front, self._back):
@@ -578,7 +637,7 @@ class KeyedTable(StoredTable):
         """Return a container of the annotated type with all stored items."""
         kind, item = self.codec.lazy or self.codec.classes[0], self._item
         if item is None:
-            return kind(map(self._key_of, self._plains()))
+            return kind([self._key_of(plain) for plain in self._plains()])
         items = {self._key_of(plain): self._loaded(item.load, plain[1]) for plain in self._plains()}
         return kind(self.codec.factory, items) if kind is defaultdict else kind(items)
 
@@ -692,28 +751,65 @@ class KeyedTable(StoredTable):
         added: dict[int, tuple[bytes, Any]],
         head: int,
     ) -> None:
-        index, out = self._index, self._owner.edits
-        out.update(dict.fromkeys(self._erased))
-        edits: Edits = dict.fromkeys(gone) | {number: item[0] for number, item in added.items()}
+        edits: Edits = dict.fromkeys(gone) if gone else {}
+        keys = {}
+        for number, (data, key) in added.items():
+            edits[number], keys[number] = data, key
         for number, data in changed.items():
-            key_data, old = split_pair(self._pages.item(number))
+            key_data, old = split_pair(self._buffer.item(number))
             if data != bytes(old):
                 self._owner.check(self.codec.parts[-1], data)
                 edits[number] = b"".join((PAIR, key_data, data))
-        if not self._write(edits, head) or (index.is_stored and not gone and not added):
+        if not (self._may_buffer and self._buffer_writes(edits, gone, keys, head)):
+            self._write_rows(edits, gone, keys, head)
+
+    def _buffer_writes(
+        self, edits: Edits, gone: dict[int, Any], keys: dict[int, Any], head: int
+    ) -> bool:
+        """Leave some edits to the batch, given the keys that go and come. Else return False."""
+        buffer = self._buffer
+        if not buffer.is_usable or len(edits) > OBJECT_BUFFERED_ITEMS:
+            return False
+        if not edits and head == self._head:
+            return True
+        for number, data in edits.items():
+            if data is not None and len(data) > OBJECT_PAGE_BYTES:
+                return False
+            # `Fields.changes` finds the tables that have lost their last reference only in rows.
+            if data is not None and REFERENCE_START in data:
+                return False
+            if number not in keys and REFERENCE_START in buffer.item(number):
+                return False
+        try:
+            writes = ItemWrites(buffer, edits, hashes_of(keys), hashes_of(gone), head)
+        except NoStableHash:
+            return False
+        for number, hash in writes.gone.items():
+            if number not in buffer.index.candidates(hash):
+                return False  # a faulty index must fail this call, and not its batch
+        self._owner.writes.append(writes)
+        return True
+
+    def _write_rows(
+        self, edits: Edits, gone: dict[int, Any], keys: dict[int, Any], head: int
+    ) -> None:
+        """Add the rows for some edits at once, and make or mend the index if that is needed."""
+        self._flush()
+        index, out = self._index, self._owner.edits
+        out.update(dict.fromkeys(self._erased))
+        if not self._write(edits, head) or (index.is_stored and not gone and not keys):
             return
-        keys = {number: key for number, (_, key) in added.items()}
         if not index.is_stored:
             self._build_index(gone, keys)
             return
-        size = index.size - len(gone) + len(added)
+        size = index.size - len(gone) + len(keys)
         if index.duplicates:
             index.duplicates += self._further_duplicates(gone, keys)
         try:
             if index.is_usable:
-                index.add(keys)
+                index.add(hashes_of(keys))
                 for number, key in gone.items():
-                    index.remove(key, number)
+                    index.remove(hash_of(key), number)
         except NoStableHash:
             index.reset(None)
         index.write(size, out)
@@ -732,7 +828,7 @@ class KeyedTable(StoredTable):
             distinct.update(keys.values())
             try:
                 if index.is_usable:
-                    index.add(keys)
+                    index.add(hashes_of(keys))
             except NoStableHash:
                 index.reset(None)
         index.duplicates = size - len(distinct)
@@ -759,9 +855,10 @@ def checked_key(key: Any, loaded: Any) -> Any:
 class SequenceTable(StoredTable):
     """The items of a list or a deque. Its head is the first number, the length, and `maxlen`."""
 
-    def _open(self, rows: RowView) -> None:
-        super()._open(rows)
-        self._head = self._head or [0, 0, None]
+    def __init__(self, owner: Owner, name: str, codec: Codec, rewrite: Any = None) -> None:
+        self._setup(owner, name, codec, rewrite)
+        head = owner.rows.get((name, HEAD))
+        self._begin(Pages(owner.rows, name), [0, 0, None] if head is None else decode(head))
         self._first, self._size, self.maxlen = self._head
 
     def __len__(self) -> int:
@@ -808,7 +905,7 @@ class SequenceTable(StoredTable):
     def clear(self) -> None:
         """Remove all items."""
         if self._size:
-            self._note_attributes()
+            self._note_attributes("_first", "_size", "values", "_parked", "_shadows")
             self._first += self._size
             self._size, self.values, self._parked, self._shadows = 0, {}, {}, {}
             self._resized()
@@ -854,10 +951,7 @@ class SequenceTable(StoredTable):
             return
         items = {number - first: it for number, it in self._unsaved().items()}
         used = dumped_items(self._owner, self.codec.parts[0], items, None)
-        stored = self._pages.item
-        changed = {
-            at: data for at, data in used.items() if data != bytes(stored(first + at) or b"")
-        }
+        changed = {at: data for at, data in used.items() if data != self._pages.item(first + at)}
         self.write(first - self._head[0], changed, self._size, self.maxlen)
 
     def assign(self, value: Any) -> None:
@@ -894,7 +988,7 @@ def align(now: list[Any], old: list[Any], *, may_precede: bool) -> tuple[int, li
         return next(compress(count(), map(operator.is_, among, repeat(item))), 0)
 
     def shifts() -> Iterator[int]:
-        yield from (len(old) - len(now), 1, -1)
+        yield from [len(old) - len(now), 1, -1]
         yield position(now[0], old)
         yield -position(old[0], now)
 
@@ -909,6 +1003,16 @@ def align(now: list[Any], old: list[Any], *, may_precede: bool) -> tuple[int, li
     return best, positions
 
 
-def table_of(owner: Owner, name: str, codec: Codec) -> KeyedTable | SequenceTable:
-    """Return the table with this name, for a container of this type."""
-    return (SequenceTable if codec.classes[0] in (list, deque) else KeyedTable)(owner, name, codec)
+def table_of(
+    owner: Owner, name: str, codec: Codec, buffers: dict[str, TableBuffer] | None = None
+) -> KeyedTable | SequenceTable:
+    """Return the table with this name, for a container of this type.
+
+    Args:
+        buffers: those of the batch. Without them, the table reads and writes only rows.
+    """
+    if codec.classes[0] in (list, deque):
+        return SequenceTable(owner, name, codec)
+    if buffers is None:
+        owner.flush(name)
+    return KeyedTable(owner, name, codec, None, buffers)

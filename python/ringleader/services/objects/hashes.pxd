@@ -1,0 +1,3 @@
+# C types for hashes.py.
+
+cpdef stable_hash(key)
