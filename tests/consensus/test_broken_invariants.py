@@ -38,7 +38,7 @@ BUGS = {
     "beyond the commit index": (
         raft,
         "ready",
-        ("ceiling = min(self._pointers.commit, ", "ceiling = ("),
+        ("ceiling = min(pointers.commit, ", "ceiling = ("),
     ),
     "again after entry": (raft, "ready", ("applying_to(ready.applies)", "applying_to(1)")),
     "move the applied index": (raft, "applied", ("applied_to(index)", "applied_to(index + 1)")),
@@ -48,7 +48,7 @@ BUGS = {
         "_on_durable",
         ("stable_to(ready.last)", "stable_to(ready.last + 1)"),
     ),
-    "truncate the log": (raft, "_on_append_entries", ("after(written - 1)", "after(written - 2)")),
+    "truncate the log": (raft, "_hear_leader", (HEARD, "self._truncated_after(0)")),
     "below the commit index": (
         paxos,
         "_write",

@@ -528,8 +528,8 @@ MUTANTS: tuple[Mutant, ...] = (
         _in(
             CORE_BASE,
             (
-                "ceiling = min(self._pointers.commit, self._pointers.stable)",
-                "ceiling = self._pointers.commit",
+                "ceiling = min(pointers.commit, pointers.stable)",
+                "ceiling = pointers.commit",
             ),
         ),
     ),

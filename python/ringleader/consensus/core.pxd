@@ -168,7 +168,8 @@ cdef class CoreBase:
     cdef bint _has_ready(self) except -1
     cdef bint _owes_commit(self) except -1
     @cython.locals(
-        ready=Ready, shown=HardState, messages=list, last=int64_t, ceiling=int64_t, writes=bint
+        ready=Ready, shown=HardState, messages=list, last=int64_t, ceiling=int64_t, writes=bint,
+        pointers=LogPointers,
     )
     cpdef Ready ready(self)
     cdef _speak(self)

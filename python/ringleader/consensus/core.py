@@ -1095,6 +1095,7 @@ class CoreBase:
             or self._early
             or self._waiting
             or self._pointers.handed_over < self._last
+            or self._pointers.failure is not None
             or self._pointers.has_entries_to_apply()
             or self._shown.term != self.term
             or self._shown.vote != self.vote
@@ -1103,7 +1104,6 @@ class CoreBase:
             or self._placed
             or self._incoming.chunks
             or self._incoming.complete is not None
-            or self._pointers.failure is not None
         )
 
     def _owes_commit(self) -> bool:
@@ -1127,7 +1127,7 @@ class CoreBase:
             raise MisuseError("ready() without has_ready: there is nothing to do")
         self._ready_number += 1
         ready = new_ready(self._ready_number)
-        log = self.log
+        log, pointers = self.log, self._pointers
         if self.role_number == LEADER:
             self._speak()
         if self._incoming.chunks:
@@ -1136,17 +1136,15 @@ class CoreBase:
         if self._incoming.complete is not None:
             ready.snapshot = self._incoming.take_complete()
         last = self._last
-        if self._pointers.handed_over < last:
-            if self._block_first == self._pointers.handed_over + 1 and self._block_last == last:
+        if pointers.handed_over < last:
+            if self._block_first == pointers.handed_over + 1 and self._block_last == last:
                 ready.block = self._block
-                self._pointers.hand_over_to(last, last)
+                pointers.hand_over_to(last, last)
             else:
-                block = log._c_block(
-                    self._pointers.handed_over + 1, last + 1, BLOCK_BYTES_MAX, False
-                )
+                block = log._c_block(pointers.handed_over + 1, last + 1, BLOCK_BYTES_MAX, False)
                 ready.block = block
-                self._pointers.hand_over_to(block.last, last)
-        ready.last = self._pointers.handed_over
+                pointers.hand_over_to(block.last, last)
+        ready.last = pointers.handed_over
         shown = self._shown
         if (
             shown.term != self.term
@@ -1155,7 +1153,7 @@ class CoreBase:
             or (self._founding_dirty and (ready.block is not None or ready.snapshot is not None))
         ):
             # Never record a commit beyond `stable`: after a crash, other entries may be there.
-            durable = min(self._pointers.commit, self._pointers.stable)
+            durable = min(pointers.commit, pointers.stable)
             if self._founding_dirty or self.founding is None:
                 self.founding = self._present_founding()
                 self._founding_dirty = False
@@ -1168,7 +1166,7 @@ class CoreBase:
         self._early = []
         ready.early = len(messages)
         # Replies wait until every entry that they acknowledge is handed to storage.
-        if self._waiting and self._pointers.handed_over == last:
+        if self._waiting and pointers.handed_over == last:
             if messages:
                 messages.extend(self._waiting)
                 self._waiting.clear()
@@ -1178,17 +1176,15 @@ class CoreBase:
                 ready.early = len(messages)
         ready.messages = messages
 
-        ceiling = min(self._pointers.commit, self._pointers.stable)
-        if self._pointers.applying < ceiling and self._witness:
-            self._pointers.applying_to(ceiling)
-            self._pointers.applied_to(ceiling)  # a witness has no state machine
-        elif self._pointers.applying < ceiling:
-            entries = log._c_entries(
-                self._pointers.applying + 1, ceiling + 1, self._max_apply_bytes
-            )
+        ceiling = min(pointers.commit, pointers.stable)
+        if pointers.applying < ceiling and self._witness:
+            pointers.applying_to(ceiling)
+            pointers.applied_to(ceiling)  # a witness has no state machine
+        elif pointers.applying < ceiling:
+            entries = log._c_entries(pointers.applying + 1, ceiling + 1, self._max_apply_bytes)
             ready.committed = entries
             ready.applies = entries.last
-            self._pointers.applying_to(ready.applies)
+            pointers.applying_to(ready.applies)
         if self._read_states:
             ready.reads = self._read_states
             self._read_states = []

@@ -13,11 +13,12 @@ cdef class LogPointers:
     cdef readonly object failure
 
     cpdef fail(self, str what)
-    cpdef commit_to(self, int64_t index, int64_t last)
+    cdef int _refuse(self, str step, int64_t first, int64_t second, int64_t third=*) except -1
+    cpdef int commit_to(self, int64_t index, int64_t last) except -1
     cpdef bint has_entries_to_apply(self) noexcept
-    cpdef applying_to(self, int64_t index)
-    cpdef applied_to(self, int64_t index)
-    cpdef hand_over_to(self, int64_t index, int64_t last)
-    cpdef stable_to(self, int64_t index)
-    cpdef truncate_after(self, int64_t index)
-    cpdef restore(self, int64_t index)
+    cpdef int applying_to(self, int64_t index) except -1
+    cpdef int applied_to(self, int64_t index) except -1
+    cpdef int hand_over_to(self, int64_t index, int64_t last) except -1
+    cpdef int stable_to(self, int64_t index) except -1
+    cpdef int truncate_after(self, int64_t index) except -1
+    cpdef int restore(self, int64_t index) except -1

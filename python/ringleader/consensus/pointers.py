@@ -1,4 +1,4 @@
-# cython: auto_pickle=False
+# cython: auto_pickle=False, nonecheck=False
 """The pointers into a replica's log, which check their invariants whenever they move.
 
     applied <= applying <= commit <= the log's last index
@@ -52,12 +52,16 @@ class LogPointers:
             self.failure = error
         raise error
 
+    def _refuse(self, step: str, first: int, second: int, third: int = 0) -> None:
+        """`fail` for a step with numbers. The callers stay short, since each entry passes them."""
+        self.fail(step.format(first, second, third))
+
     def commit_to(self, index: int, last: int) -> None:
         """Commit the entries up to `index`, in a log that ends at `last`."""
         if index < self.commit:
-            self.fail(f"lower the commit index from {self.commit} to {index}")
+            self._refuse("lower the commit index from {} to {}", self.commit, index)
         if index > last:
-            self.fail(f"commit entry {index} of a log that ends at {last}")
+            self._refuse("commit entry {} of a log that ends at {}", index, last)
         self.commit = index
 
     def has_entries_to_apply(self) -> bool:
@@ -67,37 +71,45 @@ class LogPointers:
     def applying_to(self, index: int) -> None:
         """Record that the entries up to `index` are handed over to the state machine."""
         if index < self.applying:
-            self.fail(f"apply entry {index} again after entry {self.applying}")
+            self._refuse("apply entry {} again after entry {}", index, self.applying)
         if index > self.commit:
-            self.fail(f"apply entry {index} beyond the commit index {self.commit}")
+            self._refuse("apply entry {} beyond the commit index {}", index, self.commit)
         self.applying = index
 
     def applied_to(self, index: int) -> None:
         """Record that the state machine has applied the entries up to `index`."""
         if not self.applied <= index <= self.applying:
-            self.fail(
-                f"move the applied index to {index}, outside {self.applied} ... {self.applying}"
+            self._refuse(
+                "move the applied index to {}, outside {} ... {}",
+                index,
+                self.applied,
+                self.applying,
             )
         self.applied = index
 
     def hand_over_to(self, index: int, last: int) -> None:
         """Record that storage gets the entries up to `index`, of a log that ends at `last`."""
         if not self.handed_over <= index <= last:
-            self.fail(f"store entries up to {index}, outside {self.handed_over} ... {last}")
+            self._refuse("store entries up to {}, outside {} ... {}", index, self.handed_over, last)
         self.handed_over = index
 
     def stable_to(self, index: int) -> None:
         """Record that the entries up to `index` are durable."""
         if not self.stable <= index <= self.handed_over:
-            self.fail(
-                f"move the stable index to {index}, outside {self.stable} ... {self.handed_over}"
+            self._refuse(
+                "move the stable index to {}, outside {} ... {}",
+                index,
+                self.stable,
+                self.handed_over,
             )
         self.stable = index
 
     def truncate_after(self, index: int) -> None:
         """Record that the entries after `index` are removed or replaced."""
         if index < self.commit:
-            self.fail(f"truncate the log after entry {index}, below the commit index {self.commit}")
+            self._refuse(
+                "truncate the log after entry {}, below the commit index {}", index, self.commit
+            )
         if index < self.handed_over:
             self.handed_over = index
         if index < self.stable:
@@ -106,6 +118,8 @@ class LogPointers:
     def restore(self, index: int) -> None:
         """Record that a snapshot at `index` replaces the whole log. It is not durable yet."""
         if index <= self.commit:
-            self.fail(f"install a snapshot at {index}, with the commit index at {self.commit}")
+            self._refuse(
+                "install a snapshot at {}, with the commit index at {}", index, self.commit
+            )
         self.commit = self.applying = self.handed_over = index
         self.stable = 0

@@ -613,14 +613,15 @@ class Raft(CoreBase):
             else:
                 written = self.log.written_from
                 self._last = self.log.last
+                if written <= self._last:
+                    self._truncated_after(written - 1)
+                    self._drop_memberships(written)
             if written <= self._last:
                 # If all entries are new, persist the received block without encoding it again.
                 if written == message.prev_index + 1:
                     self._keep_block(block, written, self._last, False)
                 else:
                     self._keep_block(None, 0, 0, False)
-                self._truncated_after(written - 1)
-                self._drop_memberships(written)
                 if block.has_control:
                     self._adopt_memberships(written)
         # "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new
