@@ -5,10 +5,10 @@
  *     partition implies these bits, so the low bits of the owner take their place, and a point is
  *     one word.  Nodes arrive in the order of their ids.  So the high bits of the owner follow from
  *     where the partition ended after each group of ids that share them.
- *  2. Each partition is sorted in the cache.  Only keys of 32 bits move, which have the token's next
- *     bits above the point's index.  A counting sort gives the ring's `starts`, and some exchanges of
- *     neighbours order nearly all buckets without a branch.  The points are then fetched in the order
- *     of their keys, and the few that are still out of place are inserted.
+ *  2. Each partition is sorted in the cache.  Only keys of 32 bits move, which have the token's
+ *     next bits above the point's index.  A counting sort gives the ring's `starts`, and some
+ *     exchanges of neighbours order nearly all buckets without a branch.  The points are then
+ *     fetched in the order of their keys, and the few that are still out of place are inserted.
  *
  * Chosen tokens can crowd into one partition or bucket.  That partition gets a heap sort instead.
  *
@@ -18,19 +18,20 @@
 
 #include <assert.h>
 
+#include "halves.h"
 #include "simd.h"
 #include "slices.h"
 #include "xxh3.h"
 #include "xxh3_words.h"
 
 enum {
-    BUCKET_BITS = 12,         /* a partition has 2**12 buckets, */
-    PARTITION_BITS_MAX = 11,  /* or more if there would be over 2**11 partitions */
+    BUCKET_BITS = 12,          /* a partition has 2**12 buckets, */
+    PARTITION_BITS_MAX = 11,   /* or more if there would be over 2**11 partitions */
     SORTED_POINTS_MAX = 65535, /* places in a partition have 16 bits */
-    HASHED_TOGETHER = 256,
-    EXCHANGE_ROUNDS = 4,  /* n rounds sort a bucket of n points */
-    KEYS_PAD = 16,        /* exchanges go on to the end of a vector */
-    MOVES_PER_POINT = 8,  /* with more insertions than that, a heap sort is faster */
+    HASHED_TOGETHER = 256,     /* so many tokens of a node are hashed at a time */
+    EXCHANGE_ROUNDS = 4,       /* n rounds sort a bucket of n points */
+    SORTER_PAD = 16,           /* loops go on to the end of a vector */
+    MOVES_PER_POINT = 8,       /* with more insertions than that, a heap sort is faster */
 };
 
 /* --- tokens --------------------------------------------------------------------------------- */
@@ -125,20 +126,21 @@ RL_INLINE void scatter_tokens(const partitions *parts, uint32_t *RL_RESTRICT end
                               const uint64_t *tokens, size_t count, size_t id) {
     uint64_t *RL_RESTRICT words = parts->words;
     const size_t room = parts->word_room;
-    const uint64_t low_mask = parts->count - 1, low_id = id & low_mask;
-    const int bits = (int)parts->bits;
+    const uint64_t low_id = id & (parts->count - 1);
+    const uint32_t bits = parts->bits;
     RL_UNROLL(4)
     for (size_t i = 0; i < count; i++) {
-        const uint64_t rotated = rl_rotl64(tokens[i], bits), p = rotated & low_mask;
-        const size_t place = ends[p]++;
+        const uint64_t token = tokens[i];
+        const size_t place = ends[token >> (64 - bits)]++;
         if (RL_UNLIKELY(place >= room)) continue;
-        words[place] = rotated ^ p ^ low_id;
+        words[place] = token << bits | low_id;
         /* The processor does not follow so many streams by itself.  The pad is one cache line. */
         rl_prefetch(words + place + RL_TOKENS_PAD);
     }
 }
 
-/* Put all points into their partitions.  One that overflows spoils the next, but its size counts. */
+/* Put all points into their partitions.  One that overflows spoils the next, but still gets its
+ * right size. */
 RL_INLINE void scatter(const partitions *parts, const rl_ring_nodes *nodes) {
     uint32_t ends[1 << PARTITION_BITS_MAX];
     uint64_t hashed[HASHED_TOGETHER];
@@ -154,7 +156,8 @@ RL_INLINE void scatter(const partitions *parts, const rl_ring_nodes *nodes) {
                 continue;
             }
             for (size_t first = 0; first < count; first += HASHED_TOGETHER) {
-                const size_t size = count - first < HASHED_TOGETHER ? count - first : HASHED_TOGETHER;
+                const size_t left = count - first;
+                const size_t size = left < HASHED_TOGETHER ? left : HASHED_TOGETHER;
                 rl_ring_node_tokens(nodes->hasher, nodes->name_hashes[id], first, size, hashed);
                 scatter_tokens(parts, ends, hashed, size, id);
             }
@@ -192,15 +195,19 @@ typedef struct points {
     size_t count;
 } points;
 
+/* The number of words that partition p has from this group and the earlier ones. */
+static size_t group_end(const partitions *parts, size_t p, size_t group) {
+    return parts->group_ends[group + p] - parts->begins[p];
+}
+
 /* The points of partition p, in the order of their ids.  `to.tokens` may overlap the partition's
  * words, if it does not begin behind them. */
 RL_INLINE void unpack(const partitions *parts, size_t p, points to) {
-    const uint32_t bits = parts->bits, begin = parts->begins[p];
-    const uint32_t low_mask = (uint32_t)parts->count - 1;
-    const uint64_t *words = parts->words + begin, top = (uint64_t)p << (64 - bits);
+    const uint32_t bits = parts->bits, low_mask = (uint32_t)parts->count - 1;
+    const uint64_t *words = parts->words + parts->begins[p], top = (uint64_t)p << (64 - bits);
     size_t i = 0;
     for (size_t group = 0; group <= parts->last_group; group += parts->count) {
-        for (const size_t end = parts->group_ends[group + p] - begin; i < end; i++) {
+        for (const size_t end = group_end(parts, p, group); i < end; i++) {
             const uint64_t word = words[i];
             to.tokens[i] = top | word >> bits;
             to.owners[i] = (uint32_t)group | ((uint32_t)word & low_mask);
@@ -251,33 +258,61 @@ static void find_starts(rl_ring *ring, size_t first, size_t buckets, size_t lo, 
 
 /* --- step 2: the sort of a partition -------------------------------------------------------- */
 
-/* The arrays in which one partition is sorted.  A key is the top half of a point's word, with the
- * index of the point in place of its low bits. */
+/* The arrays in which one partition is sorted, of which the first four are padded.  A key is the
+ * top half of a point's word, with the index of the point in place of its low bits. */
 typedef struct sorter {
     uint32_t bucket_bits; /* a partition has 2**bucket_bits buckets */
     uint32_t index_mask;
     points given;     /* in the order of their ids */
     uint32_t *keys;   /* in that order too */
-    uint32_t *sorted; /* the keys by bucket, and then KEYS_PAD more */
+    uint32_t *sorted; /* the keys by bucket */
     uint16_t *places; /* for each bucket, its next place in `sorted` */
 } sorter;
 
 static size_t sorter_bytes(size_t point_count, uint32_t bucket_bits) {
-    return point_count * sizeof(uint64_t) + (3 * point_count + KEYS_PAD) * sizeof(uint32_t) +
-           (sizeof(uint16_t) << bucket_bits);
+    const size_t room = point_count + SORTER_PAD;
+    return room * (sizeof(uint64_t) + 3 * sizeof(uint32_t)) + (sizeof(uint16_t) << bucket_bits);
 }
 
 static sorter sorter_in(void *memory, size_t point_count, uint32_t bucket_bits) {
     sorter made = {.bucket_bits = bucket_bits, .given = {.tokens = memory, .count = point_count}};
     while (made.index_mask + 1 < point_count) made.index_mask = made.index_mask << 1 | 1;
-    made.given.owners = (uint32_t *)(void *)(made.given.tokens + point_count);
-    made.keys = made.given.owners + point_count;
-    made.sorted = made.keys + point_count;
-    made.places = (uint16_t *)(void *)(made.sorted + point_count + KEYS_PAD);
+    const size_t room = point_count + SORTER_PAD;
+    made.given.owners = (uint32_t *)(void *)(made.given.tokens + room);
+    made.keys = made.given.owners + room;
+    made.sorted = made.keys + room;
+    made.places = (uint16_t *)(void *)(made.sorted + room);
     return made;
 }
 
 #if RL_X86_64
+/* load_partition() for eight points at a time.  The next group overwrites the excess. */
+RL_TARGET_AVX2 static void load_partition_avx2(const partitions *parts, size_t p, sorter in) {
+    const uint64_t *words = parts->words + parts->begins[p];
+    const __m256i bits = rl_all64_avx2(parts->bits);
+    const __m256i top = rl_all64_avx2((uint64_t)p << (64 - parts->bits));
+    const __m256i low_mask = _mm256_set1_epi32((int)parts->count - 1);
+    const __m256i index_mask = _mm256_set1_epi32((int)in.index_mask);
+    for (size_t group = 0, i = 0, end; group <= parts->last_group; group += parts->count, i = end) {
+        const __m256i high_id = _mm256_set1_epi32((int)group);
+        __m256i indexes =
+            _mm256_add_epi32(_mm256_set1_epi32((int)i), _mm256_setr_epi32(0, 1, 2, 3, 4, 5, 6, 7));
+        for (end = group_end(parts, p, group); i < end; i += 8) {
+            const __m256i first = _mm256_loadu_si256((const __m256i *)(words + i));
+            const __m256i last = _mm256_loadu_si256((const __m256i *)(words + i + 4));
+            __m256i *tokens = (__m256i *)(in.given.tokens + i);
+            _mm256_storeu_si256(tokens, _mm256_or_si256(top, _mm256_srlv_epi64(first, bits)));
+            _mm256_storeu_si256(tokens + 1, _mm256_or_si256(top, _mm256_srlv_epi64(last, bits)));
+            const rl_halves halves = rl_halves_of(first, last);
+            const __m256i low_id = _mm256_and_si256(rl_halves_in_order(halves.low), low_mask);
+            const __m256i key = _mm256_andnot_si256(index_mask, rl_halves_in_order(halves.high));
+            _mm256_storeu_si256((__m256i *)(in.given.owners + i), _mm256_or_si256(high_id, low_id));
+            _mm256_storeu_si256((__m256i *)(in.keys + i), _mm256_or_si256(key, indexes));
+            indexes = _mm256_add_epi32(indexes, _mm256_set1_epi32(8));
+        }
+    }
+}
+
 /* sizes_to_places() for a multiple of 16 buckets. */
 RL_TARGET_AVX2 static void sizes_to_places_avx2(uint16_t *places, size_t count) {
     /* These shuffles copy the fourth number of a lane to the four after it, and its last to all. */
@@ -300,6 +335,7 @@ RL_TARGET_AVX2 static void sizes_to_places_avx2(uint16_t *places, size_t count) 
 
 /* exchange() up to the end of a vector. */
 RL_TARGET_AVX2 static void exchange_avx2(uint32_t *keys, size_t pairs) {
+    RL_UNROLL(4)
     for (size_t i = 0; i < 2 * pairs; i += 8) {
         const __m256i own = _mm256_loadu_si256((const __m256i *)(keys + i));
         const __m256i other = _mm256_shuffle_epi32(own, 0xB1);
@@ -309,6 +345,20 @@ RL_TARGET_AVX2 static void exchange_avx2(uint32_t *keys, size_t pairs) {
     }
 }
 #endif
+
+/* Fill the sorter's points and keys from partition p. */
+static void load_partition(const partitions *parts, size_t p, sorter in) {
+#if RL_X86_64
+    if (rl_simd() >= RL_SIMD_AVX2) {
+        load_partition_avx2(parts, p, in);
+        return;
+    }
+#endif
+    const uint64_t *words = parts->words + parts->begins[p];
+    unpack(parts, p, in.given);
+    for (uint32_t i = 0; i < in.given.count; i++)
+        in.keys[i] = ((uint32_t)(words[i] >> 32) & ~in.index_mask) | i;
+}
 
 /* Replace the size of each bucket by the place where it begins. */
 static void sizes_to_places(uint16_t *places, size_t count) {
@@ -342,17 +392,13 @@ static void exchange(uint32_t *keys, size_t pairs) {
     }
 }
 
-/* Sort the keys of a partition's words almost completely, and set the starts of its buckets.  Its
- * first point has the place `lo` in the ring. */
-RL_INLINE void sort_keys(const sorter *in, const uint64_t *RL_RESTRICT words,
-                         uint32_t *RL_RESTRICT starts, uint32_t lo) {
+/* Sort the keys almost completely, and set the starts of the partition's buckets.  Its first point
+ * has the place `lo` in the ring. */
+RL_INLINE void sort_keys(const sorter *in, uint32_t *RL_RESTRICT starts, uint32_t lo) {
     const size_t count = in->given.count, buckets = (size_t)1 << in->bucket_bits;
-    const uint32_t shift = 32 - in->bucket_bits, token_mask = ~in->index_mask;
-    uint32_t *RL_RESTRICT keys = in->keys, *sorted = in->sorted;
+    const uint32_t shift = 32 - in->bucket_bits, *keys = in->keys;
+    uint32_t *sorted = in->sorted;
     uint16_t *places = in->places;
-    for (size_t i = 0; i < count; i++)
-        keys[i] = ((uint32_t)(words[i] >> 32) & token_mask) | (uint32_t)i;
-
     memset(places, 0, buckets * sizeof *places);
     RL_UNROLL(4)
     for (size_t i = 0; i < count; i++) places[(uint64_t)keys[i] >> shift]++;
@@ -361,7 +407,7 @@ RL_INLINE void sort_keys(const sorter *in, const uint64_t *RL_RESTRICT words,
     RL_UNROLL(4)
     for (size_t i = 0; i < count; i++) sorted[places[(uint64_t)keys[i] >> shift]++] = keys[i];
 
-    memset(sorted + count, 0xFF, KEYS_PAD * sizeof *sorted);
+    memset(sorted + count, 0xFF, SORTER_PAD * sizeof *sorted);
     for (int round = 0; round < EXCHANGE_ROUNDS; round++) exchange(sorted + round % 2, count / 2);
 }
 
@@ -408,8 +454,8 @@ RL_INLINE void sort_partition(rl_ring *ring, const partitions *parts, size_t p, 
     const points own = {ring->tokens + lo, ring->owners + lo, size_of(parts, p)};
     if (RL_LIKELY(own.count <= SORTED_POINTS_MAX)) {
         const sorter in = sorter_in(scratch, own.count, bucket_bits);
-        unpack(parts, p, in.given);
-        sort_keys(&in, parts->words + parts->begins[p], ring->starts + first, (uint32_t)lo);
+        load_partition(parts, p, in);
+        sort_keys(&in, ring->starts + first, (uint32_t)lo);
         fetch_sorted(&in, own);
     } else {
         unpack(parts, p, own);

@@ -55,7 +55,8 @@ typedef struct open_keys {
 static void ask_the_ring(const rl_ring_view *view, open_keys *open, uint32_t *out) {
     uint32_t ids[BLOCK + OPEN_PAD];
     memset(open->hashes + open->count, 0, OPEN_PAD * sizeof *open->hashes);
-    rl_ring_owners(view->ring, open->hashes, (open->count + OPEN_PAD - 1) / OPEN_PAD * OPEN_PAD, ids);
+    const size_t whole_vectors = (open->count + OPEN_PAD - 1) / OPEN_PAD * OPEN_PAD;
+    rl_ring_owners(view->ring, open->hashes, whole_vectors, ids);
     for (size_t i = 0; i < open->count; i++) out[open->places[i]] = view->ranks[ids[i]];
 }
 
@@ -81,7 +82,8 @@ RL_TARGET_AVX2 RL_INLINE void find_open_avx2(const uint32_t *out, open_keys *ope
         count += (size_t)_mm_popcnt_u64(left);
         /* Four are listed whether or not there are so many, so the branch is mostly predicted. */
         do {
-            for (int j = 0; j < 4; j++, left &= left - 1) *place++ = (uint16_t)(i + _tzcnt_u64(left));
+            for (int j = 0; j < 4; j++, left &= left - 1)
+                *place++ = (uint16_t)(i + _tzcnt_u64(left));
         } while (left != 0);
     }
     open->count = count;
@@ -114,8 +116,8 @@ void rl_cells_owners(const rl_ring_view *view, const uint8_t *cells, const uint6
 }
 
 #if RL_X86_64
-/* The cells of eight words.  XXH3's last step leaves the top 28 bits as they are, so it is left out,
- * and so is the low half of the last product. */
+/* The cells of eight words.  XXH3's last step leaves the top 28 bits as they are, so it is left
+ * out, and so is the low half of the last product. */
 RL_TARGET_AVX2 RL_INLINE void cells_of_words(rl_xxh3_word_keys keys, __m256i shift,
                                              const uint64_t *words, uint32_t *indexes) {
     const __m256i *vectors = (const __m256i *)words;
@@ -146,7 +148,8 @@ RL_TARGET_AVX2 static void block_of_xxh3_avx2(const rl_ring_view *view, const ui
     }
     open_keys open;
     find_open_avx2(out, &open);
-    for (size_t i = 0; i < open.count; i++) open.hashes[i] = rl_xxh3_word(keys, words[open.places[i]]);
+    for (size_t i = 0; i < open.count; i++)
+        open.hashes[i] = rl_xxh3_word(keys, words[open.places[i]]);
     ask_the_ring(view, &open, out);
 }
 #endif

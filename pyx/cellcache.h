@@ -1,7 +1,7 @@
 /* Keeps the cells of a ring's table (ring_cells.h), which are made once they pay for themselves.
  *
- * Filling them costs about as much as they save on four keys for each point.  So a table first looks
- * up that many keys without them, and a ring that changes often never pays for them.
+ * Filling them costs about as much as they save on four keys for each point.  So a table first
+ * looks up that many keys without them, and a ring that changes often never pays for them.
  *
  * Readers call these functions with the GIL, if there is one.  Without it, no reader waits for
  * another: several may fill cells at once, and all but the first discard theirs. */

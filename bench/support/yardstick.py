@@ -34,7 +34,7 @@ FLAGS = ["-O3", "-std=c11", "-shared", "-fPIC"]
 TABLE_BITS = 18
 STEP = 16
 
-READS = "a C loop that hashes and reads a table of {:g} MiB"
+READS = "a C loop that hashes and reads a table of {:.2g} MiB"
 WORKS = {
     "stream": "a C loop that only copies",
     "hash": "a C loop that only hashes",
