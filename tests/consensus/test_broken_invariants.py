@@ -11,6 +11,7 @@ import os
 import subprocess
 import sys
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from pathlib import Path
 
@@ -69,6 +70,12 @@ BUGS = {
     "vote for": (raft, "_on_request_vote", ("self.vote is None", "True")),
     "end a repair": (raft, "_hear_leader", (HEARD, "self._stop_abstaining(sender)")),
 }
+#: Bugs that each message or each timer meets: the algorithm, the method, the node, and a statement.
+LASTING_BUGS = {
+    "raft message": (raft, "_hear_leader", "b", HEARD),
+    "paxos message": (paxos, "_hear_leader", "b", HEARD),
+    "timer": (raft, "_on_leader_deadline", "a", "config = self.config"),
+}
 
 
 def disturb(group: Group) -> None:
@@ -114,6 +121,22 @@ def outcome(family, method: str, *replacements: tuple[str, str]) -> dict:
     return found
 
 
+def errors_of_a_lasting_bug(family, method: str, name: str, old: str) -> int:
+    """Count the calls of one replica's driver that raise, if each call of `method` meets a bug."""
+    group = Group(family)
+    driver, count = group.drivers[name], 0
+    heartbeat = next(it for it in reversed(group.sent) if it.to == name)
+    bug = (old, f"{old}; self._commit_to(0)")
+    with patched(changes_in(attrgetter(method)(type(group[name])), bug)):
+        for _ in range(ELECTION):
+            for call in (driver.tick, partial(driver.receive, heartbeat)):
+                try:
+                    call()
+                except CoreInvariantError:
+                    count += 1
+    return count
+
+
 @pytest.fixture(scope="module")
 def outcomes() -> dict:
     env = os.environ | {"RINGLEADER_PURE": "cores", "PYTHONPATH": str(Path(__file__).parents[1])}
@@ -128,6 +151,13 @@ def test_the_bug_stops_its_replica(outcomes, said):
     assert found == {"has failed": True, "is silent": True}
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("name", LASTING_BUGS)
+def test_a_stopped_replica_does_not_go_on_raising(outcomes, name):
+    """Each error ends the connection or the round of ticks that the other groups share."""
+    assert outcomes[name] == 2  # from the broken step, and from the `ready()` that stops the driver
+
+
 @pytest.mark.parametrize("family", [raft, paxos], ids=["raft", "paxos"])
 def test_the_same_run_passes_without_a_bug(family):
     group = Group(family, pre_vote=False, check_quorum=False)
@@ -136,4 +166,6 @@ def test_the_same_run_passes_without_a_bug(family):
 
 
 if __name__ == "__main__":
-    print(json.dumps({said: outcome(*bug) for said, bug in BUGS.items()}))
+    found = {said: outcome(*bug) for said, bug in BUGS.items()}
+    found |= {name: errors_of_a_lasting_bug(*bug) for name, bug in LASTING_BUGS.items()}
+    print(json.dumps(found))

@@ -16,7 +16,8 @@ These parts own the rest of the state. Each opens with its rules, and none calls
 
 The pointers, `_enter_term` and `_vote_for` check their invariants, also in production. If one is
 broken, the call raises `CoreInvariantError`, and so does every later `ready()`. So nothing more is
-stored, sent or applied, and a `Driver` fails as it does after a failed write.
+stored, sent or applied, and a `Driver` fails as it does after a failed write. The core also ignores
+all later messages and timers, which could meet the bug again.
 
 The code is in this order:
     CoreBase.tick, step     time and messages
@@ -378,8 +379,12 @@ class CoreBase:
         if not 0 <= count <= TICKS_MAX:
             raise MisuseError(f"tick({count}): the count must be in 0 ... {TICKS_MAX}")
         self.now += count
-        if self.now >= self.deadline:
+        if self.now < self.deadline:
+            return
+        if self._pointers.failure is None:
             self._on_deadline()
+        else:
+            self.deadline = NEVER
 
     def _on_deadline(self) -> None:
         if self._repair.is_active:  # it does not campaign
@@ -463,6 +468,8 @@ class CoreBase:
         self._receive(message)
 
     def _receive(self, message: Message) -> None:
+        if self._pointers.failure is not None:
+            return
         problem = message.problem()
         if problem is None:
             problem = self._objection(message)
