@@ -161,17 +161,19 @@ def functions(path: Path) -> set[str]:
     }
 
 
-def test_the_rules_of_figure_2_are_where_the_core_says() -> None:
+@pytest.mark.parametrize(("rules", "count"), [("figure 2", 20), ("the lease", 8)])
+def test_the_rules_are_where_the_core_says(rules: str, count: int) -> None:
     consensus = ROOT / "python" / "ringleader" / "consensus"
     known = set[str]().union(
         *(functions(consensus / "raft" / f"{name}.py") for name in ("core", "progress")),
         *(functions(consensus / f"{name}.py") for name in ("core", "driver", "ready")),
+        *(functions(consensus / f"{name}.py") for name in ("config", "pointers", "read_only")),
         functions(ROOT / "python" / "ringleader" / "_reference" / "log.py"),
     )
     rows = [
-        row[44:] for row in listed(consensus / "raft" / "core.py", "Where the rules of figure 2")
+        row[44:] for row in listed(consensus / "raft" / "core.py", f"Where the rules of {rules}")
     ]
-    assert len(rows) >= 20
+    assert len(rows) >= count
     for row in rows:
         named = re.findall(r"[\w.]+", row)
         assert named, row

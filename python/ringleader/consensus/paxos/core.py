@@ -58,6 +58,7 @@ Counterparts in `raft/core.py`:
     catching up           _on_refusal                   Fetch, Learn, _fetch, _on_fetch, _on_learn
     snapshot              InstallSnapshot, _send_chunks SnapshotPart, _send_parts
     membership            _use_membership               _adopt_memberships
+    voters keep a lease   _on_request_vote              _on_prepare, _protect_lease
     limit of a leader     max_uncommitted_bytes         window, _update_ceiling
 
 The core has no clock, thread or socket, and its randomness comes from a seed. The file is plain

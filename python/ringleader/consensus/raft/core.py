@@ -62,10 +62,11 @@ Where the rules of the lease are (D§6.4.1):
 
     it begins when a round is sent          _begin_round, Lease.round_sent
     a quorum's answers renew it             _count_rounds, Lease.round_acked
-    it ends before the election timeout     Config.lease_ticks, Lease.holds
+    shared heartbeats renew it too          renew_lease
+    it ends before the election timeout     CoreConfig.lease_ticks, limit_lease, Lease.holds
     it needs a commit of this term          has_lease, _knows_all
-    voters refuse others meanwhile          _hears_leader, in _step, _on_request_vote and campaign
-    they do so after a restart too          _no_votes_until
+    voters refuse others meanwhile          _hears_leader, _step, _on_request_vote, campaign
+    they do so after a restart too          CoreBase.__init__, _hears_leader
     new quorums revoke it                   _adopt_progress
     a transfer gives it up                  _try_transfer
 
