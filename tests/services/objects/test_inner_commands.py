@@ -377,7 +377,15 @@ def raise_another(state: Containers) -> None:
         raise ZeroDivisionError("another") from error
 
 
-@pytest.mark.parametrize("step", [insert_and_raise, raise_another])
+def raise_in_a_generator(state: Containers) -> None:
+    def keys(mapping: Any) -> Any:
+        yield -1
+        insert_and_raise(state)
+
+    list(keys(state.mapping))
+
+
+@pytest.mark.parametrize("step", [insert_and_raise, raise_another, raise_in_a_generator])
 def test_the_variables_of_a_failed_call_cause_no_search(
     step: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -409,21 +417,34 @@ def test_a_generator_of_a_failed_call_ends_before_the_rollback() -> None:
     assert stored.loaded().name == ""
 
 
-def test_a_generator_of_the_outer_method_outlives_a_failed_call() -> None:
+def raise_it(error: Exception) -> None:
+    raise error
+
+
+def raise_from_it(error: Exception) -> None:
+    raise ZeroDivisionError from error
+
+
+def raise_it_and_another(error: Exception) -> None:
+    try:
+        raise error
+    except ZeroDivisionError as own:
+        raise ZeroDivisionError from own
+
+
+@pytest.mark.parametrize("use", [raise_it, raise_from_it, raise_it_and_another])
+def test_a_generator_of_the_outer_method_outlives_a_failed_call(use: Any) -> None:
     def errors() -> Any:
         try:
-            raise KeyError
-        except KeyError as error:
+            raise ZeroDivisionError
+        except ZeroDivisionError as error:
             yield error
         yield "still running"
 
     def batch(state: State) -> None:
-        def step(_: State) -> None:
-            raise ZeroDivisionError from next(generator)
-
         generator = errors()
-        skip(state, step)
-        state.name = next(generator)
+        skip(state, lambda _: use(next(generator)))
+        state.name = next(generator, "closed")
 
     (stored := Stored()).do(batch)
     assert stored.loaded().name == "still running"

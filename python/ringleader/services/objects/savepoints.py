@@ -19,12 +19,13 @@ out again. A plain dict is treated like a table for as long as it is used by key
 
 from __future__ import annotations
 
+import gc
 import threading
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
-from inspect import CO_GENERATOR
 from itertools import count
 from typing import Any, Protocol
 
@@ -70,10 +71,12 @@ def clear_frames(error: BaseException, handled: BaseException | None) -> None:
         if (each := pending.pop()) is None or id(each) in met:
             continue
         met.add(id(each))
-        trace = each.__traceback__
-        if each is not error and trace and trace.tb_frame.f_code.co_flags & CO_GENERATOR:
-            trace = trace.tb_next  # the generator that has caught it may still be in use
-        traceback.clear_frames(trace)
+        for frame, _ in traceback.walk_tb(each.__traceback__):
+            # A generator that once caught the exception may still be in use, and before Python 3.13
+            # `clear` would close it. The garbage collector tracks a frame only after its end.
+            if gc.is_tracked(frame):
+                with suppress(RuntimeError):  # the frame is running
+                    frame.clear()
         pending += each.__cause__, each.__context__
         if isinstance(each, BaseExceptionGroup):
             pending += each.exceptions
