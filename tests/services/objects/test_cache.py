@@ -236,3 +236,18 @@ def test_an_item_of_an_inner_table_gets_no_second_owner() -> None:
     stored.do(lambda it: held.append(it.items[4][5]), "look")
     held[0].rank = -1
     assert stored.do(lambda it: it.items[4][5].rank, "look") == "5"
+
+
+def test_freeing_a_field_above_the_limit_misses_no_deadline(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    (stored := Stored(model := Model(State, ""))).do(lambda it: fill(it, 70))
+    model.cache.clear()
+    model.cache.memory_max, spent = 0, [0.0]
+    guard, method = Guard(lambda: sum(spent)), model.methods["run"]
+    monkeypatch.setattr(KeptItems, "__del__", lambda _: spent.append(10.0))
+    STEPS[:] = [lambda it: len(it.jobs)]
+    guard.begin(5.0, "run")
+    stored.copy().call(method, method.pack((), {}), guard)
+    assert sum(spent) == 10
+    assert guard.revoke() is None

@@ -208,9 +208,11 @@ class Loan:
 
     def end(self) -> None:
         """Put the entries back, and let the next call have its turn."""
-        cache, source = self.cache, self._source
-        if source is None:
-            return
+        if self._source is not None:
+            self.paused(self._put_back, self._source)  # freeing a large entry takes seconds
+
+    def _put_back(self, source: Any) -> None:
+        cache = self.cache
         with cache._lock:
             if self._is_queued:
                 self._leave_queue()
