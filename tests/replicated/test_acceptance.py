@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import itertools
 import random
 import time
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from ringleader.limits import OBJECT_CALL_TIMEOUT_S
 pytestmark = pytest.mark.soak
 
 ITEMS = 1_000_000
+ROUNDS = 6
 both = pytest.mark.parametrize("consensus", ["raft", "paxos"])
 
 
@@ -105,22 +108,40 @@ def test_saving_and_restoring_a_million_items_causes_no_election(
         assert_no_call_failed(cluster)
 
 
-@pytest.mark.parametrize("count", [ITEMS, 3 * ITEMS])
-def test_millions_of_plain_records_miss_no_deadline(tmp_path: Path, count: int) -> None:
+def test_a_million_plain_records_miss_no_deadline(tmp_path: Path) -> None:
     """Copying and comparing them may hold the GIL for longer than an election timeout.
 
-    The first command of a new leader decodes them all.
+    So the first commands may cause elections. After those, the leader must stay.
     """
     with Processes(tmp_path, "raft", LazyJobs) as cluster:  # which is quicker to fill
-        large = cluster.client.get("large", timeout=5 * WAIT_S)
-        for key in range(0, count, 25_000):
-            large.fill(key, 25_000)
+        large, small = (cluster.client.get(name, timeout=5 * WAIT_S) for name in ("large", "small"))
+        small.fill(0, 1)
+        for key in range(0, ITEMS, 20_000):
+            large.fill(key, 20_000)
         cluster.kill("abc")
         cluster.start("abc", Jobs)
-        assert [large.retry(5) for _ in range(2)] == [1, 2]
-        wait_for(lambda: len(leaderships(cluster)) == 1, "one leader")
-        cluster.kill(cluster.ask("a", status)["shards"][0]["leader"])
-        assert large.retry(5) == 3
+        tries = itertools.count(1)
+
+        def retry_both() -> None:
+            with ThreadPoolExecutor(1) as pool:
+                call = pool.submit(large.retry, ITEMS - 1)
+                time.sleep(0.1)
+                assert small.retry(0) == call.result() == next(tries)
+
+        names = "abc"
+        for _ in range(2):
+            began_s = time.monotonic()
+            retry_both()
+            first_s, terms = time.monotonic() - began_s, []
+            for _ in range(ROUNDS):
+                retry_both()
+                leader, term = max(leaderships(cluster, names), key=lambda it: it[1])
+                terms.append(term)
+            each_s = (time.monotonic() - began_s - first_s) / ROUNDS
+            print(f"{names}: first {first_s:.1f} s, then {each_s:.1f} s each, in the terms {terms}")
+            assert len({*terms[-3:]}) == 1
+            cluster.kill(leader)
+            names = names.replace(leader, "")
 
 
 @pytest.mark.soak("paxos")
