@@ -35,6 +35,12 @@ class Reports:
         hold_the_gil(journal)
         self.made += 1
 
+    @command(deadline=WAIT_S)
+    def make_slowly(self, journal: str) -> None:
+        time.sleep(2 * STALL_S)  # longer than a leader waits before it yields to the preferred one
+        self.make(journal)
+        time.sleep(2 * STALL_S)
+
     @query
     def preview(self, journal: str) -> None:
         hold_the_gil(journal)
@@ -70,7 +76,8 @@ def warnings(cluster: Processes, names: str) -> str:
 @pytest.mark.ci("make-abc-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
 @pytest.mark.parametrize(
-    ("method", "names"), [("make", "abc"), ("make", "abcde"), ("preview", "abc"), ("plan", "abc")]
+    ("method", "names"),
+    [("make", "abcde"), *((it, "abc") for it in ("make", "make_slowly", "preview", "plan"))],
 )
 def test_a_call_that_holds_the_gil_ends(
     tmp_path: Path, method: str, names: str, consensus: str

@@ -914,6 +914,10 @@ class CoreBase:
             self._transfer.forget_backoff()  # the backoff was for another preferred node
             self._stir()
 
+    def postpone_yielding(self) -> None:
+        """Begin the wait anew after which a leader yields to a voter of higher priority."""
+        self._transfer.prefer_nobody()
+
     def transfer(self, to: NodeId) -> None:
         """Transfer leadership: bring `to` up to date, then tell it to campaign. Proposals are
         refused meanwhile. The transfer is aborted after `election_ticks`.

@@ -88,6 +88,8 @@ OBJECT_STALL_SLACK_FACTOR: Final = 1.5
 OBJECT_STALL_SLACK_S_MAX: Final = 60.0
 OBJECT_STALL_KEPT_FACTOR: Final = 10
 OBJECT_STALL_KEPT_S_MAX: Final = 600.0
+#: A leader whose job has run for this long lets it end before it yields to a preferred member.
+OBJECT_LONG_JOB_S: Final = 0.5
 #: The event loop waits this long for a thread's methods, before it turns to other work.
 OBJECT_INLINE_S: Final = 0.002
 #: A method that can neither wait nor loop runs on the event loop, if its object and its arguments

@@ -12,6 +12,7 @@ to a caller before its batch has taken effect.
 A method that holds the GIL stops its member's heartbeats, and the next leader runs it again. So a
 leader that has stood still during a method gives its successors that long before it campaigns. Once
 each member has had its turn, the method can end. As with any slack, no lease depends on that.
+A leader also keeps its place during a long job, because the preferred member would begin it anew.
 
 Before its first entry, and under replay, this is an ordinary `Replica`.
 """
@@ -27,6 +28,7 @@ from typing import Any, Final, NamedTuple
 from ringleader.consensus.driver import Driver
 from ringleader.errors import VersionError
 from ringleader.limits import (
+    OBJECT_LONG_JOB_S,
     OBJECT_RUN_CALLS_MAX,
     OBJECT_STALL_KEPT_FACTOR,
     OBJECT_STALL_KEPT_S_MAX,
@@ -152,8 +154,9 @@ class ObjectReplica(Replica):
         self._reroute, self._report_unknown = on_refused, on_unknown
         self._requests: list[_Request] = []
         self.draft: Draft | None = None
-        #: The requests of the job that runs.
+        #: The requests of the job that runs, and the time at which it began.
         self._running: list[_Request] | None = None
+        self._running_since_s = 0.0
         self._batch_count = 0
         self._on_stall = on_stall
         #: The slack of the election timeout after a stall, and the time at which it ends.
@@ -176,6 +179,13 @@ class ObjectReplica(Replica):
             self._stall_ticks = max(self._stall_ticks, int(slack))
             self._stall_until_s = max(self._stall_until_s, self.clock.now_s() + kept_s)
             self.core.slack_ticks = max(self.core.slack_ticks, self._stall_ticks)
+            self.core.postpone_yielding()
+
+    def keep_leading(self) -> None:
+        """Yield to no preferred member while a long job runs. This must be called periodically."""
+        is_running = self._running is not None
+        if is_running and self.clock.now_s() - self._running_since_s > OBJECT_LONG_JOB_S:
+            self.core.postpone_yielding()
 
     def set_election_slack(self, ticks: int) -> None:
         """Lengthen the election timeout by `ticks`, or by the slack after a stall until it ends."""
@@ -295,7 +305,7 @@ class ObjectReplica(Replica):
 
     def _begin(self) -> None:
         """Begin a job with the first requests, or end them, unless they have to wait."""
-        requests = self._requests
+        requests, self._running_since_s = self._requests, self.clock.now_s()
         has_due_alarms, self._has_due_alarms = self._has_due_alarms, False  # a poll sets it again
         if not self.leads or self.failed is not None:
             self._requests = []

@@ -268,6 +268,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         if shard in self._caught_up and not self._fits(shard, machine):
             return True
         self.checkpoints.poll(replica, machine)
+        assert isinstance(replica, ObjectReplica)
+        replica.keep_leading()
         self._poll_alarms(replica)
         # A new replica must never be sent entries whose class may be gone, or that were overruled.
         index = max(machine.upgraded_index, machine.converted_index, self._accepted.get(shard, 0))
