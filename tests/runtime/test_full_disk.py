@@ -21,11 +21,13 @@ from ringleader.storage import durable
 MIB = 2**20
 
 
-def status(mib: int, coordinator: str = "b") -> bytes:
+def status(mib: int, coordinator: str = "b", risks: tuple = (), unchecked: tuple = ()) -> bytes:
     """Return the status of a cluster in which the node `a` last had far more data."""
     sizes = {"a": 900 * MIB, "b": mib * MIB, "c": MIB}
     nodes = [ClusterNodeStatus(n, "", "", 1, "up", 1, 1, 0, it, "", 10) for n, it in sizes.items()]
-    return msgspec.msgpack.encode(ClusterStatus(coordinator=coordinator, nodes=tuple(nodes)))
+    nodes[0] = msgspec.structs.replace(nodes[0], stop_risks=risks)
+    whole = ClusterStatus(coordinator=coordinator, nodes=tuple(nodes), unchecked=unchecked)
+    return msgspec.msgpack.encode(whole)
 
 
 @pytest.mark.parametrize(
@@ -34,11 +36,24 @@ def status(mib: int, coordinator: str = "b") -> bytes:
         (990, "abc", [status(100)], None),
         (990, "abc", [UnreachableError("down"), status(100)], None),
         (400, "abc", [], "other files take much of its disk"),
-        (990, "a", [], "cannot fetch that again: enlarge the disk"),
+        (990, "a", [], "too few other copies: enlarge the disk"),
+        (990, "ab", [status(100)], "too few other copies: enlarge the disk"),
+        (990, "abc", [status(100, risks=("the replica on c is behind",))], full_disk.OTHERS_UNFIT),
+        (990, "abc", [status(100, unchecked=("c",))], full_disk.OTHERS_UNFIT),
         (990, "abc", [status(500)], "needs 1136 MiB with the reserve, but has 1000 MiB"),
         (990, "abc", [status(100, coordinator=""), b"?"], full_disk.OTHERS_UNFIT),
     ],
-    ids=["fits", "one answers", "other files", "only replica", "too large", "no coordinator"],
+    ids=[
+        "fits",
+        "one answers",
+        "other files",
+        "only replica",
+        "two replicas",
+        "a replica lags",
+        "an old release hides lag",
+        "too large",
+        "no coordinator",
+    ],
 )
 def test_what_keeps_a_node_from_deleting_its_log(monkeypatch, log_mib, replicas, replies, advice):
     config = SimpleNamespace(
@@ -48,6 +63,7 @@ def test_what_keeps_a_node_from_deleting_its_log(monkeypatch, log_mib, replicas,
     )
     host = SimpleNamespace(log_usage=lambda path: (log_mib * MIB, 10 * MIB, 1000 * MIB))
     monkeypatch.setattr(full_disk.admin, "ask_node", AsyncMock(side_effect=replies))
+    monkeypatch.setattr(full_disk, "_LAG_SHOWN_S", 0)
     why = asyncio.run(full_disk.obstacle(config, "a", Path("data"), host))
     assert advice in why if advice else why is None
 

@@ -7,12 +7,16 @@ refetch after a loss:
 1. The log takes over half of the disk. Otherwise there is other space to free.
 2. The data fits on this disk, with the reserve. Otherwise the refetch would fail. The largest node
    with which this one shares a group shows how much that is now.
-3. The other replicas can do without this one, as for any refetch (`refetch_wait`), and none of
+3. Every group has an up-to-date majority without this node, as a safe stop requires. Otherwise
+   this log may be one of too few copies of an acknowledged write. The coordinator judges that by
+   the newest cluster map, which a full disk may have failed to save.
+4. The other replicas can do without this one, as for any refetch (`refetch_wait`), and none of
    them is short of room. So if all nodes fill alike, none deletes anything.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import shutil
 from pathlib import Path
@@ -23,47 +27,56 @@ import msgspec
 from ringleader.errors import RingleaderError
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.host import Host
+from ringleader.runtime.membership.agent import REPORT_PERIOD_S
 from ringleader.runtime.membership.report import ClusterStatus
 from ringleader.runtime.monitor import space
+from ringleader.runtime.monitor.state import BEHIND_S
 from ringleader.runtime.peers import admin
 from ringleader.storage import durable
 
 #: How long another node has to send the cluster's status, which may need an election.
 _STATUS_S: Final = 5.0
+#: After this time, the status shows a replica that lacks the last write which this node has saved.
+_LAG_SHOWN_S: Final = BEHIND_S + 3 * REPORT_PERIOD_S
 OTHERS_UNFIT: Final = (
-    "its own log fills its disk, and the other replicas are down or have no room either: enlarge "
-    "this disk, or let them all run with free space"
+    "its own log fills its disk, and the other replicas are down, lag or have no room either: "
+    "enlarge this disk, or let them all catch up and run with free space"
 )
 
 
 async def obstacle(config: ClusterConfig, name: str, directory: Path, host: Host) -> str | None:
-    """Return what helps a node with a full disk if rule 1 or 2 does not hold, or else None."""
+    """Return what helps a node with a full disk if rule 1, 2 or 3 does not hold, or else None."""
     log_bytes, free, total = host.log_usage(directory / "log")
     if 2 * log_bytes <= total:
         return "other files take much of its disk: free some space there, or enlarge the disk"
     groups = [it for it in config.groups_of(name) if it.is_open]
-    if not config.epoch or any(len(it.replicas) < 2 for it in groups):
-        return "its own log fills its disk, and it cannot fetch that again: enlarge the disk"
+    if not config.epoch or any(len(it.replicas) < 3 for it in groups):
+        return "its own log fills its disk, and has too few other copies: enlarge the disk"
     others = sorted({each for it in groups for each in it.replicas} - {name})
-    if (size := await _largest_bytes(config, others, directory)) is None:
+    await asyncio.sleep(_LAG_SHOWN_S)
+    if (status := await _coordinators_status(config, others, directory)) is None:
         return OTHERS_UNFIT
+    size = max((it.bytes for it in status.nodes if it.name in others), default=0)
     if (needed := size + space.reserve_bytes(total, [size])) > log_bytes + free:
         return (
             f"its own log fills its disk, and its data needs {needed >> 20} MiB with the reserve, "
             f"but has {(log_bytes + free) >> 20} MiB: enlarge the disk, or delete keys"
         )
-    return None
+    may_stop = any(it.name == name and not it.stop_risks for it in status.nodes)
+    return None if may_stop and status.unchecked == () else OTHERS_UNFIT
 
 
-async def _largest_bytes(config: ClusterConfig, names: list[str], directory: Path) -> int | None:
-    """Return the most data that one of these nodes has, or None if no coordinator knows that."""
+async def _coordinators_status(
+    config: ClusterConfig, names: list[str], directory: Path
+) -> ClusterStatus | None:
+    """Ask these nodes for the cluster's status. Return None if no coordinator answers."""
     for node in map(config.node, names):
         address = node.host, node.peer_port
         with contextlib.suppress(RingleaderError, OSError, msgspec.DecodeError):
             reply = await admin.ask_node(directory, address, admin.WATCH, b"", _STATUS_S)
             status = msgspec.msgpack.decode(reply, type=ClusterStatus)
             if status.coordinator:
-                return max((it.bytes for it in status.nodes if it.name in names), default=None)
+                return status
     return None
 
 
