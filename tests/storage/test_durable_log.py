@@ -103,10 +103,10 @@ def test_a_log_has_no_copy_that_shares_its_folder(tmp_path, small, duplicate):
 def test_a_folder_of_other_files_is_left_alone(tmp_path, small):
     files = dict.fromkeys([f"{1:016}.part", "LOCK", "notes.txt", "spare", "watermark"], "precious")
     for name, text in files.items():
-        (tmp_path / name).write_text(text)
+        (tmp_path / name).write_text(text, "utf-8")
     with pytest.raises(StorageError, match=r"has 'notes\.txt' and no log"):
         DurableLog(tmp_path)
-    assert {file.name: file.read_text() for file in tmp_path.iterdir()} == files
+    assert {file.name: file.read_text("utf-8") for file in tmp_path.iterdir()} == files
 
 
 def test_files_of_the_system_or_beside_a_log_are_no_obstacle(tmp_path, small):
