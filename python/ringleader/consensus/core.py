@@ -1107,7 +1107,7 @@ class CoreBase:
             or self._waiting
             or self._pointers.handed_over < self._last
             or self._pointers.failure is not None
-            or self._pointers.has_entries_to_apply()
+            or self._pointers.applying < min(self._pointers.commit, self._pointers.stable)
             or self._shown.term != self.term
             or self._shown.vote != self.vote
             or self._owes_commit()

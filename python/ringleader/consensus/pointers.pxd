@@ -15,7 +15,6 @@ cdef class LogPointers:
     cpdef fail(self, str what)
     cdef int _refuse(self, str step, int64_t first, int64_t second, int64_t third=*) except -1
     cpdef int commit_to(self, int64_t index, int64_t last) except -1
-    cpdef bint has_entries_to_apply(self) noexcept
     cpdef int applying_to(self, int64_t index) except -1
     cpdef int applied_to(self, int64_t index) except -1
     cpdef int hand_over_to(self, int64_t index, int64_t last) except -1

@@ -64,10 +64,6 @@ class LogPointers:
             self._refuse("commit entry {} of a log that ends at {}", index, last)
         self.commit = index
 
-    def has_entries_to_apply(self) -> bool:
-        """Whether some entries are committed and stable, and not yet handed over to be applied."""
-        return self.applying < self.commit and self.applying < self.stable
-
     def applying_to(self, index: int) -> None:
         """Record that the entries up to `index` are handed over to the state machine."""
         if index < self.applying:

@@ -1315,7 +1315,7 @@ class Raft(CoreBase):
         return them; no `advance()` follows. Otherwise return None: call `ready()`."""
         if (
             self._pointers.handed_over < self._last
-            or self._pointers.has_entries_to_apply()
+            or self._pointers.applying < min(self._pointers.commit, self._pointers.stable)
             or self._shown.term != self.term
             or self._shown.vote != self.vote
             or self._outstanding
