@@ -739,7 +739,7 @@ MUTANTS: tuple[Mutant, ...] = (
         {8, 1, 7},
         "a configuration whose entry was replaced stays in force",
         "Raft §6 (the latest in the log); " + OWN,
-        _in(CORE, ("                self._drop_memberships(written)\n", "")),
+        _in(CORE, ("                    self._drop_memberships(written)\n", "")),
     ),
     _mutant(
         "learners counted",

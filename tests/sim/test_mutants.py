@@ -29,7 +29,9 @@ from consensus import test_paxos_paper
 from sim.mutants import TABLE
 from support.injection import changed_sources
 from ringleader.consensus.paxos import core
+from ringleader.consensus.pointers import LogPointers
 
+LogPointers.fail = lambda *_: None  # the script itself has to catch the bug
 name, method, test = sys.argv[1:]
 getattr(test_paxos_paper, test)()
 (source,) = changed_sources(TABLE.mutants[name].changes).values()
