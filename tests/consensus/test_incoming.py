@@ -38,7 +38,7 @@ def test_another_snapshot_or_a_later_commit_index_replaces_it():
     incoming.begin((5, 1, 9, 0))
     incoming.add(b"old")
     incoming.begin(NAME)
-    assert (incoming.received_bytes, incoming.chunks) == (0, [])
+    assert (incoming.received_bytes, incoming.take_chunks()) == (0, [])
     incoming.drop_if_obsolete(6)
     assert incoming.name == NAME
     incoming.drop_if_obsolete(7)

@@ -8,12 +8,10 @@ from ringleader.consensus.tickets import (
 )
 
 
-def test_a_ticket_is_new_once_for_each_sender_and_term():
+def test_a_ticket_is_new_once_for_each_sender():
     answered = AnsweredTickets()
     answered.add(1, 5)
     assert [answered.is_new(*it) for it in [(1, 5), (1, 4), (2, 5)]] == [False, True, True]
-    answered.end_term()
-    assert answered.is_new(1, 5)
 
 
 def test_what_may_be_forgotten_counts_as_answered():

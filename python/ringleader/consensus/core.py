@@ -225,7 +225,8 @@ class CoreBase:
         self._lease = Lease(config.lease_ticks)
         self._send_wanted = False
         self._transfer = LeaderTransfer(config.priority_ticks, config.election_ticks)
-        self._answered_tickets = AnsweredTickets()
+        #: None until a proposal is forwarded to this leader, which most groups never see.
+        self._answered_tickets: AnsweredTickets | None = None
         #: The ticket of the last proposal that this node has forwarded, or 0.
         self._ticket = 0
 
@@ -567,7 +568,7 @@ class CoreBase:
         self._lease.end_term()
         self._send_wanted = False
         self._transfer.end_term()
-        self._answered_tickets.end_term()
+        self._answered_tickets = None
         self._keep_block(None, 0, 0, False)
 
     def campaign(self) -> None:
@@ -1079,6 +1080,8 @@ class CoreBase:
         # ticket's term refuses, and it remembers the ticket in case a duplicate arrives.
         if self.role_number != LEADER or message.term != self.term:
             return  # the leader of that term may have accepted a duplicate
+        if self._answered_tickets is None:
+            self._answered_tickets = AnsweredTickets()
         if not self._answered_tickets.is_new(message.sender, message.ticket):
             return
         index = 0

@@ -20,7 +20,7 @@ class IncomingSnapshot:
 
     name            that of the snapshot being received, or None.
     received_bytes  how much of it has arrived, or 0.
-    chunks          the chunks for the next `Ready`.
+    chunks          the chunks for the next `Ready`, or None, which saves an idle group a list.
     complete        the snapshot that the next `Ready` installs, or None.
 
     Args:
@@ -33,7 +33,7 @@ class IncomingSnapshot:
         self.name: tuple[int, int, int, int] | None = None
         self.received_bytes = 0
         self._crc = 0
-        self.chunks: list[SnapshotChunk] = []
+        self.chunks: list[SnapshotChunk] | None = None
         self.complete: Snapshot | None = None
         if partial is not None:
             index, term, total_bytes, checksum, received, crc = partial
@@ -46,7 +46,7 @@ class IncomingSnapshot:
         """Start receiving this snapshot, in place of any other."""
         self.drop()
         self.name = name
-        self.chunks.clear()
+        self.chunks = None
 
     def drop(self) -> None:
         """Stop receiving."""
@@ -68,6 +68,8 @@ class IncomingSnapshot:
         if self.received_bytes == total_bytes and self._crc != checksum:
             self.drop()
             return False
+        if self.chunks is None:
+            self.chunks = []
         self.chunks.append(SnapshotChunk(index, term, total_bytes, checksum, offset, data))
         return True
 
@@ -80,7 +82,7 @@ class IncomingSnapshot:
 
     def take_chunks(self) -> list[SnapshotChunk]:
         """Remove and return the chunks that storage has yet to get."""
-        chunks, self.chunks = self.chunks, []
+        chunks, self.chunks = self.chunks or [], None
         return chunks
 
     def take_complete(self) -> Snapshot | None:

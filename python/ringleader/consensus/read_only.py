@@ -28,6 +28,8 @@ class ReadOnly:
     wants_round     whether the next `Ready` begins a round.
     postponed       reads in step 1, as (context, requester).
     unconfirmed     reads in step 3, oldest first, as (round, read index, context, requester).
+
+    A process may have very many idle groups, so each list is None until it is needed.
     """
 
     __slots__ = ("postponed", "round", "round_acked", "unconfirmed", "wants_round")
@@ -35,12 +37,12 @@ class ReadOnly:
     def __init__(self) -> None:
         self.round = self.round_acked = 0
         self.wants_round = False
-        self.postponed: list[tuple[bytes, NodeId]] = []
-        self.unconfirmed: list[tuple[int, int, bytes, NodeId]] = []
+        self.postponed: list[tuple[bytes, NodeId]] | None = None
+        self.unconfirmed: list[tuple[int, int, bytes, NodeId]] | None = None
 
     def count(self) -> int:
         """The number of reads that wait."""
-        return len(self.postponed) + len(self.unconfirmed)
+        return len(self.postponed or ()) + len(self.unconfirmed or ())
 
     def begin_term(self) -> None:
         """Number the rounds anew, for a new leader."""
@@ -57,21 +59,27 @@ class ReadOnly:
 
     def postpone(self, context: bytes, requester: NodeId) -> None:
         """Keep a read until the leader's commit index covers the earlier terms."""
+        if self.postponed is None:
+            self.postponed = []
         self.postponed.append((context, requester))
 
     def take_postponed(self) -> list[tuple[bytes, NodeId]]:
         """Remove and return the postponed reads."""
-        reads, self.postponed = self.postponed, []
+        reads, self.postponed = self.postponed or [], None
         return reads
 
     def add(self, index: int, context: bytes, requester: NodeId) -> None:
         """Keep a read with its read index. Only a round that begins later can confirm it."""
+        if self.unconfirmed is None:
+            self.unconfirmed = []
         self.unconfirmed.append((self.round + 1, index, context, requester))
         self.wants_round = True
 
     def acknowledge(self, round: int) -> list[tuple[int, int, bytes, NodeId]]:
         """Record that a quorum has answered a newer round. Remove and return its reads."""
         self.round_acked = round
+        if not self.unconfirmed:
+            return []
         count = 0
         while count < len(self.unconfirmed) and self.unconfirmed[count][0] <= round:
             count += 1
@@ -82,9 +90,9 @@ class ReadOnly:
     def end_term(self) -> list[tuple[bytes, NodeId]]:
         """Remove and return all reads, which a leader that steps down has to refuse."""
         reads = self.take_postponed()
-        for _, _, context, requester in self.unconfirmed:
+        for _, _, context, requester in self.unconfirmed or ():
             reads.append((context, requester))
-        self.unconfirmed = []
+        self.unconfirmed = None
         self.wants_round = False
         return reads
 
@@ -103,7 +111,8 @@ class Lease:
         self._start = -NEVER
         self._is_given_up = False
         #: The rounds that no quorum has answered yet, oldest first, as (round, tick of sending).
-        self._sent: list[tuple[int, int]] = []
+        #: It is None until a round is sent.
+        self._sent: list[tuple[int, int]] | None = None
 
     def holds(self, now: int) -> bool:
         """Whether the lease is valid at this tick."""
@@ -111,10 +120,12 @@ class Lease:
 
     def awaits_round(self) -> bool:
         """Whether an answer to a round may renew the lease."""
-        return len(self._sent) != 0
+        return bool(self._sent)
 
     def round_sent(self, round: int, now: int) -> None:
         """Record the tick at which a round begins."""
+        if self._sent is None:
+            self._sent = []
         self._sent.append((round, now))
 
     def round_acked(self, round: int) -> None:
@@ -141,5 +152,5 @@ class Lease:
     def end_term(self) -> None:
         """Forget all about a leader's term."""
         self.revoke()
-        self._sent = []
+        self._sent = None
         self._is_given_up = False

@@ -10,4 +10,3 @@ cdef class AnsweredTickets:
 
     cpdef bint is_new(self, sender, int64_t ticket) except -1
     cpdef add(self, sender, int64_t ticket)
-    cpdef end_term(self)

@@ -51,8 +51,3 @@ class AnsweredTickets:
             ordered = sorted(tickets)
             self._floors[incarnation] = ordered[TICKETS_KEPT // 2]
             tickets.difference_update(ordered[: TICKETS_KEPT // 2 + 1])
-
-    def end_term(self) -> None:
-        """Forget all tickets, for a leader that steps down."""
-        self._tickets.clear()
-        self._floors.clear()
