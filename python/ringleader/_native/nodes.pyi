@@ -1,5 +1,7 @@
 from typing import Any, final
 
+NODE_NAME_BYTES_MAX: int
+
 @final
 class NodeMaker:
     def __new__(cls, node_type: type, no_tags: object, /) -> NodeMaker: ...
