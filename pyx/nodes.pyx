@@ -1,9 +1,10 @@
 # cython: binding=False, embedsignature=True, embedsignature.format=clinic
-"""Makes many `Node` objects at once, from their names or from their saved form."""
+"""Makes many `Node` objects at once, from their names or from their saved form, and sorts them."""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
-from cpython.object cimport Py_TYPE, PyTypeObject
+from cpython.object cimport Py_TYPE, PyObject, PyTypeObject
+from cpython.ref cimport Py_INCREF
 from cpython.unicode cimport PyUnicode_Compare, PyUnicode_DecodeUTF8
 from libc.math cimport INFINITY
 from libc.stdint cimport uint8_t
@@ -13,18 +14,24 @@ from ringleader.limits import NODE_NAME_BYTES_MAX
 
 cdef extern from *:
     """
+    #include <structmember.h>
+    /* The slots of a new instance are NULL. */
     static PyObject *rl_instance_of(PyTypeObject *type) { return type->tp_alloc(type, 0); }
-    /* The descriptor checks the type of `instance`. */
-    static int rl_set_slot(PyObject *descriptor, PyObject *instance, PyObject *value) {
-        return Py_TYPE(descriptor)->tp_descr_set(descriptor, instance, value);
-    }
+    #define rl_slot(instance, offset) ((PyObject **)((char *)(instance) + (offset)))
+    #define rl_member_of(descriptor) (((PyMemberDescrObject *)(descriptor))->d_member)
     """
+    ctypedef struct PyMemberDef:
+        int type
+        Py_ssize_t offset
+    int T_OBJECT_EX
     object rl_instance_of(type kind)
-    int rl_set_slot(object descriptor, object instance, object value) except -1
+    PyObject **rl_slot(object instance, Py_ssize_t offset) noexcept
+    PyMemberDef *rl_member_of(object descriptor) noexcept
 
 cdef extern from "Python.h":
     bint PyUnicode_IS_ASCII(object text) noexcept
     double PyFloat_Unpack8(const char *data, int is_little_endian) except? -1.0
+    void PyObject_GC_UnTrack(void *instance) noexcept
     PyTypeObject PyMemberDescr_Type
 
 cdef Py_ssize_t name_bytes_max = NODE_NAME_BYTES_MAX
@@ -90,25 +97,31 @@ cdef class NodeMaker:
     """
 
     cdef type _type
-    cdef object _name, _weight, _dc, _zone, _address, _tags  # the descriptors of the slots
+    cdef Py_ssize_t _name, _weight, _dc, _zone, _address, _tags  # the offsets of the slots
     cdef object _no_tags
 
     def __cinit__(self, type node_type not None, no_tags, /):
         self._type = node_type
-        self._name, self._weight = _slot(node_type, "name"), _slot(node_type, "weight")
-        self._dc, self._zone = _slot(node_type, "dc"), _slot(node_type, "zone")
-        self._address, self._tags = _slot(node_type, "address"), _slot(node_type, "tags")
+        self._name, self._weight = _offset(node_type, "name"), _offset(node_type, "weight")
+        self._dc, self._zone = _offset(node_type, "dc"), _offset(node_type, "zone")
+        self._address, self._tags = _offset(node_type, "address"), _offset(node_type, "tags")
         self._no_tags = no_tags
 
     cdef object _unchecked(self, name, weight, dc, zone, address):
         node = rl_instance_of(self._type)
-        rl_set_slot(self._name, node, name)
-        rl_set_slot(self._weight, node, weight)
-        rl_set_slot(self._dc, node, dc)
-        rl_set_slot(self._zone, node, zone)
-        rl_set_slot(self._address, node, address)
-        rl_set_slot(self._tags, node, self._no_tags)
+        _fill(node, self._name, name)
+        _fill(node, self._weight, weight)
+        _fill(node, self._dc, dc)
+        _fill(node, self._zone, zone)
+        _fill(node, self._address, address)
+        _fill(node, self._tags, self._no_tags)
+        # Texts, a number and no tags cannot be part of a cycle. Python treats such tuples alike.
+        PyObject_GC_UnTrack(<void *>node)
         return node
+
+    cdef object _name_of(self, node):
+        cdef PyObject *name = rl_slot(node, self._name)[0] if type(node) is self._type else NULL
+        return node.name if name == NULL else <object>name
 
     def named(self, list names not None, /):
         """`Node(name)` for each name."""
@@ -116,6 +129,20 @@ cdef class NodeMaker:
             self._unchecked(name, 1.0, "", "", "") if _is_plain(name) else self._type(name)
             for name in names
         ]
+
+    def _key(self, node, /):
+        return self._name_of(node)
+
+    def sort(self, list nodes not None, /):
+        """Sort nodes by name, in place. Returns the first name that two of them have, or None."""
+        nodes.sort(key=self._key)
+        last = None
+        for node in nodes:
+            name = self._name_of(node)
+            if name == last:
+                return name
+            last = name
+        return None
 
     def read(self, data, Py_ssize_t at, Py_ssize_t end, Py_ssize_t count, what, /):
         """Read `count` saved nodes from data[at:end]. Returns them, and the place after them.
@@ -150,11 +177,20 @@ cdef class NodeMaker:
         return tuple(nodes), fields.at
 
 
-cdef object _slot(type node_type, str name):
-    descriptor = getattr(node_type, name)
-    if Py_TYPE(descriptor) != &PyMemberDescr_Type:
+cdef Py_ssize_t _offset(type node_type, str name) except -1:
+    descriptor = node_type.__dict__.get(name)
+    if (
+        Py_TYPE(descriptor) != &PyMemberDescr_Type
+        or descriptor.__objclass__ is not node_type
+        or rl_member_of(descriptor).type != T_OBJECT_EX
+    ):
         raise TypeError(f"{node_type.__name__}.{name} is not a slot")
-    return descriptor
+    return rl_member_of(descriptor).offset
+
+
+cdef inline void _fill(node, Py_ssize_t offset, value) noexcept:
+    Py_INCREF(value)
+    rl_slot(node, offset)[0] = <PyObject *>value
 
 
 cdef inline bint _is_plain(name) except -1:

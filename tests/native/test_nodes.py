@@ -103,3 +103,24 @@ def test_a_class_without_the_slots_is_refused():
 
     with pytest.raises(TypeError, match=r"Plain\.name is not a slot"):
         native.NodeMaker(Plain, NO_TAGS)
+
+
+class Server(Node):
+    pass
+
+
+@pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
+def test_nodes_are_sorted_and_the_first_repeated_name_is_found(kernel):
+    maker, chance = kernel.NodeMaker(Node, NO_TAGS), random.Random(1)
+    ordered = [*NODES[:2], Server("ba"), *NODES[2:]]
+    nodes = chance.sample(ordered, len(ordered))
+    assert maker.sort(nodes) is None and nodes == ordered
+    assert maker.sort([]) is None
+    nodes += [Node("é"), Server("b")]
+    assert maker.sort(nodes) == "b"
+
+
+@pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
+def test_a_node_without_a_name_cannot_be_sorted(kernel):
+    with pytest.raises(AttributeError, match="name"):
+        kernel.NodeMaker(Node, NO_TAGS).sort([Node("a"), object.__new__(Node)])

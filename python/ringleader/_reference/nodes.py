@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import struct
+from itertools import pairwise
 from typing import Any
 
 from ringleader.errors import FormatError
@@ -56,6 +57,11 @@ class NodeMaker:
     def named(self, names: list[str], /) -> list[Any]:
         """`Node(name)` for each name."""
         return [self._type(name) for name in names]
+
+    def sort(self, nodes: list[Any], /) -> str | None:
+        """Sort nodes by name, in place. Returns the first name that two of them have, or None."""
+        nodes.sort(key=lambda node: node.name)
+        return next((left.name for left, right in pairwise(nodes) if left.name == right.name), None)
 
     def read(
         self, data: bytes, at: int, end: int, count: int, what: str, /

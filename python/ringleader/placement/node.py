@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from itertools import filterfalse, pairwise
+from itertools import filterfalse
 from operator import attrgetter
 
 from ringleader import kernels, limits
@@ -223,7 +223,6 @@ _set_name, _set_weight, _set_dc, _set_zone, _set_address, _set_tags = (
     vars(Node)[name].__set__ for name in Node.__match_args__
 )
 _values = attrgetter(*Node.__match_args__)
-_name_of = attrgetter("name")
 
 
 def _refuse(message: str) -> typing.NoReturn:
@@ -241,9 +240,8 @@ def replaced(node: Node, /, **changes: typing.Any) -> Node:
     return replace(node, **changes)
 
 
-def node_maker() -> kernels.nodes.NodeMaker:
-    """The kernel that makes many nodes at once."""
-    return kernels.nodes.NodeMaker(Node, _NO_TAGS)
+#: The kernel that makes and sorts many nodes at once.
+node_maker = kernels.nodes.NodeMaker(Node, _NO_TAGS)
 
 
 def _bare(nodes: Iterable[Node]) -> list[Node]:
@@ -271,12 +269,11 @@ def _of_members(members: list[typing.Any], known: Iterable[Node]) -> list[Node]:
         return members
     if types != {str}:
         return [as_node(member) for member in members]
-    maker = node_maker()
     plain = {node.name: node for node in _bare(known) if node.weight == 1.0}
     if not plain:
-        return maker.named(members)
+        return node_maker.named(members)
     new = list(filterfalse(plain.__contains__, members))
-    plain.update(zip(new, maker.named(new), strict=True))
+    plain.update(zip(new, node_maker.named(new), strict=True))
     return list(map(plain.__getitem__, members))
 
 
@@ -324,8 +321,6 @@ def sorted_nodes(
         made = _of_members(list(members), known)
     if len(made) > limits.NODES_MAX:
         raise LimitError(f"{len(made)} nodes are too many; at most {limits.NODES_MAX} are allowed")
-    made.sort(key=_name_of)
-    if len(set(map(_name_of, made))) < len(made):
-        twice = next(left for left, right in pairwise(map(_name_of, made)) if left == right)
+    if (twice := node_maker.sort(made)) is not None:
         raise DuplicateNode(f"node {twice!r} is given twice; names must be distinct")
     return tuple(made)

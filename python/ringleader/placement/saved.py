@@ -199,7 +199,7 @@ class Reader:
             raise FormatError(
                 f"the saved {self.what} is too short for the {node_count} nodes it claims"
             )
-        nodes, self.at = node_maker().read(self.data, self.at, self.end, node_count, self.what)
+        nodes, self.at = node_maker.read(self.data, self.at, self.end, node_count, self.what)
         return nodes
 
 
