@@ -50,9 +50,9 @@ RL_INLINE size_t first_to_name(const rl_ring *ring, size_t point) {
     return (size_t)(ring->tokens[point - FOLLOWERS] >> (64 - ring->slice_bits));
 }
 
-/* Fill a slice with `count` points, whose tokens and owners are followed by the next ones. */
-RL_INLINE void fill_slice(rl_slice *RL_RESTRICT slice, const uint64_t *RL_RESTRICT tokens,
-                          const uint32_t *RL_RESTRICT owners, size_t count, uint32_t slice_bits) {
+/* Fill a slice with `count` points, whose words are followed by those of the next ones. */
+RL_INLINE void fill_slice(rl_slice *RL_RESTRICT slice, const uint32_t *RL_RESTRICT words,
+                          size_t count) {
     /* Row n has the bits that are set in the words of a slice with n points: none for an own point,
      * the fraction for a follower, and all for the rest.  The last row is for a crowded slice. */
     enum { OWN = 0, NEXT = -0x10000, NONE = -1 };
@@ -69,23 +69,36 @@ RL_INLINE void fill_slice(rl_slice *RL_RESTRICT slice, const uint64_t *RL_RESTRI
     };
     const int32_t *mask = hidden[count < RL_SLICE_WORDS ? count : RL_SLICE_WORDS];
     RL_UNROLL(1) /* GCC does not vectorize a loop that it has unrolled */
-    for (size_t i = 0; i < RL_SLICE_WORDS; i++) {
-        const uint32_t fraction = (uint32_t)(tokens[i] >> (48 - slice_bits)) << 16;
-        slice->words[i] = (fraction | owners[i] | (uint32_t)mask[i]) ^ FLIP;
-    }
+    for (size_t i = 0; i < RL_SLICE_WORDS; i++)
+        slice->words[i] = (words[i] | (uint32_t)mask[i]) ^ FLIP;
 }
 
-/* Fill slices[lo..hi) from the points and the starts. */
+/* The words of `count` points from `first` on, whose sign bit is not yet flipped. */
+RL_INLINE void make_words(uint32_t *RL_RESTRICT words, const rl_ring *ring, size_t first,
+                          size_t count) {
+    const uint64_t *tokens = ring->tokens + first;
+    const uint32_t *owners = ring->owners + first, shift = 48 - ring->slice_bits;
+    for (size_t i = 0; i < count; i++) words[i] = (uint32_t)(tokens[i] >> shift) << 16 | owners[i];
+}
+
+/* Fill slices[lo..hi) from the points and the starts.  Each point appears in several slices, so the
+ * words of some hundred points are made first. */
 RL_INLINE void fill_slices(const rl_ring *given, size_t lo, size_t hi) {
+    enum { POINTS_TOGETHER = 512 };
+    uint32_t words[POINTS_TOGETHER + RL_SLICE_WORDS];
     const rl_ring ring = *given; /* no write can change a local */
     const uint32_t wider = ring.start_bits - ring.slice_bits;
-    size_t first = ring.starts[lo << wider];
-    for (size_t slice = lo; slice < hi; slice++) {
-        const size_t end = ring.starts[(slice + 1) << wider];
-        rl_prefetch_beyond(ring.slices + slice, 32 * sizeof *ring.slices);
-        fill_slice(ring.slices + slice, ring.tokens + first, ring.owners + first, end - first,
-                   ring.slice_bits);
-        first = end;
+    for (size_t slice = lo; slice < hi;) {
+        const size_t first = ring.starts[slice << wider];
+        const size_t left = ring.starts[(hi - 1) << wider] - first;
+        const size_t last = left < POINTS_TOGETHER ? left : POINTS_TOGETHER;
+        make_words(words, &ring, first, last + RL_SLICE_WORDS);
+        for (size_t at = 0; slice < hi && at <= last; slice++) {
+            const size_t end = ring.starts[(slice + 1) << wider] - first;
+            rl_prefetch_beyond(ring.slices + slice, 32 * sizeof *ring.slices);
+            fill_slice(ring.slices + slice, words + at, end - at);
+            at = end;
+        }
     }
 }
 
