@@ -78,6 +78,8 @@ rl_simd()  # decided here, under the import lock, and then only read
 
 cdef object np = LazyModule("numpy")
 cdef object _serials = _counter(1)
+# glibc gives each larger block back to the system when it is freed.
+cdef size_t _RECYCLED_BYTES_MAX = 32 << 20
 
 
 def simd_supported():
@@ -306,13 +308,19 @@ cdef class Table:
             # One extra, to align them to their size.
             words = ((<size_t>1 << slice_bits) + 1) * (sizeof(rl_slice) // sizeof(uint64_t))
         # New pages cost as much as the sort. One block is large enough for huge pages sooner than
-        # four, and the allocator keeps it for the next table.
-        cdef _Buffer whole = _empty(2 * (words + room) + room + starts, 4)
-        self._tokens = whole.part(8 * words, room, 8)
-        self._owners = whole.part(8 * (words + room), room, 4)
-        self._starts = whole.part(8 * (words + room) + 4 * room, starts, 4)
+        # several, but the allocator keeps only blocks of a limited size for the next table.
+        cdef size_t index_bytes = 8 * words + 4 * (starts + 1), point_bytes = 12 * room
+        cdef _Buffer index, points
+        if index_bytes + point_bytes < _RECYCLED_BYTES_MAX:
+            index = _empty((index_bytes + point_bytes) // 4, 4)
+            points = index.part(index_bytes, point_bytes // 4, 4)
+        else:
+            index, points = _empty(index_bytes // 4, 4), _empty(point_bytes // 4, 4)
+        self._tokens = points.part(0, room, 8)
+        self._owners = points.part(8 * room, room, 4)
+        self._starts = index.part(8 * words, starts, 4)
         if slice_bits:
-            self._slices = whole.part(0, words, 8)
+            self._slices = index.part(0, words, 8)
         self._point_ring(start_bits, slice_bits)
         return 0
 
