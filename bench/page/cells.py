@@ -49,7 +49,7 @@ def size(row: Comparison, ratio: Ratio) -> str:
 
 
 def verdict(row: Comparison, other: Entry) -> str:
-    """Return the outcome against another contestant, with the least and the most of the rounds."""
+    """Return the outcome against another contestant, with the interval of its ratio."""
     ratio = row.ratio(other)
     if ratio.outcome in UNDECIDED:
         shown = ratio

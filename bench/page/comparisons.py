@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import product
-from math import inf
+from math import comb, inf
 from statistics import median
 from typing import Any, Literal
 
 from bench.page.contents import ONLY_PEER, is_shown
 
-#: A lead or a loss is at least this factor in the median. A tie is within it in every round.
+#: A lead or a loss is at least this factor in the median. A tie has its whole interval within it.
 MARGIN = 1.05
 NANOSECONDS, RATE = "ns", "/s"
 
@@ -42,7 +42,10 @@ class Entry:
 
 @dataclass(frozen=True)
 class Ratio:
-    """How many times better ours is than another: the median, least and most over the rounds."""
+    """How many times better ours is than another, in the median of the rounds.
+
+    `least` and `most` bound the confidence interval of that median.
+    """
 
     median: float
     least: float
@@ -87,7 +90,10 @@ class Comparison:
         own, theirs = self.ours.values, other.values
         pairs = zip(own, theirs, strict=True) if len(own) == len(theirs) else product(own, theirs)
         ratios = [quotient(a, b) if self.unit == RATE else quotient(b, a) for a, b in pairs]
-        return Ratio(median(ratios), min(ratios), max(ratios), min(len(own), len(theirs)))
+        ratios.sort()
+        outside = outside_the_interval(len(ratios)) if len(own) == len(theirs) else 0
+        least, most = ratios[outside], ratios[-1 - outside]
+        return Ratio(median(ratios), least, most, min(len(own), len(theirs)))
 
     @property
     def best_peer(self) -> Entry | None:
@@ -105,6 +111,17 @@ class Comparison:
     @property
     def outcome(self) -> Outcome | None:
         return self.ratio(self.best_peer).outcome if self.best_peer else None
+
+
+def outside_the_interval(rounds: int) -> int:
+    """How many rounds at each end lie outside the 95% interval of the median, by the sign test.
+
+    Up to eight rounds, none does.
+    """
+    outside = 0
+    while 2 * sum(comb(rounds, below) for below in range(outside + 2)) <= 0.05 * 2**rounds:
+        outside += 1
+    return outside
 
 
 def quotient(above: float, below: float) -> float:

@@ -91,7 +91,8 @@ def test_build(compare: Compare, size: int) -> None:
     ]
     title = f"Place the virtual nodes of {len(nodes):,} nodes"
     goal = Within(1.1, PACKED) if size < 1_000 else Faster(1.3, PACKED)
-    compare(Case(title, "point", contestants, [goal], in_cpu_time=True))
+    rounds = scaled(15 if size <= 10_000 else 3, 2)
+    compare(Case(title, "point", contestants, [goal], in_cpu_time=True, rounds=rounds))
 
 
 @pytest.mark.parametrize("size", SIZES)

@@ -122,6 +122,7 @@ class Case:
     """What is compared: contestants that do the same work.  The first one is ours.
 
     With `in_cpu_time`, turns are timed by the CPU time of this process, with all its threads.
+    A close contest can ask for more `rounds`, which it gets however long they take.
     """
 
     title: str
@@ -129,6 +130,7 @@ class Case:
     contestants: Sequence[Contestant | Absent]
     goals: Sequence[Goal] = ()
     in_cpu_time: bool = False
+    rounds: int = ROUNDS_MIN
 
     @property
     def ours(self) -> Contestant:
@@ -223,7 +225,7 @@ def checksum(answers: Any) -> int:
 
 
 def measure(case: Case) -> Result:
-    """Run the case: `ROUNDS_MAX` rounds, or as many of at least `ROUNDS_MIN` as time allows.
+    """Run the case: `ROUNDS_MAX` rounds, or as many of at least `case.rounds` as time allows.
 
     Raises:
         AssertionError: a contestant's answers changed between its first lap and its last.
@@ -239,8 +241,8 @@ def measure(case: Case) -> Result:
     gc.collect()
     gc.freeze()
     try:
-        for round_number in range(ROUNDS_MAX):
-            if round_number >= ROUNDS_MIN and perf_counter() - began > CASE_SECONDS:
+        for round_number in range(max(ROUNDS_MAX, case.rounds)):
+            if round_number >= case.rounds and perf_counter() - began > CASE_SECONDS:
                 break
             gc.collect()
             gc.disable()
