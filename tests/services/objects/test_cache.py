@@ -99,6 +99,20 @@ def test_a_slow_method_loses_its_turn_but_not_its_values() -> None:
     assert not stored.model.cache._queues
 
 
+def test_rows_that_change_while_they_are_decoded_leave_no_outdated_value(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A deposed leader goes on decoding while it applies the batches of its successor."""
+    (stored := Stored(Model(State, ""))).do(lambda it: fill(it, 500))
+    rows = dict(stored.rows)
+    stored.do(lambda it: it.jobs[1].notes.append("x"))
+    newer, stored.rows, put = stored.rows, rows, KeptItems._put
+    stored.model.cache.clear()
+    monkeypatch.setattr(KeptItems, "_put", lambda *args: rows.update(newer) or put(*args))
+    assert stored.do(lambda it: it.jobs[1].notes, "look") == "[]"
+    assert stored.do(lambda it: it.jobs[1].notes, "look") == "['x']"
+
+
 # --- memory --------------------------------------------------------------------------------------
 
 

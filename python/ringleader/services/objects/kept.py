@@ -265,8 +265,9 @@ class KeptItems(Kept):
         self._has_key_shadows = self._key is not None and not self._key.is_sealed
         self.is_sealed = all(part.is_sealed for part in codec.parts)
 
-        pages = Pages(rows, name)
         self._stale += self.inner.outdated(rows)
+        rows = _copy_of_table(rows, name)
+        pages = Pages(rows, name)
         if not (self._pages and self._decode_changes(owner, pages)):
             self._decode_all(owner, pages)
         self.inner.drop_spare()
@@ -277,7 +278,7 @@ class KeptItems(Kept):
         if [*self._pages] != self._ids or pages.has_directory != self.has_directory:
             self._ids = [*self._pages]
             self._rows = [*pages.all_rows(), (name, HEAD)] if pages.has_directory else []
-        self._contents, self._version = rows.get_all(self._rows), rows.version
+        self._contents, self._version = rows.get_all(self._rows), owner.rows.version
         self._count()
         self.is_whole = True
 
@@ -582,6 +583,18 @@ class KeptItems(Kept):
         self._count()
         self.is_whole = True
         return True
+
+
+def _copy_of_table(rows: RowView, name: str) -> RowView:
+    """Return the rows of a table in a view that stays the same while its items are decoded.
+
+    The rows of a command can change meanwhile, if it is postponed or its leader is deposed.
+    """
+    pages = Pages(rows, name)
+    if not pages.has_directory:
+        return rows  # its pages are read once, and each later call compares them again
+    own = [*pages.all_rows(), (name, HEAD)]
+    return RowView(dict(zip(own, rows.get_all(own), strict=True)))
 
 
 def _items_of_other_pages(pages: dict[int, bytes], others: dict[int, bytes]) -> dict[int, Raw]:
