@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import itertools
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -40,6 +41,10 @@ class Reports:
         time.sleep(2 * STALL_S)  # longer than a leader waits before it yields to the preferred one
         self.make(journal)
         time.sleep(2 * STALL_S)
+
+    @command
+    def pause(self, ms: int) -> None:
+        ctypes.PyDLL(None).usleep(1000 * ms)
 
     @query
     def preview(self, journal: str) -> None:
@@ -98,7 +103,23 @@ def test_a_call_that_holds_the_gil_ends(
         assert runs <= len(names) + 2
         name = "preview" if method == "preview" else "make"
         assert f"during Reports.{name}" in warnings(cluster, names)
-    assert "round trip" not in "".join(it.read_text("utf-8") for it in tmp_path.glob("*.log"))
+    for log in (it.read_text("utf-8") for it in tmp_path.glob("*.log")):
+        assert "round trip" not in log
+        assert log.count("stood still") <= 1
+
+
+def test_short_stalls_are_logged_once_and_keep_no_long_slack(tmp_path: Path) -> None:
+    with Processes(tmp_path, "raft", Reports) as cluster:
+        reports = cluster.client.get(timeout=WAIT_S)
+        warnings(cluster, "abc")
+        reports.make(str(tmp_path / "runs"))
+        ends_s, pauses_ms = time.monotonic() + 10 * STALL_S + 2, itertools.cycle([600, 700, 800])
+        while time.monotonic() < ends_s:
+            reports.pause(next(pauses_ms))
+            time.sleep(1)
+        assert 0 < max(cluster.ask(name, slack_s) for name in "abc") < STALL_S
+    counts = [it.read_text("utf-8").count("Reports.pause") for it in tmp_path.glob("*.log")]
+    assert max(counts) == 1
 
 
 def test_the_longer_timeout_ends(tmp_path: Path) -> None:

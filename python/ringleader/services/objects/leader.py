@@ -159,26 +159,25 @@ class ObjectReplica(Replica):
         self._running_since_s = 0.0
         self._batch_count = 0
         self._on_stall = on_stall
-        #: The slack of the election timeout after a stall, and the time at which it ends.
-        self._stall_ticks, self._stall_until_s = 0, 0.0
+        #: The time at which the slack after a stall ends, by its ticks.
+        self._stalls: dict[int, float] = {}
 
     # --- stalls --------------------------------------------------------------------------------
 
     @property
     def expects_stalls(self) -> bool:
         """Whether the election timeout is longer, because a method has stopped this member."""
-        return self._stall_ticks > 0
+        return bool(self._stalls)
 
     def allow_for_stall(self, ticks: int, tick_s: float) -> None:
         """Expect the next leaders to stand still as long, if a method may have been the cause."""
         if not (self.leads or self.expects_stalls):
             return
         if method_s := self._on_stall(ticks * tick_s):
-            slack = min(OBJECT_STALL_SLACK_FACTOR * ticks, OBJECT_STALL_SLACK_S_MAX / tick_s)
+            slack = int(min(OBJECT_STALL_SLACK_FACTOR * ticks, OBJECT_STALL_SLACK_S_MAX / tick_s))
             kept_s = min(OBJECT_STALL_KEPT_FACTOR * method_s, OBJECT_STALL_KEPT_S_MAX)
-            self._stall_ticks = max(self._stall_ticks, int(slack))
-            self._stall_until_s = max(self._stall_until_s, self.clock.now_s() + kept_s)
-            self.core.slack_ticks = max(self.core.slack_ticks, self._stall_ticks)
+            self._stalls[slack] = max(self._stalls.get(slack, 0.0), self.clock.now_s() + kept_s)
+            self.core.slack_ticks = max(self.core.slack_ticks, slack)
             self.core.postpone_yielding()
 
     def keep_leading(self) -> None:
@@ -189,11 +188,11 @@ class ObjectReplica(Replica):
 
     def set_election_slack(self, ticks: int) -> None:
         """Lengthen the election timeout by `ticks`, or by the slack after a stall until it ends."""
-        has_ended = self.expects_stalls and self.clock.now_s() > self._stall_until_s
-        if has_ended:
-            self._stall_ticks = 0
-        super().set_election_slack(max(ticks, self._stall_ticks))
-        if has_ended:
+        ended = [slack for slack, until_s in self._stalls.items() if self.clock.now_s() > until_s]
+        for slack in ended:
+            del self._stalls[slack]
+        super().set_election_slack(max([ticks, *self._stalls]))
+        if ended:
             self.driver.wake()  # a quiesced follower has noted its longer timeout
 
     # --- requests ------------------------------------------------------------------------------

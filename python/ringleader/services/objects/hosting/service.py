@@ -106,6 +106,8 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         self._platform_warning: str | None = None
         #: A sentence on the last stall that could cause an election, while replicas allow for it.
         self._stall_warning: str | None = None
+        #: The methods that the log has named meanwhile. Their further stalls are not logged.
+        self._stalled_methods: set[str] = set()
 
     # --- replicas -------------------------------------------------------------------------------
 
@@ -236,7 +238,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         if self._stall_warning and not any(
             isinstance(it, ObjectReplica) and it.expects_stalls for it in self.runtime.shards
         ):
-            self._stall_warning = None
+            self._stall_warning, self._stalled_methods = None, set()
         calls.expire()
         calls.poll_watches()
         needs_old_classes = False
@@ -325,8 +327,9 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
                 "slower for a while. If that method holds the GIL, divide its long calls into C, "
                 "and keep large data in a Table"
             )
-            if warning != self._stall_warning:  # each shard reports the same stall
+            if not self._stalled_methods.issuperset(methods):
                 self.runtime.logger.warning(warning)
+            self._stalled_methods.update(methods)
             self._stall_warning = warning
         return max(methods.values(), default=0.0)
 
