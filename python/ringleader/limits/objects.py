@@ -102,6 +102,8 @@ OBJECT_QUERY_THREADS_MAX: Final = 32
 #: The default for the memory of a member's decoded values, and what an entry takes without any.
 OBJECT_CACHE_BYTES: Final = 2**30
 OBJECT_CACHE_ENTRY_BYTES: Final = 2**11
+#: An entry of this size takes about a second to decode. One of them may stay above the limit.
+OBJECT_CACHE_OVERSIZED_BYTES: Final = 2**27
 #: A call takes an entry with at most this much memory without waiting for its turn.
 OBJECT_CACHE_SMALL_BYTES: Final = 2**16
 #: A method loses its turn once it has run for as long as its entries take to decode, at this much

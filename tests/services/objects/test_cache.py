@@ -20,7 +20,7 @@ from runtime.counter import TIMEOUT_S, wait_for
 from services.objects.test_live_copies import STEPS, CountedRows, Job, Point, State, Stored, fill
 
 from ringleader.errors import SettingError, StateError
-from ringleader.limits import OBJECT_CACHE_ENTRY_BYTES
+from ringleader.limits import OBJECT_CACHE_ENTRY_BYTES, OBJECT_CACHE_OVERSIZED_BYTES
 from ringleader.replicated import query, replicate
 from ringleader.replicated.testing import local_members
 from ringleader.services.objects import cache
@@ -131,6 +131,19 @@ def test_the_cache_drops_what_was_used_least_recently_and_what_can_never_fit() -
         loan.end()
         hits += name if was_kept else "-"
     assert (hits, kept.memory) == ("--a-a---ab", kept.memory_max)
+
+
+def test_the_last_oversized_entry_stays_in_addition_to_the_limit() -> None:
+    kept, hits = Cache(), ""
+    kept.memory_max = 2 * OBJECT_CACHE_ENTRY_BYTES
+    for name in "aXabcbXcbYYX":
+        loan, was_kept = borrow(kept, name, OBJECT_CACHE_OVERSIZED_BYTES * name.isupper())
+        loan.end()
+        hits += name if was_kept else "-"
+        assert kept.memory <= OBJECT_CACHE_OVERSIZED_BYTES + 3 * OBJECT_CACHE_ENTRY_BYTES
+    assert hits == "--a--bXcb-Y-"
+    kept.clear()
+    assert kept.memory == 0
 
 
 def test_an_entry_does_not_come_back_after_its_object_was_deleted() -> None:

@@ -11,8 +11,12 @@ cdef class Cache:
     cdef readonly dict damage
     cdef object _lock
     cdef readonly object _objects
+    cdef object _oversized
     cdef readonly dict _queues
 
+    @cython.locals(memory=int64_t)
+    cdef _add(self, entries, key, entry)
+    cdef _note_removal(self, entry)
     cdef _shrink(self)
 
 
@@ -32,8 +36,9 @@ cdef class Loan:
 
     @cython.locals(cache=Cache)
     cpdef take(self, kind, name, codec)
-    @cython.locals(cache=Cache, memory=int64_t)
     cpdef end(self)
+    @cython.locals(cache=Cache)
+    cpdef _put_back(self, source)
     cdef bint _join_queue(self) except -1
     @cython.locals(following=Loan)
     cdef _leave_queue(self)

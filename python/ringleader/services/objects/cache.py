@@ -9,6 +9,9 @@ outdated or made twice costs only time.
 To spare that time, the calls that need large entries of an object take turns. An object has one
 queue, and a call uses one object, so no two calls can wait for each other. A method that runs for
 longer than its entries take to decode loses its turn, so that it holds up no other call.
+
+A field that is far above the limit would make each call decode for many seconds, and needs its
+memory during those calls anyway. So the last such *oversized* entry stays in addition to the limit.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 from ringleader.limits import (
     OBJECT_CACHE_BYTES,
     OBJECT_CACHE_ENTRY_BYTES,
+    OBJECT_CACHE_OVERSIZED_BYTES,
     OBJECT_CACHE_SMALL_BYTES,
     OBJECT_CONVERSION_S,
     OBJECT_DECODED_BYTES_PER_S,
@@ -106,6 +110,8 @@ class Cache:
         #: Guards `memory` and what follows. Nobody waits or frees an entry while holding it.
         self._lock = threading.RLock()
         self._objects: OrderedDict[ObjectKey, _Entries] = OrderedDict()
+        #: The entry among those that does not count towards the limit, if there is one.
+        self._oversized: Entry | None = None
         #: The call whose turn it is, and then those that wait. No queue is empty.
         self._queues: dict[ObjectKey, list[Loan]] = {}
 
@@ -120,7 +126,8 @@ class Cache:
         with self._lock:
             if (entries := self._objects.pop(key, None)) is not None:
                 entries.is_forgotten = True
-                self.memory -= sum(it.memory + OBJECT_CACHE_ENTRY_BYTES for it in entries.values())
+                for entry in entries.values():
+                    self._note_removal(entry)
         for (kind, field), cost in self.costs.copy().items():
             if (kind, cost.name) == key:
                 self.costs.pop((kind, field), None)
@@ -133,17 +140,38 @@ class Cache:
         for key in keys:
             self.forget(key)
 
+    def _add(self, entries: _Entries, key: _EntryKey, entry: Entry) -> None:
+        """Keep an entry if it fits the limit, or else in place of the last oversized one."""
+        memory = entry.memory + OBJECT_CACHE_ENTRY_BYTES
+        if memory > self.memory_max:
+            if memory < OBJECT_CACHE_OVERSIZED_BYTES:
+                return
+            self._oversized = entry
+        entries[key] = entry
+        self.memory += memory
+
+    def _note_removal(self, entry: Entry) -> None:
+        self.memory -= entry.memory + OBJECT_CACHE_ENTRY_BYTES
+        if entry is self._oversized:
+            self._oversized = None
+
     def _shrink(self) -> None:
-        """Drop entries until the rest is within the limit."""
+        """Drop entries until the rest is within the limit, apart from the oversized one."""
         dropped = []
         with self._lock:
-            while self.memory > self.memory_max and self._objects:
+            spared, memory_max = self._oversized, self.memory_max
+            if spared is not None:
+                memory_max += spared.memory + OBJECT_CACHE_ENTRY_BYTES
+            while self.memory > memory_max and self._objects:
                 key, entries = next(iter(self._objects.items()))
-                if entries:
-                    dropped.append(entries.popitem(last=False)[1])
-                    self.memory -= dropped[-1].memory + OBJECT_CACHE_ENTRY_BYTES
+                oldest = next((name for name, it in entries.items() if it is not spared), None)
+                if oldest is not None:
+                    dropped.append(entries.pop(oldest))
+                    self._note_removal(dropped[-1])
                 if not entries:
                     del self._objects[key]
+                elif oldest is None:
+                    self._objects.move_to_end(key)
 
 
 class Loan:
@@ -201,7 +229,7 @@ class Loan:
                 if is_small or self._is_queued or not self._join_queue():
                     if found is not None:
                         del source[key]
-                        cache.memory -= found.memory + OBJECT_CACHE_ENTRY_BYTES
+                        cache._note_removal(found)
                     entry = self.entries[key] = found or kind()
                     return entry
             self.paused(self._wait)
@@ -220,11 +248,8 @@ class Loan:
             if not source.is_forgotten:
                 entries = source if entries is None else entries
                 for key, entry in self.entries.items():
-                    memory = entry.memory + OBJECT_CACHE_ENTRY_BYTES
-                    is_valid = entry.is_whole and not entry.is_exposed
-                    if is_valid and memory <= cache.memory_max and key not in entries:
-                        entries[key] = entry
-                        cache.memory += memory
+                    if entry.is_whole and not entry.is_exposed and key not in entries:
+                        cache._add(entries, key, entry)
             if entries is not None and (entries or self.key in cache._queues):
                 cache._objects[self.key] = entries
         self.entries, self._source = {}, None

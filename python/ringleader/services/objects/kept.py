@@ -588,7 +588,7 @@ class KeptItems(Kept):
 def _copy_of_table(rows: RowView, name: str) -> RowView:
     """Return the rows of a table in a view that stays the same while its items are decoded.
 
-    The rows of a command can change meanwhile, if it is postponed or its leader is deposed.
+    The rows of a command can change meanwhile, if its leader is deposed.
     """
     pages = Pages(rows, name)
     if not pages.has_directory:

@@ -61,7 +61,7 @@ def shard_warnings(shard: ObjectShardStatus, machine: ObjectMachine) -> Iterator
             if cost.memory > model.cache.memory_max:
                 yield (
                     f"{model.name}.{field} of the object {cost.name!r} takes {cost.memory} bytes "
-                    "of memory, which is more than the cache holds, so each call decodes it anew: "
+                    "of memory, which is more than the cache holds, so calls may decode it anew: "
                     "raise cache_bytes=, or the setting limits.object_cache_bytes_max"
                 )
             yield (
