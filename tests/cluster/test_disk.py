@@ -7,12 +7,11 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
-from cluster.pages import status
 from cluster.processes import Cluster, wait_until
 from support.needs import needs_root
 
@@ -123,7 +122,7 @@ def test_a_full_disk_of_one_of_three(tmp_path: Path, disk: Path) -> None:
         wait_until(lambda: write(cluster, "eu-2", "again", "v"), "it takes part again")
 
 
-def test_a_node_whose_own_log_fills_its_disk_refetches_only_when_that_can_succeed(
+def test_a_node_whose_own_log_fills_its_disk_keeps_it_and_names_a_step_that_works(
     tmp_path: Path, disk: Path
 ) -> None:
     def said_at_exit() -> str:
@@ -131,29 +130,18 @@ def test_a_node_whose_own_log_fills_its_disk_refetches_only_when_that_can_succee
         assert any((disk / "log").glob("*.log"))
         return node.log.read_text("utf-8").rpartition("--- life")[2]
 
-    other = tmp_path / "c" / "eu-3"
-    other.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2g", "tmpfs", str(other)], check=True)
-    with ExitStack() as stack:
-        stack.callback(subprocess.run, ["umount", "--lazy", str(other)], check=True)
-        cluster = stack.enter_context(Cluster(tmp_path / "c", settings={"shards": 1}))
+    with Cluster(tmp_path / "c", settings={"shards": 1}) as cluster:
         cluster.start()
         cluster.healthy("eu-2")
         node, keys = cluster.nodes["eu-1"], [f"k{number}" for number in range(1200)]
         for key in keys:
             wait_until(partial(write, cluster, "eu-2", key, VALUE), "the others take writes")
-        said_at_exit()
-        cluster.launch("eu-1")
-        assert "enlarge the disk, or delete keys" in said_at_exit()
+        advice = f"move {disk / 'log'} to another disk"
+        assert advice in said_at_exit()
         assert cluster.call("eu-2", "DEL", *keys[50:]) == 1150
-        for _ in range(5):  # meanwhile, that node frees its old files, and all report their sizes
-            leave_free(other, 60 * 2**20)
-            time.sleep(1)
-        wait_until(lambda: status(cluster, "eu-3")["disk_short"], "another disk is nearly full")
         cluster.launch("eu-1")
-        assert "have no room either" in said_at_exit()
-        (other / "ballast").unlink()
-        wait_until(lambda: not status(cluster, "eu-3")["disk_short"], "it has room again")
+        assert advice in said_at_exit()
+        shutil.move(disk / "log", tmp_path / "moved")
         cluster.launch("eu-1")
         wait_until(lambda: "refetch is complete" in node.log.read_text("utf-8"), "it refetches")
         cluster.healthy("eu-1")

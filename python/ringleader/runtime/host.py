@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import ssl
 import threading
 import time
@@ -112,11 +111,6 @@ class Host:
     def lock_log(self, path: Path) -> AbstractContextManager[None]:
         """Keep other processes from the log without opening it. Raise StorageError on failure."""
         return directory.locked(path)
-
-    def log_usage(self, path: Path) -> tuple[int, int, int]:
-        """Return the bytes of the log's files, and the free and the total bytes of their disk."""
-        total, _, free = shutil.disk_usage(path.parent)
-        return sum(it.stat().st_size for it in path.glob("*")), free, total
 
     def driver(self, group: int, *parts: Any, **settings: Any) -> Driver:
         """Return the driver of a group's replica. The simulator's reports to its checker."""

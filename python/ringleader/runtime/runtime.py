@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
@@ -148,8 +149,6 @@ class Runtime:
         )
         self.ready = False
         self.failed: str | None = None
-        #: The error of which `failed` is the text.
-        self.failure: StorageError | None = None
         #: Is set if the process must exit because of that, so that its supervisor restarts it.
         self.must_exit = asyncio.Event()
         self.timing_warning: str | None = None
@@ -318,9 +317,7 @@ class Runtime:
             has_path = str(self.directory) in str(error)
             text = str(error) if has_path else f"{self.directory / 'log'}: {error}"
             if not isinstance(error, LogDamagedError):
-                if has_path:
-                    raise
-                named = StorageError(text)
+                named = StorageError(text + self._advice_for(error))
                 named.errno = error.errno
                 raise named from error
             if not admission.can_refetch:
@@ -654,14 +651,30 @@ class Runtime:
 
     def _on_storage_failure(self, error: StorageError) -> None:
         """Mark the node as failed after an error of its disk, and log the first such error."""
-        if self.failure is None:
-            self.failed, self.failure = str(error), error
+        if self.failed is None:
+            self.failed = str(error)
             self.logger.error(
                 "the disk failed: this node acknowledges nothing until it is restarted",
-                error=str(error),
+                error=str(error) + self._advice_for(error),
             )
             if not self.config.is_embedded:  # that process belongs to the application
                 self.must_exit.set()
+
+    def _advice_for(self, error: StorageError) -> str:
+        """Return the steps that help a node whose own log has filled its disk.
+
+        The node never gives that log up by itself, because it may be one of too few copies.
+        """
+        if error.errno != errno.ENOSPC:
+            return ""
+        advice = ". If the node's own log fills the disk, enlarge the disk"
+        if not self.admission.can_refetch:
+            return advice
+        return (
+            f"{advice}. If the other nodes are up to date and their data would fit, you can "
+            f"instead move {self.directory / 'log'} to another disk, and keep it until the node "
+            "has fetched its data again"
+        )
 
     def _on_sync(self, count: int, seconds: float) -> None:
         """Count a sync of the disk and its duration, for the status and the metrics."""

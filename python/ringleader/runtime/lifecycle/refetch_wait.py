@@ -124,7 +124,7 @@ class RefetchWaiter:
         if why is None:
             return None
         if self.is_automatic:
-            return f"it must fetch its data again, and {why}"
+            return f"it has lost its data, and {why}"
         option = "refetch=" if self.config.is_embedded else "--refetch"
         if self._has_begun:
             return f"{why}. To continue the unfinished earlier refetch, start without {option}"
@@ -166,14 +166,12 @@ async def wait(
     host: Host = SYSTEM,
     *,
     is_automatic: bool = False,
-    for_room: bool = False,
 ) -> bool:
     """Wait until the node may discard its log and fetch its data again from its peers.
 
     Return False if `stop` came first. A refetch that the node has decided on by itself is also
     given up if other nodes fail, or after `_AUTOMATIC_WAIT_S`. This wait ignores newer cluster
     maps, so the node must start again to learn of moves and of a forced recovery.
-    With `for_room`, the log is intact, and the refetch is given up if a peer lacks room too.
 
     The peer port and the HTTP port are open meanwhile. The errors are those of `Runtime`.
     """
@@ -196,8 +194,6 @@ async def wait(
                 logger.warning("this node votes in no shard", who=name, why=why)
                 logged = why
             await asyncio.sleep(rejoin.PERIOD_S)
-        if for_room and any(it and it.no_room for it in waiter.peers.abouts().values()):
-            return False
     if not stop.is_set() and (restore_id := waiter.peers.hello.restored):
         identity.update(directory, {identity.RESTORED: restore_id.hex()})
     return not stop.is_set()

@@ -8,8 +8,7 @@
 6. Build the runtime, whose `Admission` decides when it may vote. Start it once the node's name
    resolves (`name_wait`). Serve until the node is stopped, removed or fenced, or its log fails.
 7. Repeat from step 5 if the node has lost its data, takes a group over, or learns that its address
-   was changed while it was down. Repeat from step 6 if it has deleted a log that filled its disk
-   (`full_disk`). If it is removed and outlives that, repeat from step 2.
+   was changed while it was down. If it is removed and outlives that, repeat from step 2.
 
 Signal handlers, the logging setup and the garbage collector belong to the process, and are left to
 the caller. So a runner works on the event loop of any thread. Only on the main thread, the runtime
@@ -20,7 +19,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import traceback
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import Future
@@ -33,14 +31,7 @@ from ringleader.runtime.config import node_file
 from ringleader.runtime.config.cluster import ClusterConfig
 from ringleader.runtime.datadir import identity
 from ringleader.runtime.host import SYSTEM, Host
-from ringleader.runtime.lifecycle import (
-    address_change,
-    full_disk,
-    joining,
-    name_wait,
-    refetch_wait,
-    renewal,
-)
+from ringleader.runtime.lifecycle import address_change, joining, name_wait, refetch_wait, renewal
 from ringleader.runtime.lifecycle.cluster_wait import ClusterWait
 from ringleader.runtime.lifecycle.spec import NodeSpec
 from ringleader.runtime.membership import standalone
@@ -102,7 +93,6 @@ class Runner:
         self._make_services, self._fit, self._while_serving = make_services, fit, while_serving
         self._build = build or self._with_services
         self._refetch, self._is_new = spec.refetch, spec.is_new
-        self._has_deleted_log = False
 
     async def run(self, stop: asyncio.Event) -> bool:
         """Run the node until `stop` is set. Return False if it failed while it was running.
@@ -212,36 +202,9 @@ class Runner:
             ):
                 self._refetch = False
                 continue
-            try:
-                is_clean = await self._run_once(config, certificate.end_s, stop)
-            except OSError as error:
-                if not await self._makes_room(error, config, stop):
-                    raise
-                is_clean = None
-            if is_clean is not None:
+            if (is_clean := await self._run_once(config, certificate.end_s, stop)) is not None:
                 return is_clean
             is_automatic = True
-        return True
-
-    async def _makes_room(self, error: OSError, config: ClusterConfig, stop: asyncio.Event) -> bool:
-        """Delete the log and return True, if that has filled the disk and can be fetched again.
-
-        A process does so only once. The next start finds the log lost, and refetches.
-        """
-        name, directory, logger, host = self.name, self.directory, self.logger, self.host
-        if error.errno != errno.ENOSPC or config.is_embedded or self._has_deleted_log:
-            return False
-        current = config_at_start(config, name, directory, refetch=False)
-        why = await full_disk.obstacle(current, name, directory, host)
-        node = config, name, directory, logger, self._make_services(), stop, host
-        if why is None and not await refetch_wait.wait(*node, is_automatic=True, for_room=True):
-            why = full_disk.OTHERS_UNFIT
-        if why is not None:
-            logger.error("this node needs room on its disk", why=why)
-            return False
-        logger.warning("deleting the log, which has filled the disk, to fetch all data again")
-        full_disk.delete_log(directory, host)
-        self._has_deleted_log = True
         return True
 
     async def _run_once(
@@ -314,8 +277,8 @@ class Runner:
         logger.info("stopped")
         if runtime.admission.fenced.is_set():
             raise IdentityError(f"{runtime.directory}: {runtime.waiting}")
-        if runtime.failure is not None:
-            return None if await self._makes_room(runtime.failure, config, stop) else False
+        if runtime.failed is not None:
+            return False
         if has_moved:
             logger.info(_MOVED)
         elif runtime.agent_host.removed.is_set() or not runtime.admission.restart.is_set():

@@ -251,10 +251,6 @@ class SimHost(Host):
         """Return a simulated thread."""
         return _Thread(self)
 
-    def log_usage(self, path: Any) -> tuple[int, int, int]:
-        """Report no log, because only other programs fill a simulated disk."""
-        return 0, 0, 0
-
     def watch(self, name: str, call: Callable[[], None]) -> None:
         """Do nothing, because such a thread would watch the real machine."""
 
