@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import copy
+import os
 import re
 import tomllib
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -513,6 +515,26 @@ def test_readable_secrets_are_warned_of(tmp_path: Path) -> None:
     assert config.warnings() == []
     secret.chmod(0o640)
     assert f"run chmod 600 {secret}" in config.warnings()[0]
+
+
+@pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="Root must own the file.")
+def test_a_mounted_secret_gets_no_advice_to_chmod(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Kubernetes gives the file to the pod's fsGroup, which need not be its primary group."""
+    secret = tmp_path / "secret"
+    secret.write_text("hush", encoding="utf-8")
+    secret.chmod(0o440)
+    config = parse_config(cluster("eu", password_file="secret"), path=str(tmp_path / "c.toml"))
+    monkeypatch.setattr(os, "geteuid", lambda: 20000)
+    monkeypatch.setattr(os, "getegid", lambda: 20000)
+    monkeypatch.setattr(os, "getgroups", lambda: [secret.stat().st_gid])
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=os.ST_RDONLY))
+    assert config.warnings() == []
+    secret.chmod(0o444)
+    (warning,) = config.warnings()
+    assert "read-only mount: other users can read it" in warning
+    assert "chmod" not in warning.replace(str(secret), "")
 
 
 def test_delays_between_machines_are_warned_of() -> None:

@@ -649,7 +649,10 @@ class ClusterConfig:
             )
         for key, name in (("password_file", self.password_file), ("tls.key", self.tls.key)):
             if name and _others_may_read(path := Path(self.path).absolute().parent / name):
-                found.append(f"{key}: run chmod 600 {path}: other users can read it")
+                remedy = f"run chmod 600 {path}"
+                if os.statvfs(path).f_flag & os.ST_RDONLY:
+                    remedy = f"restrict the mode of {path} at the source of its read-only mount"
+                found.append(f"{key}: {remedy}: other users can read it")
         return found
 
     def _dc_of(self, name: str) -> str:
@@ -725,7 +728,7 @@ def rows(table: str) -> list[Setting]:
 def _others_may_read(path: Path) -> bool:
     """Return whether the file exists and is readable for its group or for everybody.
 
-    Root may share a file with this process's own group, which is how Kubernetes mounts secrets.
+    Root may share a file with a group of this process, which is how Kubernetes mounts secrets.
     """
     if os.name != "posix":
         return False
@@ -733,5 +736,6 @@ def _others_may_read(path: Path) -> bool:
         found = path.stat()
     except OSError:
         return False
-    is_shared_by_root = found.st_uid == 0 != os.geteuid() and found.st_gid == os.getegid()
+    groups = os.getegid(), *os.getgroups()
+    is_shared_by_root = found.st_uid == 0 != os.geteuid() and found.st_gid in groups
     return bool(found.st_mode & (0o004 if is_shared_by_root else 0o044))
