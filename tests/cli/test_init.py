@@ -85,6 +85,10 @@ def test_the_guide_shows_the_real_output(run):
     assert shown in run(*command.replace("\\", "").split()).stdout
 
 
+def test_clients_get_the_service_of_their_datacenter(folder):
+    assert "STORE_SERVICE=orders-eu\n" in (folder / "clients/eu.env").read_text("utf-8")
+
+
 def test_haproxy_gets_the_configuration_that_the_benchmark_of_failover_runs(folder):
     written = (folder / "clients/eu.haproxy.cfg").read_text("utf-8")
     assert f"# haproxy.cfg\n{written}```" in (DOCS / "failover.md").read_text("utf-8")

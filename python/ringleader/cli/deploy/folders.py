@@ -243,6 +243,7 @@ def _for_others(config: ClusterConfig, nodes: Sequence[NodeConfig]) -> Iterator[
             + " backup" * (it.dc != dc)
             for it in near
         ]
+        service = f"{config.name}-{dc}" if dc else config.name
         dc = dc or "all"  # a cluster file need not name datacenters
         yield f"clients/{dc}.haproxy.cfg", _HAPROXY + "\n".join(servers) + "\n"
         stores = ",".join(_address(it.host_for_clients, it.port) for it in near)
@@ -250,7 +251,7 @@ def _for_others(config: ClusterConfig, nodes: Sequence[NodeConfig]) -> Iterator[
         yield (
             f"clients/{dc}.env",
             f"# The addresses for clients in {dc}, the nearest first.\n"
-            f"STORE_SERVICE={config.name}\nSTORE_NODES={stores}\nLOCKS_NODES={locks}\n",
+            f"STORE_SERVICE={service}\nSTORE_NODES={stores}\nLOCKS_NODES={locks}\n",
         )
     targets = json.dumps([_address(it.host, it.http_port) for it in nodes])
     yield f"monitoring/{ALERTS}", packaged(ALERTS)
