@@ -34,6 +34,7 @@ from ringleader.errors import NodeNotFound, SettingError
 from ringleader.limits import PEER_UNAUTHENTICATED_MAX
 from ringleader.runtime.base import replies
 from ringleader.runtime.config.cluster import ClusterConfig, NodeConfig
+from ringleader.runtime.config.cluster_secret import new_secret
 from ringleader.runtime.config.parse import parse_config
 from ringleader.runtime.datadir.about import About
 from ringleader.runtime.datadir.disks import Disks
@@ -44,17 +45,19 @@ from ringleader.runtime.groups.factory import PiggybackTransport
 from ringleader.runtime.host import Host
 from ringleader.runtime.net import acceptor
 from ringleader.runtime.net.handshake import TlsContext
+from ringleader.runtime.net.tls import TlsContexts
 from ringleader.runtime.peers import calls as calls_module
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers import dial as dial_module
 from ringleader.runtime.peers import link as link_module
 from ringleader.runtime.peers import peers as peers_module
-from ringleader.runtime.peers.advice import ADVICE
+from ringleader.runtime.peers.advice import ADVICE, SAME_SECRET
 from ringleader.runtime.peers.calls import Responder
 from ringleader.runtime.peers.messages import MessagesWriter
 from ringleader.runtime.peers.peer import Peer
 from ringleader.runtime.peers.peers import Peers
 from ringleader.runtime.peers.reader import FrameReader
+from ringleader.runtime.peers.secret_files import tls_in, write_certificates
 
 pytestmark = pytest.mark.soak
 
@@ -1865,6 +1868,27 @@ def test_both_sides_say_why_a_certificate_is_refused(
                 f"it does not accept this node's certificate: {is_told}"
             }
             assert not any("closed by the other side" in str(each) for each in logged)
+
+    run(test)
+
+
+@pytest.mark.ci("uvloop")
+def test_nodes_with_different_secrets_say_so(
+    run: Callable[[Test], None], tmp_path: Path, logged: list[Any]
+) -> None:
+    async def start(made: Cluster, name: str) -> CutPeers:
+        write_certificates(tmp_path / name, name, [new_secret()])
+        files = tls_in(tmp_path / name)
+        contexts = TlsContexts.of(files)
+        config = replace(made.config(), tls=files)
+        return await made.start(name, config, server_ssl=contexts.peers, client_ssl=contexts.dial)
+
+    async def test() -> None:
+        async with cluster("eu-1", "us-1") as made:
+            eu, us = await start(made, "eu-1"), await start(made, "us-1")
+            await until(lambda: eu.refused["certificate"] and us.refused["by peer"])
+            assert "another secret" in eu.status()[0]["trouble"]
+            assert {each["advice"] for each in logged if "advice" in each} == {SAME_SECRET}
 
     run(test)
 

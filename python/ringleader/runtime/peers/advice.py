@@ -37,3 +37,8 @@ ADVICE: Final = {
     "unknown": f"if the node was just added, wait until all nodes know it. Otherwise, {_SAME_FILE}",
     "version": "upgrade the node that runs the older release",
 }
+#: It replaces the advice on a certificate if the nodes derive theirs from the cluster's secret.
+SAME_SECRET: Final = (
+    "give both nodes the same secret. If it was replaced on one of them, put the earlier one back, "
+    "and restart that node"
+)

@@ -39,11 +39,12 @@ from ringleader.runtime.monitor import logs
 from ringleader.runtime.net.handshake import describe_failure, original_tls_errors
 from ringleader.runtime.net.listener import Listener, host_of
 from ringleader.runtime.peers import codec as c
-from ringleader.runtime.peers.advice import ADVICE
+from ringleader.runtime.peers.advice import ADVICE, SAME_SECRET
 from ringleader.runtime.peers.dial_back import DialBack
 from ringleader.runtime.peers.link import Link
 from ringleader.runtime.peers.messages import MessagesWriter
 from ringleader.runtime.peers.peer import Peer
+from ringleader.runtime.peers.secret_files import is_from_secret
 
 CODECS = {"raft": RAFT, "paxos": PAXOS}
 
@@ -361,7 +362,7 @@ class Dialer:
         """Count and log a TLS error as a refusal. Return its reason and text, or two empty
         strings.
         """
-        reason, text = describe_failure(error, is_embedded=self.config.is_embedded)
+        reason, text = describe_failure(error, is_embedded=is_from_secret(self.config.tls))
         if reason:
             self.refused["by peer" if reason.startswith("by peer") else reason] += 1
             self.log_refusal(where, reason, text)
@@ -460,7 +461,8 @@ class Dialer:
         may_pass = is_named and last is None and cause == "password"
         log, note = (self.log.warning, {"note": _IF_STALE}) if may_pass else (log, {})
         if event == _REFUSED and cause in ADVICE:
-            note["advice"] = ADVICE[cause]
+            is_secret = cause == "certificate" and is_from_secret(self.config.tls)
+            note["advice"] = SAME_SECRET if is_secret else ADVICE[cause]
         log(event, peer=where, reason=reason, why=c.printable(text), **note)
 
 

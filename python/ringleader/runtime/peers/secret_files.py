@@ -24,6 +24,11 @@ def tls_in(directory: Path) -> Tls:
     return Tls(cert=own, key=own, ca=str(folder / "authorities.pem"), peers=True)
 
 
+def is_from_secret(tls: Tls) -> bool:
+    """Return whether the nodes authenticate each other by the files of `write_certificates`."""
+    return Path(tls.peer_ca or tls.ca).match(tls_in(Path()).ca)
+
+
 def write_certificates(directory: Path, name: str, secrets: Sequence[str]) -> None:
     """Sign a new certificate for a member with the first secret, and trust all the secrets.
 
