@@ -21,6 +21,10 @@ memory: 2Gi
 # The machines on which the pods may run, as in the fields of a pod with these names.
 nodeSelector: {}
 tolerations: []
+# Further fields of the pods, under `metadata` and `spec`, such as labels, a user or a volume.
+# They are merged into the chart's own, and null removes a field. An entry of a list is added, unless
+# the list has one with its `name`, or its `mountPath` for a mount. The container is `ringleader`.
+podTemplate: {}
 
 # Each pod's volume for its data. Without a storage class, it gets the default one.
 data:
@@ -33,8 +37,9 @@ backups:
 # The pods of a new cluster wait until you have copied a backup to them, and begin with its data.
 restore: false
 
-# The name of your own Secret with the keys `secret` and `password`. Without it, the chart creates
-# both at random, and keeps them. Tools that only render the chart, such as Argo CD, need this value.
+# The name of your own Secret with the keys `secret` and `password`. By default, the Secret has the
+# name of the StatefulSet, and `helm install` creates it if it is missing. A render contains no
+# Secret, so create it yourself for a tool that only renders the chart, such as Argo CD.
 existingSecret: ""
 
 tls:

@@ -62,7 +62,7 @@ class Clients:
             "image": f"{images.NAME}:{__version__}",
             "command": ["python3", "workload.py"],
             "env": [
-                {"name": "PASSWORD", "value": password.strip()},
+                {"name": "PASSWORD", "value": password},
                 {"name": "PYTHONPATH", "value": "/libraries"},
             ],
             "volumeMounts": [{"name": name, "mountPath": f"/{name}"} for name in folders],

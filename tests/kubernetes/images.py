@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import yaml
 from cluster import debian, releases
 from cluster.processes import ROOT
 from kubernetes.lab import CONTAINERD
@@ -27,7 +28,6 @@ from ringleader import __version__
 
 #: The name of the image in the guide and in the manifest, without its version.
 NAME = "registry.example.com/ringleader"
-RELEASED_COMMIT, RELEASED_VERSION = releases.TENTH, "0.8.0"
 _STORAGE = """
 [storage]
 driver = "overlay"
@@ -112,13 +112,21 @@ def current() -> Path:
     return archive
 
 
+def released_version() -> str:
+    """Return the version of the last release, as its chart names it."""
+    with tempfile.TemporaryDirectory() as folder:
+        releases.check_out(releases.LAST, Path(folder), "deploy/chart/Chart.yaml")
+        chart = yaml.safe_load(Path(folder, "deploy/chart/Chart.yaml").read_text("utf-8"))
+    return chart["appVersion"]
+
+
 def released() -> Path:
     """Return the image of the last release."""
     with _cache() as cache:
-        archive, sources = cache / f"{RELEASED_COMMIT}.tar", cache / RELEASED_COMMIT
+        archive, sources = cache / f"{releases.LAST}.tar", cache / releases.LAST
         if not archive.exists():
-            releases.check_out(RELEASED_COMMIT, sources)
-            _build_ringleader(cache, sources, RELEASED_VERSION, archive)
+            releases.check_out(releases.LAST, sources)
+            _build_ringleader(cache, sources, released_version(), archive)
             shutil.rmtree(sources)
     return archive
 

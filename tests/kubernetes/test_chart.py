@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import shutil
 import subprocess
@@ -18,7 +17,6 @@ from support.needs import HELM, needs_helm
 
 from ringleader import __version__
 from ringleader.runtime.config import environment
-from ringleader.runtime.config.cluster_secret import split_secrets
 
 pytestmark = pytest.mark.ci
 
@@ -27,6 +25,27 @@ DATACENTER = {
     "existingSecret": "shared",
     "size": 2,
     "datacenter": {"name": "no", "peers": ["no-0.no-peers.shop.svc.oslo"], "domain": "oslo"},
+}
+VOLUME = {"name": "rclone", "secret": {"secretName": "rclone"}}
+MOUNTS = [{"name": "rclone", "mountPath": "/etc/rclone"}, {"name": "tmp", "mountPath": "/var/tmp"}]
+SIDECAR = {"name": "copier", "image": "copier:1"}
+POD_TEMPLATE = {
+    "metadata": {"labels": {"team": "orders"}, "annotations": {"backup": "no"}},
+    "spec": {
+        "priorityClassName": "databases",
+        "serviceAccountName": "backups",
+        "automountServiceAccountToken": True,
+        "securityContext": {"runAsUser": 1_000_680_000, "runAsGroup": None, "fsGroup": None},
+        "volumes": [VOLUME, {"name": "tmp", "emptyDir": {"sizeLimit": "1Gi"}}],
+        "containers": [
+            SIDECAR,
+            {
+                "name": "ringleader",
+                "envFrom": [{"secretRef": {"name": "keys"}}],
+                "volumeMounts": MOUNTS,
+            },
+        ],
+    },
 }
 #: Together, these use every value.
 EXAMPLES: dict[str, dict[str, Any]] = {
@@ -46,6 +65,7 @@ EXAMPLES: dict[str, dict[str, Any]] = {
     },
     "class": {"class": "counter:Counter", "args": ["serve", "--upgrade"]},
     "datacenter": DATACENTER,
+    "pod": {"podTemplate": POD_TEMPLATE},
 }
 
 
@@ -67,10 +87,16 @@ def render(values: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return deploy.by_name(done.stdout)
 
 
-def test_the_manifest_is_generated_from_the_chart() -> None:
-    generated = subprocess.check_output([deploy.FOLDER / "generate"], encoding="utf-8")
-    kept = (deploy.FOLDER / "kubernetes.yaml").read_text("utf-8")
-    assert kept == generated, "Run: deploy/generate > deploy/kubernetes.yaml"
+def size_check(objects: dict[str, dict[str, Any]]) -> dict[str, Any]:
+    (job,) = (it for it in objects.values() if it["kind"] == "Job")
+    return job
+
+
+def test_the_generated_files_are_up_to_date(tmp_path: Path) -> None:
+    subprocess.run([deploy.FOLDER / "generate", tmp_path], check=True)
+    for name in ("kubernetes.yaml", "chart/files/alerts.yml"):
+        kept, generated = ((it / name).read_text("utf-8") for it in (deploy.FOLDER, tmp_path))
+        assert kept == generated, "Run: deploy/generate"
 
 
 def test_the_chart_has_the_version_of_the_package() -> None:
@@ -103,12 +129,59 @@ def test_kubernetes_knows_all_fields_and_a_node_all_variables(example: str) -> N
     assert environment.read(variables, name="no-0").warnings == ()
 
 
-def test_each_installation_gets_a_secret_and_a_password_of_its_own() -> None:
-    first, second = (render({})["Secret/no"]["data"] for _ in range(2))
-    assert first["secret"] != second["secret"]
-    assert first["password"] != second["password"]
-    assert len(split_secrets(base64.b64decode(first["secret"]).decode())) == 1
-    assert "Secret/no" not in render({"existingSecret": "own"})
+def test_a_render_has_no_credentials_and_equals_the_last_one() -> None:
+    objects = render({})
+    assert "Secret/no" not in objects
+    assert render({}) == objects
+
+
+def test_a_copy_of_the_chart_renders(tmp_path: Path) -> None:
+    shutil.copytree(CHART, tmp_path / "chart", symlinks=True)
+    values = "image=ringleader:1,monitoring.enabled=true"
+    text = subprocess.check_output([HELM, "template", tmp_path / "chart", "--set", values])
+    assert b"RingleaderNodeDown" in text
+
+
+def test_the_pod_template_is_merged_and_changes_nothing_else() -> None:
+    expected = render({})["StatefulSet/no"]
+    metadata, spec = (expected["spec"]["template"][it] for it in ("metadata", "spec"))
+    metadata["labels"]["team"] = "orders"
+    metadata["annotations"] = {"backup": "no"}
+    spec |= {"priorityClassName": "databases", "serviceAccountName": "backups"}
+    spec["securityContext"]["runAsUser"] = 1_000_680_000
+    del spec["securityContext"]["runAsGroup"], spec["securityContext"]["fsGroup"]
+    spec["automountServiceAccountToken"] = True
+    spec["volumes"][1]["emptyDir"] = {"sizeLimit": "1Gi"}
+    spec["volumes"].append(VOLUME)
+    (node,) = spec["containers"]
+    node["envFrom"] = [{"secretRef": {"name": "keys"}}]
+    node["volumeMounts"] += MOUNTS
+    spec["containers"].append(SIDECAR)
+    assert render(EXAMPLES["pod"])["StatefulSet/no"] == expected
+
+
+def test_the_size_check_runs_as_the_nodes_do_but_is_none_of_them() -> None:
+    objects = render(EXAMPLES["store"] | EXAMPLES["pod"])
+    job, nodes = size_check(objects), objects["StatefulSet/no"]["spec"]["template"]
+    assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback,pre-upgrade"
+    pod = job["spec"]["template"]
+    for field in ("securityContext", "imagePullSecrets", "nodeSelector", "tolerations"):
+        assert pod["spec"][field] == nodes["spec"][field]
+    assert not pod["spec"].keys() & {"affinity", "initContainers", "volumes"}
+    (container,) = pod["spec"]["containers"]
+    assert container["args"] == ["no", "5", "no-peers", "26379"]
+
+    label = {"app.kubernetes.io/name": "no-size-check"}
+    assert pod["metadata"] == {"labels": label | {"team": "orders"}}
+    rule = {"from": [{"podSelector": {"matchLabels": label}}], "ports": [{"port": 26379}]}
+    assert rule in objects["NetworkPolicy/no"]["spec"]["ingress"]
+
+
+def test_a_changed_size_check_has_a_new_name_that_kubernetes_accepts() -> None:
+    jobs = (size_check(render({"name": "s" * 52, "size": size})) for size in (3, 4))
+    first, second = (it["metadata"] for it in jobs)
+    assert first["name"] != second["name"]
+    assert max(len(it) for it in (first["name"], *first["labels"].values())) <= 63
 
 
 def test_a_subchart_needs_a_name_and_keeps_to_it(tmp_path: Path) -> None:
@@ -129,7 +202,8 @@ def test_a_subchart_needs_a_name_and_keeps_to_it(tmp_path: Path) -> None:
 
 def test_an_empty_list_of_the_network_policy_admits_nobody() -> None:
     policy = render({"networkPolicy": {"enabled": True, "clients": []}})["NetworkPolicy/no"]["spec"]
-    assert policy["ingress"] == [{"from": [{"podSelector": policy["podSelector"]}]}]
+    nodes, _size_check = policy["ingress"]
+    assert nodes == {"from": [{"podSelector": policy["podSelector"]}]}
 
 
 @pytest.mark.needs("promtool")
@@ -145,9 +219,37 @@ def test_the_alerts_watch_the_job_of_the_service_monitor(tmp_path: Path) -> None
 
     job = service["metadata"]["labels"][monitor["spec"]["jobLabel"]]
     packaged = (deploy.PACKAGED / "alerts.yml").read_text("utf-8")
-    assert rules["spec"] == yaml.safe_load(packaged.replace('job="ringleader"', f'job="{job}"'))
+    own = f'job="{job}", namespace="shop"'
+    assert rules["spec"] == yaml.safe_load(packaged.replace('job="ringleader"', own))
     (tmp_path / "rules.yml").write_text(yaml.safe_dump(rules["spec"]), "utf-8")
     subprocess.run(["promtool", "check", "rules", tmp_path / "rules.yml"], check=True)
+
+
+@pytest.mark.needs("promtool")
+def test_a_release_in_another_namespace_neither_silences_nor_raises_an_alert(
+    tmp_path: Path,
+) -> None:
+    (group,) = render({"monitoring": {"enabled": True}})["PrometheusRule/no"]["spec"]["groups"]
+    expressions = {it["alert"]: it["expr"] for it in group["rules"]}
+    series = {
+        'ringleader_backup_interval_seconds{job="no", namespace="shop"}': "86400",
+        'ringleader_backup_interval_seconds{job="no", namespace="staging"}': "86400",
+        'ringleader_backup_age_seconds{job="no", namespace="staging"}': "60",
+        'up{job="no", namespace="shop"}': "0",
+        'up{job="no", namespace="staging"}': "0",
+    }
+    test = {
+        "input_series": [{"series": name, "values": it} for name, it in series.items()],
+        "promql_expr_test": [
+            {
+                "expr": f"count by (namespace) ({expressions[alert]})",
+                "exp_samples": [{"labels": '{namespace="shop"}', "value": 1}],
+            }
+            for alert in ("RingleaderBackupMissing", "RingleaderNodeDown")
+        ],
+    }
+    (tmp_path / "test.yml").write_text(json.dumps({"tests": [test]}), "utf-8")
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)
 
 
 @pytest.mark.parametrize(
@@ -164,6 +266,8 @@ def test_the_alerts_watch_the_job_of_the_service_monitor(tmp_path: Path) -> None
         ({"size": 1}, "at least 3"),
         ({"memory": "512m"}, "memory"),
         ({"class": "counter.py"}, "class"),
+        ({"podTemplate": {"labels": {"team": "orders"}}}, "labels"),
+        ({"podTemplate": {"metadata": {"labels": {"team": 1}}}}, "team"),
         ({"tls": {"allowPlain": True}}, "needs `tls.secretName`"),
         ({"backups": {"storageClass": "slow"}}, "needs `backups.size`"),
         ({"class": "a:B", "tls": {"secretName": "certificate"}}, "Remove `tls`"),

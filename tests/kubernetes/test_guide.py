@@ -5,14 +5,16 @@ All tests share one lab, so they are in one file. Each has a namespace of its ow
 
 from __future__ import annotations
 
+import json
+import re
 import shutil
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cluster import releases
 from cluster.test_containers import COUNTER
-from kubernetes import images
+from kubernetes import images, revisions
 from kubernetes.clients import clients_of, install_libraries
 from kubernetes.lab import (
     DEFAULT_CACHE_S,
@@ -39,6 +41,13 @@ from ringleader.replicated import connect
 
 with connect(Counter, ["ringleader:6379"], token=sys.stdin.read()) as client:
     print(client.get().add(1))
+"""
+VERIFY_PEERS_SERVICE = """
+import socket, ssl
+
+context = ssl.create_default_context(cafile="/etc/ringleader-tls/ca.crt")
+connection = socket.create_connection(("ringleader-peers", 6379))
+context.wrap_socket(connection, server_hostname="ringleader-peers")
 """
 
 
@@ -108,6 +117,13 @@ def test_a_trial_starts_on_one_machine_and_keeps_its_data(reader: Reader) -> Non
     assert reader.get("secret/ringleader", ".data") == secret
     assert redis_cli(reader, "redis-cli get greeting") == "hello"
 
+    reader.run("kubectl delete secret ringleader")
+    with pytest.raises(AssertionError, match="The Secret ringleader is missing"):
+        reader.follow("helm upgrade ringleader")
+    reader.run("helm uninstall ringleader; helm install ringleader deploy/chart -f values.yaml")
+    new = reader.get("secret/ringleader", ".data")
+    assert {*json.loads(new).values()}.isdisjoint(json.loads(secret).values())
+
 
 def roll_out(lab: Lab, count: int) -> int:
     """Start a cluster, and restart all its pods so often. The guide's clients must not notice.
@@ -145,16 +161,28 @@ def test_ten_rollouts_cost_no_error_and_no_lock(lab: Lab) -> None:
 @pytest.mark.usefixtures("_long_dns_caches")
 def test_the_manifest_of_the_last_release_upgrades(reader: Reader) -> None:
     reader.lab.load(images.released())
-    releases.check_out(images.RELEASED_COMMIT, reader.folder / "released", "deploy/kubernetes.yaml")
+    releases.check_out(releases.LAST, reader.folder / "released", "deploy/kubernetes.yaml")
     reader.follow("kubectl create secret generic ringleader ")
     reader.run(f"cd released\n{deploy.block('kubectl apply')}")
-    assert {it["version"] for it in reader.nodes().values()} == {images.RELEASED_VERSION}
+    assert {it["version"] for it in reader.nodes().values()} == {images.released_version()}
     # The old pods have no preStop sleep, so clients may get errors.
     with clients_of(reader):
         reader.check_health()
         reader.follow("kubectl apply")
         reader.follow("cluster upgrade --finish")
         assert {it["version"] for it in reader.nodes().values()} == {__version__}
+
+
+def test_a_release_outlasts_renders_a_new_password_rollbacks_and_an_upgrade(lab: Lab) -> None:
+    def run(scenario: Callable[[Reader], None]) -> None:
+        with Reader(lab) as reader:
+            scenario(reader)
+
+    lab.load(images.released())
+    with ThreadPoolExecutor(len(revisions.SCENARIOS)) as threads:
+        runs = [threads.submit(run, it) for it in revisions.SCENARIOS]
+    if failures := [error for it in runs if (error := it.exception())]:
+        raise BaseExceptionGroup("These scenarios have failed.", failures)
 
 
 def test_a_drain_and_scaling_cost_no_error_and_no_lock(reader: Reader) -> None:
@@ -209,8 +237,9 @@ def test_a_lost_machine_and_its_volume_are_replaced(reader: Reader) -> None:
 
 def test_a_running_cluster_turns_on_tls(reader: Reader) -> None:
     authority = Authority(reader.folder / "authority", extensions=["keyUsage=critical,keyCertSign"])
-    domain = f"{reader.namespace}.svc"
-    names = f"DNS:ringleader,DNS:ringleader.{domain},DNS:*.ringleader-peers.{domain}"
+    guide = (deploy.FOLDER / "README.md").read_text("utf-8").replace("NAMESPACE", reader.namespace)
+    listed = guide.partition("get a certificate for the names")[2].partition("\n\n")[0]
+    names = ",".join(f"DNS:{it}" for it in re.findall("`(.*?)`", listed))
     certificate = authority.issue("store", f"subjectAltName={names}")
     shutil.copy(certificate, reader.folder / "tls.crt")
     shutil.copy(certificate.with_suffix(".key"), reader.folder / "tls.key")
@@ -228,6 +257,7 @@ def test_a_running_cluster_turns_on_tls(reader: Reader) -> None:
     assert plain.disturbances() + encrypted.disturbances() == []
     assert redis_cli(reader, "redis-cli --tls --cacert ca.crt ping") == "PONG"
     assert redis_cli(reader, "redis-cli ping || true") != "PONG"
+    reader.run(f"kubectl exec ringleader-0 -- python3 -c '{VERIFY_PEERS_SERVICE}'")
 
 
 def test_a_running_cluster_gets_backups_and_is_restored(reader: Reader) -> None:

@@ -3,12 +3,22 @@
 {{ .Values.name | default .Release.Name }}
 {{- end }}
 
+{{/* The name of the Secret with the cluster's secret and the clients' password. */}}
+{{- define "ringleader.secret" -}}
+{{ .Values.existingSecret | default (include "ringleader.name" $) }}
+{{- end }}
+
 {{/*
 The label of all objects, by which they also select the pods. Kubernetes cannot change the selector
 of a StatefulSet, so a second label here would keep existing clusters from upgrading.
 */}}
 {{- define "ringleader.label" -}}
 app.kubernetes.io/name: {{ include "ringleader.name" $ | quote }}
+{{- end }}
+
+{{/* The label of the size check's pod, which the selectors of the nodes must not match. */}}
+{{- define "ringleader.checkLabel" -}}
+app.kubernetes.io/name: {{ include "ringleader.name" $ }}-size-check
 {{- end }}
 
 {{/* The names of the first three pods, or of all if there are fewer, separated by commas. */}}

@@ -23,6 +23,7 @@ metadata:
   name: {{ include "ringleader.name" $ | quote }}
   labels: {{ toJson $labels }}
 spec:
-  {{- $job := printf "job=%q" (include "ringleader.name" $) }}
+  {{- /* A release of the same name in another namespace has the same job. */}}
+  {{- $job := printf "job=%q, namespace=%q" (include "ringleader.name" $) .Release.Namespace }}
   {{- .Files.Get "files/alerts.yml" | replace `job="ringleader"` $job | fromYaml | toYaml | nindent 2 }}
 {{- end }}

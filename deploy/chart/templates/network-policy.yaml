@@ -16,6 +16,11 @@ spec:
         {{- range .Values.networkPolicy.peers }}
         - {{ toJson . }}
         {{- end }}
+    # The size check asks the nodes which pods are members.
+    - from:
+        - podSelector:
+            matchLabels: { {{- include "ringleader.checkLabel" . -}} }
+      ports: [{port: 26379}]
     {{- /* A rule with an empty `from` would admit everybody, so an empty list gets no rule. */}}
     {{- with .Values.networkPolicy.clients }}
     - from: {{ toJson . }}

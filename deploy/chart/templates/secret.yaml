@@ -1,18 +1,25 @@
-{{- if not .Values.existingSecret }}
-{{- $earlier := lookup "v1" "Secret" .Release.Namespace (include "ringleader.name" $) }}
+{{- /*
+Credentials are made once, by a `helm install` that sees that the cluster has none. The Secret is a
+hook, so it is in no revision's manifest, and no upgrade, rollback or uninstall touches it.
+
+A render cannot see whether there are credentials, so it gets no Secret. Only there is the result of
+`lookup` empty for a list: a cluster answers with a list even if that has no items.
+*/}}
+{{- $name := include "ringleader.secret" $ }}
+{{- if not (or .Values.existingSecret (lookup "v1" "Secret" .Release.Namespace $name)) }}
+{{- if lookup "v1" "Secret" .Release.Namespace "" }}
+{{- if .Release.IsUpgrade }}
+{{- fail (printf "The Secret %s is missing. Create it with the secret and the password that the nodes use, or set `existingSecret`." $name) }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ include "ringleader.name" $ | quote }}
+  name: {{ quote $name }}
   labels: { {{- include "ringleader.label" . -}} }
-  # The volumes outlast `helm uninstall`, so their secret and password do too.
-  annotations: {helm.sh/resource-policy: keep}
+  annotations: {helm.sh/hook: pre-install}
 data:
-  {{- if $earlier }}
-  {{- toYaml $earlier.data | nindent 2 }}
-  {{- else }}
   # This is the format of `ringleader secret`: 160 random bits in Base32.
   secret: {{ randBytes 20 | b64dec | b32enc | printf "rls1-%s" | b64enc }}
   password: {{ randAlphaNum 32 | b64enc }}
-  {{- end }}
+{{- end }}
 {{- end }}

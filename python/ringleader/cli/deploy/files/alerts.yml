@@ -160,8 +160,11 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is an hour late with its backup, or with its copy."
 
+      # In Kubernetes, clusters in different namespaces can have the same job.
       - alert: RingleaderBackupMissing
-        expr: max by (job) (ringleader_backup_interval_seconds) unless on (job) ringleader_backup_age_seconds
+        expr: >-
+          max by (job, namespace) (ringleader_backup_interval_seconds)
+          unless on (job, namespace) ringleader_backup_age_seconds
         for: 20m
         labels: {severity: page}
         annotations:
