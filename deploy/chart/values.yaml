@@ -22,8 +22,9 @@ memory: 2Gi
 nodeSelector: {}
 tolerations: []
 # Further fields of the pods, under `metadata` and `spec`, such as labels, a user or a volume.
-# They are merged into the chart's own, and null removes a field. An entry of a list is added, unless
-# the list has one with its `name`, or its `mountPath` for a mount. The container is `ringleader`.
+# They are merged into the chart's own, and the value {$patch: delete} removes a field. An entry of a
+# list is added, or merged into the one with its `name`, or with its `mountPath` for a mount.
+# The node's container has the name `ringleader`.
 podTemplate: {}
 
 # Each pod's volume for its data. Without a storage class, it gets the default one.

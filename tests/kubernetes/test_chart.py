@@ -35,7 +35,11 @@ POD_TEMPLATE = {
         "priorityClassName": "databases",
         "serviceAccountName": "backups",
         "automountServiceAccountToken": True,
-        "securityContext": {"runAsUser": 1_000_680_000, "runAsGroup": None, "fsGroup": None},
+        "securityContext": {
+            "runAsUser": 1_000_680_000,
+            "runAsGroup": None,
+            "fsGroup": {"$patch": "delete"},
+        },
         "volumes": [VOLUME, {"name": "tmp", "emptyDir": {"sizeLimit": "1Gi"}}],
         "containers": [
             SIDECAR,
@@ -198,6 +202,12 @@ def test_a_subchart_needs_a_name_and_keeps_to_it(tmp_path: Path) -> None:
     text = subprocess.check_output([*command, "--set", "ringleader.name=store"], encoding="utf-8")
     assert "StatefulSet/store" in deploy.by_name(text)
     assert "parent" not in text
+
+    ids = {it: {"$patch": "delete"} for it in ("runAsUser", "runAsGroup", "fsGroup")}
+    own = {"name": "store", "podTemplate": {"spec": {"securityContext": ids}}}
+    (tmp_path / "values.yaml").write_text(json.dumps({"ringleader": own}), "utf-8")
+    assert "10001" in text
+    assert "10001" not in subprocess.check_output(command, encoding="utf-8")
 
 
 def test_an_empty_list_of_the_network_policy_admits_nobody() -> None:

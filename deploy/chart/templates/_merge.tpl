@@ -1,12 +1,13 @@
 {{/*
 Merges the second of two maps into the first, and prints nothing. Helm's own `merge` would replace a
-whole list, so nobody could add a volume or a variable.
+whole list, so nobody could add a volume or a variable. Helm drops a null from a parent chart's
+values and with --reuse-values, so Kubernetes's {$patch: delete} also removes a field.
 */}}
 {{- define "ringleader.merge" -}}
 {{- $target := first . }}
 {{- range $key, $new := last . }}
   {{- $old := get $target $key }}
-  {{- if kindIs "invalid" $new }}
+  {{- if has (toJson $new) (list "null" `{"$patch":"delete"}`) }}
     {{- $_ := unset $target $key }}
   {{- else if and (kindIs "map" $old) (kindIs "map" $new) }}
     {{- include "ringleader.merge" (list $old $new) }}
