@@ -29,6 +29,7 @@ DATACENTER = {
 VOLUME = {"name": "rclone", "secret": {"secretName": "rclone"}}
 MOUNTS = [{"name": "rclone", "mountPath": "/etc/rclone"}, {"name": "tmp", "mountPath": "/var/tmp"}]
 SIDECAR = {"name": "copier", "image": "copier:1"}
+MOVED_DATA = {"name": "ringleader", "env": [{"name": "RINGLEADER_DIR", "value": "/tmp/x"}]}
 POD_TEMPLATE = {
     "metadata": {"labels": {"team": "orders"}, "annotations": {"backup": "no"}},
     "spec": {
@@ -278,6 +279,10 @@ def test_a_release_in_another_namespace_neither_silences_nor_raises_an_alert(
         ({"class": "counter.py"}, "class"),
         ({"podTemplate": {"labels": {"team": "orders"}}}, "labels"),
         ({"podTemplate": {"metadata": {"labels": {"team": 1}}}}, "team"),
+        ({"podTemplate": {"metadata": {"labels": {"app.kubernetes.io/name": "x"}}}}, "selects"),
+        ({"podTemplate": {"spec": {"containers": {"name": "ringleader"}}}}, "containers"),
+        ({"podTemplate": {"spec": {"volumes": [{"name": "tmp", "$patch": "delete"}]}}}, "whole"),
+        ({"podTemplate": {"spec": {"containers": [MOVED_DATA]}}}, "Remove RINGLEADER_DIR"),
         ({"tls": {"allowPlain": True}}, "needs `tls.secretName`"),
         ({"backups": {"storageClass": "slow"}}, "needs `backups.size`"),
         ({"class": "a:B", "tls": {"secretName": "certificate"}}, "Remove `tls`"),

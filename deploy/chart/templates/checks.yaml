@@ -47,10 +47,26 @@
 
 {{- $addresses := "PEERS|NODE|HOST|DC|ZONE|LOCKS_ADDRESS|(CLIENT|SECOND|LOCKS|PEER|HTTP)_PORT" }}
 {{- $files := "DIR|CLASS|RESTORE|BACKUP_(NODES|DIR)|(SECRET|PASSWORD)(_FILE)?|TLS_.*" }}
-{{- range $name, $_ := .env }}
+{{- $added := .podTemplate | default dict }}{{- /* --reuse-values may lack it */}}
+{{- $variables := keys (.env | default dict) }}
+{{- range $container := dig "spec" "containers" list $added }}
+{{- if eq $container.name "ringleader" }}
+{{- range $container.env }}
+{{- $variables = append $variables .name }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- range $name := $variables }}
 {{- if regexMatch (printf "^(NAMESPACE|POD|RINGLEADER_(%s|%s))$" $addresses $files) $name }}
 {{- fail (printf "Remove %s from `env`, because the chart derives it from other values." $name) }}
 {{- end }}
+{{- end }}
+
+{{- if hasKey (dig "metadata" "labels" dict $added) "app.kubernetes.io/name" }}
+{{- fail "Remove the label app.kubernetes.io/name from `podTemplate`, because it selects the pods." }}
+{{- end }}
+{{- if include "ringleader.pod" $ | contains "$patch" }}
+{{- fail "In `podTemplate`, only `{$patch: delete}` works, and only as the whole value of a field." }}
 {{- end }}
 
 {{- end }}
