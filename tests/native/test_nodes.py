@@ -114,7 +114,8 @@ def test_nodes_are_sorted_and_the_first_repeated_name_is_found(kernel):
     maker, chance = kernel.NodeMaker(Node, NO_TAGS), random.Random(1)
     ordered = [*NODES[:2], Server("ba"), *NODES[2:]]
     nodes = chance.sample(ordered, len(ordered))
-    assert maker.sort(nodes) is None and nodes == ordered
+    assert maker.sort(nodes) is None
+    assert nodes == ordered
     assert maker.sort([]) is None
     nodes += [Node("é"), Server("b")]
     assert maker.sort(nodes) == "b"
