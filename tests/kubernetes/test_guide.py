@@ -163,12 +163,12 @@ def test_the_manifest_of_the_last_release_upgrades(reader: Reader) -> None:
     reader.lab.load(images.released())
     releases.check_out(releases.LAST, reader.folder / "released", "deploy/kubernetes.yaml")
     reader.follow("kubectl create secret generic ringleader ")
-    reader.run(f"cd released\n{deploy.block('kubectl apply')}")
+    reader.run(f"cd released\n{deploy.block('kubernetes.yaml')}")
     assert {it["version"] for it in reader.nodes().values()} == {images.released_version()}
     # The old pods have no preStop sleep, so clients may get errors.
     with clients_of(reader):
         reader.check_health()
-        reader.follow("kubectl apply")
+        reader.follow("kubernetes.yaml")
         reader.follow("cluster upgrade --finish")
         assert {it["version"] for it in reader.nodes().values()} == {__version__}
 
