@@ -136,14 +136,30 @@ def test_the_cache_drops_what_was_used_least_recently_and_what_can_never_fit() -
 def test_the_last_oversized_entry_stays_in_addition_to_the_limit() -> None:
     kept, hits = Cache(), ""
     kept.memory_max = 2 * OBJECT_CACHE_ENTRY_BYTES
-    for name in "aXabcbXcbYYX":
+    for name in "aXabcbXcbYYXcb":
         loan, was_kept = borrow(kept, name, OBJECT_CACHE_OVERSIZED_BYTES * name.isupper())
         loan.end()
         hits += name if was_kept else "-"
-        assert kept.memory <= OBJECT_CACHE_OVERSIZED_BYTES + 3 * OBJECT_CACHE_ENTRY_BYTES
-    assert hits == "--a--bXcb-Y-"
-    kept.clear()
-    assert kept.memory == 0
+        assert kept.memory <= kept.memory_max
+    assert hits == "--a--bXcb-Y-cb"
+
+
+@pytest.mark.parametrize(
+    ("event", "stays"),
+    [
+        (lambda it: it.follow(("", "X"), 50), True),
+        (lambda it: it.follow(("", "X"), 49), False),
+        (lambda it: it.forget(("", "other")), True),
+        (lambda it: it.forget(("", "X")), False),
+        (lambda it: it.clear(), False),
+    ],
+)
+def test_an_oversized_entry_goes_when_the_others_would(event: Any, stays: bool) -> None:
+    loan, _ = borrow(kept := Cache(), "X", 2 * kept.memory_max)
+    kept._objects["", "X"].row_count_max = 100
+    loan.end()
+    event(kept)
+    assert borrow(kept, "X")[1] == stays
 
 
 def test_an_entry_does_not_come_back_after_its_object_was_deleted() -> None:

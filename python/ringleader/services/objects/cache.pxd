@@ -14,9 +14,7 @@ cdef class Cache:
     cdef object _oversized
     cdef readonly dict _queues
 
-    @cython.locals(memory=int64_t)
-    cdef _add(self, entries, key, entry)
-    cdef _note_removal(self, entry)
+    cdef _oversized_of(self, key)
     cdef _shrink(self)
 
 
@@ -36,9 +34,8 @@ cdef class Loan:
 
     @cython.locals(cache=Cache)
     cpdef take(self, kind, name, codec)
+    @cython.locals(cache=Cache, memory=int64_t)
     cpdef end(self)
-    @cython.locals(cache=Cache)
-    cpdef _put_back(self, source)
     cdef bint _join_queue(self) except -1
     @cython.locals(following=Loan)
     cdef _leave_queue(self)

@@ -94,6 +94,15 @@ class _Entries(OrderedDict[_EntryKey, Entry]):
 _Entry = TypeVar("_Entry", bound=Entry)
 
 
+class _Oversized(NamedTuple):
+    """An entry that is kept apart from the others, and does not count towards their limit."""
+
+    key: ObjectKey
+    entry_key: _EntryKey
+    entry: Entry
+    row_count_max: int
+
+
 class Cache:
     """The entries of all objects. Above the limit, the least recently used are dropped.
 
@@ -110,24 +119,29 @@ class Cache:
         #: Guards `memory` and what follows. Nobody waits or frees an entry while holding it.
         self._lock = threading.RLock()
         self._objects: OrderedDict[ObjectKey, _Entries] = OrderedDict()
-        #: The entry among those that does not count towards the limit, if there is one.
-        self._oversized: Entry | None = None
+        self._oversized: _Oversized | None = None
         #: The call whose turn it is, and then those that wait. No queue is empty.
         self._queues: dict[ObjectKey, list[Loan]] = {}
 
     def follow(self, key: ObjectKey, row_count: int) -> None:
         """Note that an object has lost rows. Its entries go once half of its rows have gone."""
-        entries = self._objects.get(key)
-        if entries is not None and 2 * row_count < entries.row_count_max:
-            self.forget(key)
+        for kept in (self._objects.get(key), self._oversized_of(key)):
+            if kept is not None and 2 * row_count < kept.row_count_max:
+                self.forget(key)
+
+    def _oversized_of(self, key: ObjectKey) -> _Oversized | None:
+        oversized = self._oversized
+        return oversized if oversized is not None and oversized.key == key else None
 
     def forget(self, key: ObjectKey) -> None:
         """Drop the entries and the costs of an object."""
         with self._lock:
+            oversized = self._oversized_of(key)  # it is freed only after the lock is released
+            if oversized is not None:
+                self._oversized = None
             if (entries := self._objects.pop(key, None)) is not None:
                 entries.is_forgotten = True
-                for entry in entries.values():
-                    self._note_removal(entry)
+                self.memory -= sum(it.memory + OBJECT_CACHE_ENTRY_BYTES for it in entries.values())
         for (kind, field), cost in self.costs.copy().items():
             if (kind, cost.name) == key:
                 self.costs.pop((kind, field), None)
@@ -137,41 +151,22 @@ class Cache:
         self.costs.clear()
         with self._lock:
             keys = [*self._objects]
+            if self._oversized is not None:
+                keys.append(self._oversized.key)
         for key in keys:
             self.forget(key)
 
-    def _add(self, entries: _Entries, key: _EntryKey, entry: Entry) -> None:
-        """Keep an entry if it fits the limit, or else in place of the last oversized one."""
-        memory = entry.memory + OBJECT_CACHE_ENTRY_BYTES
-        if memory > self.memory_max:
-            if memory < OBJECT_CACHE_OVERSIZED_BYTES:
-                return
-            self._oversized = entry
-        entries[key] = entry
-        self.memory += memory
-
-    def _note_removal(self, entry: Entry) -> None:
-        self.memory -= entry.memory + OBJECT_CACHE_ENTRY_BYTES
-        if entry is self._oversized:
-            self._oversized = None
-
     def _shrink(self) -> None:
-        """Drop entries until the rest is within the limit, apart from the oversized one."""
+        """Drop entries until the rest is within the limit."""
         dropped = []
         with self._lock:
-            spared, memory_max = self._oversized, self.memory_max
-            if spared is not None:
-                memory_max += spared.memory + OBJECT_CACHE_ENTRY_BYTES
-            while self.memory > memory_max and self._objects:
+            while self.memory > self.memory_max and self._objects:
                 key, entries = next(iter(self._objects.items()))
-                oldest = next((name for name, it in entries.items() if it is not spared), None)
-                if oldest is not None:
-                    dropped.append(entries.pop(oldest))
-                    self._note_removal(dropped[-1])
+                if entries:
+                    dropped.append(entries.popitem(last=False)[1])
+                    self.memory -= dropped[-1].memory + OBJECT_CACHE_ENTRY_BYTES
                 if not entries:
                     del self._objects[key]
-                elif oldest is None:
-                    self._objects.move_to_end(key)
 
 
 class Loan:
@@ -229,7 +224,9 @@ class Loan:
                 if is_small or self._is_queued or not self._join_queue():
                     if found is not None:
                         del source[key]
-                        cache._note_removal(found)
+                        cache.memory -= found.memory + OBJECT_CACHE_ENTRY_BYTES
+                    elif (own := cache._oversized_of(self.key)) and own.entry_key == key:
+                        found, cache._oversized = own.entry, None
                     entry = self.entries[key] = found or kind()
                     return entry
             self.paused(self._wait)
@@ -242,16 +239,24 @@ class Loan:
     def _put_back(self, source: Any) -> None:
         cache = self.cache
         with cache._lock:
+            replaced = cache._oversized
             if self._is_queued:
                 self._leave_queue()
             entries = cache._objects.pop(self.key, None)
             if not source.is_forgotten:
                 entries = source if entries is None else entries
                 for key, entry in self.entries.items():
-                    if entry.is_whole and not entry.is_exposed and key not in entries:
-                        cache._add(entries, key, entry)
+                    memory = entry.memory + OBJECT_CACHE_ENTRY_BYTES
+                    if not entry.is_whole or entry.is_exposed or key in entries:
+                        continue
+                    if memory <= cache.memory_max:
+                        entries[key] = entry
+                        cache.memory += memory
+                    elif memory >= OBJECT_CACHE_OVERSIZED_BYTES:
+                        cache._oversized = _Oversized(self.key, key, entry, source.row_count_max)
             if entries is not None and (entries or self.key in cache._queues):
                 cache._objects[self.key] = entries
+        del replaced  # it is freed only now that the lock is released
         self.entries, self._source = {}, None
         if cache.memory > cache.memory_max:
             cache._shrink()
