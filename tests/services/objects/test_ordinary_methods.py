@@ -197,7 +197,8 @@ def shown(value: Any) -> Any:
 
 
 @pytest.mark.soak
-@pytest.mark.daily(every=2)
+@pytest.mark.daily(every=3)
+@pytest.mark.ci(every=4)
 @pytest.mark.parametrize("count", [10, 1000, 100_000])
 @pytest.mark.parametrize("body", BODIES)
 def test_a_method_behaves_as_in_plain_python(body: Any, count: int) -> None:
