@@ -86,6 +86,25 @@ def cost_of(profile: str, operations: int) -> Cost:
     return Cost(round(cycles / operations), round(events["Ir"] / operations))
 
 
+def _counted(
+    command: Sequence[object], names: Sequence[str], env: dict[str, str], folder: Path
+) -> list[tuple[str, Cost, str]]:
+    """Run the cases, and return the name, the cost and the level of SIMD of each.
+
+    A profile is named by its process id. On a busy machine, a later case can get the same id and
+    overwrite it, so the earlier case then runs again.
+    """
+    lines = [json.loads(line) for line in _output(*command, *names, env=env).splitlines()]
+    last = {process: name for name, process, _, _ in lines}
+    found = [
+        (name, cost_of((folder / f"{process}.out").read_text("utf-8"), operations), simd)
+        for name, process, operations, simd in lines
+        if last[process] == name
+    ]
+    lost = [name for name, process, _, _ in lines if last[process] != name]
+    return found + _counted(command, lost, env, folder) if lost else found
+
+
 def count(package: Path, names: Sequence[str] = (), root: Path = ROOT) -> Counts:
     """Count these cases of `root`/bench, or all, with the compiled package in `package`."""
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC"))
@@ -110,9 +129,8 @@ def count(package: Path, names: Sequence[str] = (), root: Path = ROOT) -> Counts
         _output(*python, "import bench.counts.cases", env=env)
         valgrind = ("valgrind", *OPTIONS, f"--callgrind-out-file={folder}/%p.out")
         for layout in range(LAYOUTS):
-            for line in _output(*valgrind, *python, PROGRAM, layout, *names, env=env).splitlines():
-                name, process, operations, toolchain["simd"] = json.loads(line)
-                cost = cost_of(Path(folder, f"{process}.out").read_text("utf-8"), operations)
+            command = (*valgrind, *python, PROGRAM, layout)
+            for name, cost, toolchain["simd"] in _counted(command, names, env, Path(folder)):
                 if name not in costs or cost.instructions < costs[name].instructions:
                     costs[name] = cost
             names = [name for name, it in costs.items() if it.instructions < FEW_INSTRUCTIONS]
