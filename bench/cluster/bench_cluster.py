@@ -85,10 +85,17 @@ LOADS = [
 @pytest.mark.parametrize(("title", "work", "goals"), LOADS)
 @pytest.mark.usefixtures("tls")
 def test_load(
-    record: Record, lineup: Lineup, turn_s: float, title: str, work: Work, goals: list[AtLeast]
+    record: Record,
+    lineup: Lineup,
+    schedule: loads.Schedule,
+    title: str,
+    work: Work,
+    goals: list[AtLeast],
 ) -> None:
     floor = [Floor()] if work == Work("put", 1) else []
-    result = loads.measure(title, work, lineup.enter(OURS, *PEERS, *floor), goals, seconds=turn_s)
+    result = loads.measure(
+        title, work, lineup.enter(OURS, *PEERS, *floor), goals, schedule=schedule
+    )
     record("load", result.as_json(), result.seconds())
 
 

@@ -121,9 +121,11 @@ def lockers(is_contended: bool = False) -> list[Lockers]:
 
 @pytest.mark.parametrize("count", scaled([1, 32, 256], [1, 32]))
 @pytest.mark.usefixtures("tls")
-def test_set_data(record: Record, lineup: Lineup, turn_s: float, count: int) -> None:
+def test_set_data(record: Record, lineup: Lineup, schedule: loads.Schedule, count: int) -> None:
     title = f"setData, {count} connection{'s' * (count > 1)}"
-    result = loads.measure(title, Work("put", count), lineup.enter(CELL, ZOOKEEPER), seconds=turn_s)
+    result = loads.measure(
+        title, Work("put", count), lineup.enter(CELL, ZOOKEEPER), schedule=schedule
+    )
     record("load", result.as_json(), result.seconds())
 
 
@@ -137,7 +139,12 @@ def test_set_data(record: Record, lineup: Lineup, turn_s: float, count: int) -> 
 )
 @pytest.mark.usefixtures("tls")
 def test_lock(
-    record: Record, lineup: Lineup, turn_s: float, who: str, count: int, is_contended: bool
+    record: Record,
+    lineup: Lineup,
+    schedule: loads.Schedule,
+    who: str,
+    count: int,
+    is_contended: bool,
 ) -> None:
     clients = lockers(is_contended)
     setting = "All clients wait for the same lock." if is_contended else "No lock is contended."
@@ -146,7 +153,7 @@ def test_lock(
             stack.callback(each.close)
         entered = lineup.enter(*clients)
         result = loads.measure(
-            f"lock and unlock, {count} {who}", Work("put", count), entered, (), setting, turn_s
+            f"lock and unlock, {count} {who}", Work("put", count), entered, (), setting, schedule
         )
     record("load", result.as_json(), result.seconds())
 

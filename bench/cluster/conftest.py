@@ -27,7 +27,10 @@ def tls() -> None:
 
 
 @pytest.fixture
-def turn_s(request: pytest.FixtureRequest) -> float:
-    """The length of this case's turns."""
-    is_headline = any(row.case == name_of(request.node) for row in HEADLINE_ROWS)
-    return loads.LONG_TURN_SECONDS if is_headline else loads.TURN_SECONDS
+def schedule(request: pytest.FixtureRequest) -> loads.Schedule:
+    """The number and the length of this case's turns."""
+    rows = [row for row in HEADLINE_ROWS if row.case == name_of(request.node)]
+    if not rows:
+        return loads.USUAL
+    rounds = loads.CLOSE_ROUNDS if any(row.is_close for row in rows) else loads.ROUNDS
+    return loads.Schedule(rounds, loads.LONG_TURN_SECONDS)

@@ -24,7 +24,20 @@ ROUNDS = scaled(5, 2)
 TURN_SECONDS = scaled(0.3 if HEADLINES else 0.4, 0.1)
 #: For the page's headline rows. In a short turn, one slow sync or snapshot can turn a round over.
 LONG_TURN_SECONDS = scaled(TURN_SECONDS if HEADLINES else 2.0, TURN_SECONDS)
+#: For those of them that five rounds leave undecided.
+CLOSE_ROUNDS = scaled(ROUNDS if HEADLINES else 25, ROUNDS)
 UNIFORM_KEYS = f"Values have {VALUE_BYTES} bytes, and keys are chosen uniformly from {KEYS:,}."
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """How many rounds a load has, and how long each contestant's turn lasts."""
+
+    rounds: int = ROUNDS
+    turn_s: float = TURN_SECONDS
+
+
+USUAL = Schedule()
 
 
 @dataclass(frozen=True)
@@ -105,7 +118,7 @@ def measure(
     entered: Field,
     goals: Sequence[AtLeast] = (),
     setting: str = UNIFORM_KEYS,
-    seconds: float = TURN_SECONDS,
+    schedule: Schedule = USUAL,
 ) -> Result:
     """Load each service in turns, after a short turn that does not count. The first one is ours.
 
@@ -117,8 +130,8 @@ def measure(
     for service in services:
         _turn(service, work, pids, TURN_SECONDS)
     turns: list[list[Turn]] = [[] for _ in services]
-    for at in in_turns(len(services), ROUNDS):
-        turns[at].append(_turn(services[at], work, pids, seconds))
+    for at in in_turns(len(services), schedule.rounds):
+        turns[at].append(_turn(services[at], work, pids, schedule.turn_s))
     ours = [turn.sample.rate for turn in turns[0]]
     scores = [_score(service, own, ours) for service, own in zip(services, turns, strict=True)]
     ratios = {score.name: score.ratio.median for score in scores}

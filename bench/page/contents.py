@@ -222,11 +222,13 @@ class Headline:
 
     Attributes:
         key: that of one of the case's results, or one of its `VARIANTS`.
+        is_close: whether this load on a cluster needs many rounds for a verdict.
     """
 
     case: str
     key: str
     readme: tuple[ReadmeRow, ...] = ()
+    is_close: bool = False
 
 
 _MAJORITY = "syncing on a majority"
@@ -244,6 +246,7 @@ HEADLINE_ROWS = (
             ),
             ReadmeRow("`SET`, 32 clients", "etcd", _MAJORITY),
         ),
+        is_close=True,
     ),
     Headline("cluster/load[set-pipelined]", "load"),
     Headline(
@@ -273,11 +276,13 @@ HEADLINE_ROWS = (
         "locks/lock[32]",
         "load",
         (ReadmeRow("Lock and unlock, 32 clients", "ZooKeeper, with our", "both with our library"),),
+        is_close=True,
     ),
     Headline(
         "locks/lock[32]",
         WITH_KAZOO,
         (ReadmeRow("Lock and unlock, 32 clients", "ZooKeeper", "both with kazoo"),),
+        is_close=True,
     ),
     Headline(
         "objects/counter",

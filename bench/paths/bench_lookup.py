@@ -41,4 +41,4 @@ def test_array(compare: Compare, size: int) -> None:
     ]
     title = f"Look up an array of {KEYS:,} integers, {len(on):,} nodes"
     goals = [Faster(1.5, peer.name) for peer in columns.NUMBA_BUCKETS if size <= 100]
-    compare(Case(title, "key", contestants, goals, in_cpu_time=True))
+    compare(Case(title, "key", contestants, goals, in_cpu_time=True, rounds=scaled(15, 2)))
