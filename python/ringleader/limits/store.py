@@ -185,9 +185,9 @@ CLOSE_WAIT_S_MAX: Final = 2.5
 CLOSE_POLL_S: Final = 0.02
 #: Time that a client has for a TLS handshake.
 CLIENT_TLS_SECONDS: Final = 10
-#: The CPU time for which a port answers TLS hellos in a short turn of the event loop, and at most.
-TLS_TURN_SECONDS: Final = 0.005
-TLS_TURN_SECONDS_MAX: Final = 0.02
+#: The CPU time for which a port answers TLS hellos in one turn of the event loop. The other work
+#: of a busy turn takes about as long, so neither starves the other.
+TLS_TURN_SECONDS: Final = 0.02
 #: If only a part of a client's TLS hello has arrived, the node tries again after this time.
 TLS_HELLO_RETRY_SECONDS: Final = 0.01
 #: If accepting a connection fails (no file descriptors left), the node tries again after this time.

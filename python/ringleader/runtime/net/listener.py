@@ -4,10 +4,9 @@ asyncio's own server calls the protocol only after the handshake. Until then sil
 would not be counted, and could use up the file descriptors of the process.
 
 A client may start many handshakes at once. So one begins only when the client's hello is complete,
-and each turn of the event loop begins only as many as fit into a budget of time. That grows
-with the turns of a busy node, which would otherwise starve new clients. Further connections wait in
-the kernel. An unfinished connection is closed after its timeout, or if the port has no room for a
-new one. So idle connections cannot keep others out.
+and each turn of the event loop begins only as many as fit into a budget of time. Further
+connections wait in the kernel. An unfinished connection is closed after its timeout, or if the port
+has no room for a new one. So idle connections cannot keep others out.
 """
 
 from __future__ import annotations
@@ -17,7 +16,6 @@ import contextlib
 import math
 import socket
 import ssl
-import time
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import islice
@@ -30,7 +28,6 @@ from ringleader.limits import (
     MISFIT_LOG_S,
     TLS_HELLO_RETRY_SECONDS,
     TLS_TURN_SECONDS,
-    TLS_TURN_SECONDS_MAX,
 )
 from ringleader.runtime.net import departure
 from ringleader.runtime.net.acceptor import Acceptor
@@ -40,8 +37,6 @@ from ringleader.runtime.net.handshake import handshake_cost_s, original_tls_erro
 _HANDSHAKE = 22
 _HEAD_BYTES = 5
 _RECORD_BYTES = _HEAD_BYTES + 2**14
-#: The part of a long turn's time that the next one may spend on handshakes.
-_TURN_PART: Final = 0.75
 #: The cost of a handshake changes with the certificate, and with the machine's other work.
 _MEASURE_PERIOD_S: Final = 2.0
 #: The event that is logged for a connection which is closed for lack of room.
@@ -96,10 +91,9 @@ class Listener:
             ssl_handshake_timeout=seconds,
         )
         self._plain = plain if context else factory
-        #: The handshakes that may begin in one turn.
-        self._turn_count = CLIENTS_CLOSED_PER_TURN
-        #: The CPU time of one handshake, and when that was measured.
-        self._context, self._cost_s, self._measured_s = context, TLS_TURN_SECONDS, -math.inf
+        self._context = context
+        #: The handshakes that may begin in one turn, and when their cost was measured.
+        self._turn_count, self._measured_s = CLIENTS_CLOSED_PER_TURN, -math.inf
         self._acceptor = Acceptor(
             self._take if context else self._take_plain,
             lambda: wants_more() and len(self._ready) <= self._turn_count,
@@ -204,16 +198,15 @@ class Listener:
     def _begin_soon(self) -> None:
         if not self._begins:
             self._begins = True
-            self._loop.call_soon(self._begin, time.monotonic())
+            self._loop.call_soon(self._begin)
 
-    def _begin(self, asked_s: float) -> None:
+    def _begin(self) -> None:
         """Begin the TLS handshakes of this turn, except for clients that have left meanwhile."""
         self._begins = False
-        now_s = time.monotonic()
+        now_s = self._loop.time()
         if self._context and len(self._ready) > 1 and now_s > self._measured_s + _MEASURE_PERIOD_S:
-            self._cost_s, self._measured_s = handshake_cost_s(self._context), now_s
-        budget_s = min(max(TLS_TURN_SECONDS, (now_s - asked_s) * _TURN_PART), TLS_TURN_SECONDS_MAX)
-        self._turn_count = min(math.ceil(budget_s / self._cost_s), CLIENTS_CLOSED_PER_TURN)
+            count = math.ceil(TLS_TURN_SECONDS / handshake_cost_s(self._context))
+            self._turn_count, self._measured_s = min(count, CLIENTS_CLOSED_PER_TURN), now_s
         for sock in [*islice(self._ready, self._turn_count)]:
             if departure.waited_s(sock) > 0:
                 self._drop(sock)

@@ -993,9 +993,9 @@ class TestTls:
 
         run(main())
 
-    @pytest.mark.parametrize(("turn_s", "count"), [(-1, 2), (0.0135, 5)], ids=["idle", "busy"])
+    @pytest.mark.parametrize(("part", "count"), [(0.25, 4), (3, 1)], ids=["cheap", "costly"])
     def test_the_handshakes_of_a_turn_fit_into_its_budget(
-        self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch, turn_s: float, count: int
+        self, run: Callable[[Any], Any], tmp_path: Path, monkeypatch, part: float, count: int
     ) -> None:
         """They cost more than anything else that an unauthenticated client can ask for."""
         context, trusting = contexts(tmp_path)
@@ -1003,14 +1003,14 @@ class TestTls:
         begun: list[int] = []
         begin = Listener._begin
 
-        def counting(listener: Listener, asked_s: float) -> None:
+        def counting(listener: Listener) -> None:
             before = len(listener._handshakes)
-            begin(listener, time.monotonic() - turn_s)
+            begin(listener)
             begun.append(len(listener._handshakes) - before)
 
         monkeypatch.setattr(Listener, "_begin", counting)
         cost = "ringleader.runtime.net.listener.handshake_cost_s"
-        monkeypatch.setattr(cost, lambda context: TLS_TURN_SECONDS / 2)
+        monkeypatch.setattr(cost, lambda context: TLS_TURN_SECONDS * part)
 
         async def main() -> None:
             async with contextlib.AsyncExitStack() as stack:
@@ -1153,7 +1153,7 @@ class TestTls:
                     listener._begins = True  # so that it does not begin by itself
                     await one.send(b"no hello")
                     await until(lambda: bool(listener._ready))
-                    listener._begin(time.monotonic())
+                    listener._begin()
                     accept_one()
                     assert (len(listener._handshakes), len(listener._silent)) == (1, 1)
                     await server.drain()
