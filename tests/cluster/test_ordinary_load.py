@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 from click.testing import CliRunner
 from cluster.pages import status
 from cluster.processes import Cluster, Connection, Node, wait_until
@@ -200,6 +201,27 @@ def test_a_pool_of_2000_opens_although_its_program_pauses(
 def test_a_bulk_load_on_a_slow_disk_is_served(tmp_path: Path) -> None:
     with on_a_slow_disk(tmp_path, 600) as cluster:
         assert bulk_load(cluster, "eu-1", 100, 200) == {"b'OK'": 20_000}
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_redis_py_repeats_no_pipeline_of_a_bulk_load_that_outlasts_its_timeout(
+    tmp_path: Path, is_transaction: bool
+) -> None:
+    """The disk needs 10 s for it. Version 8 of redis-py has this timeout by default."""
+
+    def load(_: int) -> None:
+        with redis.Redis(node.host, node.port, socket_timeout=5) as client:
+            pipeline = client.pipeline(transaction=is_transaction).incr("runs")
+            for at in range(150):
+                pipeline.set(f"page:{at}", bytes(5000))
+            pipeline.execute()
+
+    with on_a_slow_disk(tmp_path, 5, bytes_per_s=7.5e6) as cluster, ThreadPoolExecutor(100) as pool:
+        node = cluster.nodes["eu-1"]
+        list(pool.map(load, range(100)))
+        assert cluster.call("eu-1", "GET", "runs") == b"100"
+        assert status(cluster, "eu-1")["clients"]["dropped_commands"] == 0
 
 
 @pytest.mark.soak

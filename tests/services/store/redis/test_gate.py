@@ -58,15 +58,45 @@ class Node:
         return any(gate.is_overloaded for gate in self.state.gates.values())
 
 
-def test_a_bulk_load_is_served_in_order_and_is_no_overload() -> None:
+def test_a_bulk_load_is_served_in_order() -> None:
     node = Node()
     talks = [node.client(pipeline("bulk")) for _ in range(20)]
     for at in range(0, 20, 2):
         assert node.router.begun_count == 20 * (at + 2)
         assert not any(it.session.origin.is_refusable for it in talks[at:])
-        node.step(0.5)
+        node.step(0.05)
         assert [it.read() for it in talks[at : at + 2]] == [[b"OK"] * 20] * 2
-    assert not node.is_overloaded
+
+
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_a_long_bulk_load_is_no_overload_and_leaves_no_client_without_replies(
+    is_transaction: bool,
+) -> None:
+    """redis-py sends a pipeline again after five seconds without any."""
+    node = Node()
+    data = encoded("RPUSH", "events", VALUE) * 50
+    if is_transaction:
+        data = encoded("MULTI") + data + encoded("EXEC")
+    heard_s = {node.client(data): node.now_s for _ in range(60)}
+    while waiting := [it for it in node.talks if it.session.unanswered_count]:
+        node.step(0.25)
+        heard_s |= {it: node.now_s for it in waiting if it.read()}
+        assert node.now_s - min(map(heard_s.get, waiting)) < 2.5
+        assert not node.is_overloaded
+    assert node.now_s > 1007
+    assert node.router.stores[0].read([b"LLEN", b"events"]) == 3000
+    node.finish()
+
+
+def test_the_single_commands_of_waiting_connections_need_room_too() -> None:
+    node = Node()
+    for _ in range(200):
+        node.client(pipeline("bulk"))
+    for _ in range(20):
+        before = node.router.begun_count
+        node.step(1)
+        assert 0 < (node.router.begun_count - before) * len(VALUE) < 2 * BYTES_MAX
+    assert not any(it.session.unanswered_count for it in node.talks[:4])
 
 
 def test_small_commands_count_with_more_than_their_size() -> None:
@@ -78,14 +108,24 @@ def test_small_commands_count_with_more_than_their_size() -> None:
     assert node.router.begun_count == 400 * (BYTES_MAX // each_bytes + 1) < 8000
 
 
-def test_a_transaction_waits_at_its_end_and_counts_whole() -> None:
+def test_a_transaction_waits_at_its_first_write_and_counts_whole() -> None:
     node = Node()
     pieces = encoded("MULTI"), pipeline("a"), encoded("EXEC")
     talks = [node.client(*pieces) for _ in range(3)]
     assert [it.session.is_at_gate for it in talks] == [False, False, True]
-    assert talks[2].read() == [b"OK", *[b"QUEUED"] * 20]
+    assert talks[2].read() == [b"OK"]
     node.finish()
-    assert talks[2].read() == [[b"OK"] * 20]
+    assert talks[2].read() == [*[b"QUEUED"] * 20, [b"OK"] * 20]
+
+
+def test_a_transaction_that_is_no_pipeline_waits_only_at_its_end() -> None:
+    node = Node()
+    node.fill()
+    talk = node.client(encoded("MULTI"), *[pipeline("a", 1)] * 20, encoded("EXEC"))
+    assert talk.session.is_at_gate
+    assert talk.read() == [b"OK", *[b"QUEUED"] * 20]
+    node.finish()
+    assert talk.read() == [[b"OK"] * 20]
 
 
 def test_a_lone_pipeline_is_not_held_up_by_its_own_bytes() -> None:
@@ -185,14 +225,35 @@ def test_a_sender_that_closes_while_it_waits_loses_its_writes_only_if_it_has_giv
     assert node.state.dropped_commands == 20 * is_dropped
 
 
-def test_a_growing_queue_mostly_serves_the_newest_and_still_serves_the_oldest() -> None:
+def with_a_growing_queue() -> tuple[Node, list[Talk]]:
+    """Return an overloaded node, and its waiting clients."""
     node = Node()
     while not node.is_overloaded:
         assert node.now_s < 1003
         for _ in range(5):
             node.client(pipeline("peak"))
         node.step(0.25)
-    waiting = [it for it in node.talks if it.session.is_at_gate]
-    for _ in range(4):
-        node.step()
-    assert [it for it in waiting if not it.session.is_at_gate] == [waiting[0], *waiting[-7:]]
+    return node, [it for it in node.talks if it.session.is_at_gate]
+
+
+def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
+    """Return the next `count` clients that get a whole admission, in the order of their arrival."""
+    gate, served = node.state.gates[0, True], []
+    while len(served) < count:
+        next(it for it in gate._admitted if it not in gate._waiting).close()
+        served = [it for it in waiting if it.session not in gate._waiting]
+    return served
+
+
+def test_a_growing_queue_keeps_its_order_while_its_clients_stay() -> None:
+    """That is how a bulk load begins."""
+    node, waiting = with_a_growing_queue()
+    served = served_next(node, waiting, 8)
+    assert served == waiting[: len(served)]
+
+
+@pytest.mark.parametrize("departure", ["give_up", "lose_socket"])
+def test_once_a_client_leaves_it_mostly_serves_the_newest_and_still_the_oldest(departure) -> None:
+    node, waiting = with_a_growing_queue()
+    getattr(waiting.pop(1).session, departure)()
+    assert served_next(node, waiting, 8) == [waiting[0], *waiting[-7:]]

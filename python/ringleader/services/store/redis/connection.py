@@ -363,7 +363,7 @@ class RedisConnection:
                 # behind those would miss that result.
                 transport.set_write_buffer_limits(high=PUBSUB_UNREAD_BYTES_MAX)
             transport.write(data)
-            if session.flow.is_full:
+            if session.flow.is_full and not session.is_at_gate:
                 self._served_s = self._state.clock_s()
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows

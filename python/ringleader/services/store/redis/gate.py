@@ -4,19 +4,29 @@ A node parses far faster than a shard commits. If it began all that a bulk load 
 would time out in the shard's queue. So a pipeline needs an *admission*, which covers the input that
 has arrived by then. A connection that sends more than that queues again, behind the others.
 
-Connections are admitted in the order of their arrival. But a queue that is longer than its clients'
-timeout would answer nobody in time. So while it keeps growing, most admissions go to the newest
-connection (adaptive LIFO). The others go to the oldest, so that none waits without end.
+Connections are admitted in the order of their arrival. A client that hears nothing for seconds
+would time out and send its pipeline again. So about once a second, each connection that waits is
+admitted for one command, and keeps its place.
+
+That does not help clients with a deadline for the whole pipeline, and a queue that is longer than
+it would answer nobody in time. So if clients leave a queue that keeps growing, most admissions go
+to the newest connection instead (adaptive LIFO). The others go to the oldest, so none waits without
+end.
 """
 
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from typing import Final, Protocol, final
 
-from ringleader.limits import CLIENTS_FLIGHT_COMMANDS, OVERLOAD_REPORT_S, OVERLOAD_TARGET_S
+from ringleader.limits import (
+    CLIENT_GIVE_UP_SECONDS,
+    CLIENTS_FLIGHT_COMMANDS,
+    OVERLOAD_REPORT_S,
+    OVERLOAD_TARGET_S,
+)
 from ringleader.runtime.groups.overload import OverloadDetector, Sample
 
 #: During an overload, the oldest connection gets one of so many admissions.
@@ -26,8 +36,12 @@ _OLDEST_EVERY: Final = 8
 class Applicant(Protocol):
     """The part of a `RedisSession` that waits at a gate."""
 
-    def admit(self) -> int:
-        """Let the received input begin soon, and return the bytes with which that counts."""
+    @property
+    def is_waiting(self) -> bool:
+        """Return whether commands are in flight."""
+
+    def admit(self, is_whole: bool) -> int:
+        """Let all received input begin soon, or one write. Return the bytes that count for it."""
 
 
 @final
@@ -49,6 +63,10 @@ class Gate:
         self._admitted: dict[Applicant, tuple[int, float]] = {}
         #: Since when each connection waits, oldest first.
         self._waiting: OrderedDict[Applicant, float] = OrderedDict()
+        #: Those that are due for one command, and when the last of them got it.
+        self._due: deque[Applicant] = deque()
+        self._due_served_s = -math.inf
+        self._is_lifo = False
         self._queued_count = self._dequeued_count = 0
         self._detector = OverloadDetector()
 
@@ -84,6 +102,13 @@ class Gate:
         self.flight_bytes -= self._admitted.pop(applicant, (0, 0))[0]
         self._admit_waiting()
 
+    def note_departure(self, applicant: Applicant) -> None:
+        """Note that a client has closed its connection, perhaps because it has waited too long."""
+        waited_s = self._now_s() - self._waiting.get(applicant, math.inf)
+        if waited_s >= CLIENT_GIVE_UP_SECONDS and self.is_overloaded:
+            self._is_lifo = True
+            self._due.clear()
+
     def poll(self) -> None:
         """Watch the queue, and stop counting old admissions. Those wait for something else than
         the node's capacity, such as a script or a WAIT. Call this several times a second."""
@@ -92,6 +117,10 @@ class Gate:
             if now_s - since_s > OVERLOAD_REPORT_S:
                 del self._admitted[applicant]
                 self.flight_bytes -= size
+        self._is_lifo &= self.is_overloaded
+        long_ago_s = now_s - CLIENT_GIVE_UP_SECONDS
+        if not (self._is_lifo or self._due) and self._due_served_s < long_ago_s:
+            self._due.extend(it for it, since_s in self._waiting.items() if since_s < long_ago_s)
         self._admit_waiting()
         wait_s = now_s - next(iter(self._waiting.values()), now_s)
         self._detector.note(Sample(now_s, self._queued_count, self._dequeued_count), wait_s)
@@ -99,10 +128,16 @@ class Gate:
             self.overloaded_s = now_s
 
     def _admit_waiting(self) -> None:
+        while self._due and self.flight_bytes < self._bytes_max:
+            if (applicant := self._due.popleft()) in self._waiting and not applicant.is_waiting:
+                self._due_served_s = self._now_s()
+                self._admit(applicant, is_whole=False)
         while self._waiting and self.flight_bytes < self._bytes_max:
             self._dequeued_count += 1
-            takes_newest = self.is_overloaded and self._dequeued_count % _OLDEST_EVERY > 0
-            applicant, _ = self._waiting.popitem(last=takes_newest)
-            size = applicant.admit()
-            self.flight_bytes += size - self._admitted.get(applicant, (0, 0))[0]
-            self._admitted[applicant] = size, self._now_s()
+            takes_newest = self._is_lifo and self._dequeued_count % _OLDEST_EVERY > 0
+            self._admit(self._waiting.popitem(last=takes_newest)[0], is_whole=True)
+
+    def _admit(self, applicant: Applicant, is_whole: bool) -> None:
+        size = applicant.admit(is_whole)
+        self.flight_bytes += size - self._admitted.get(applicant, (0, 0))[0]
+        self._admitted[applicant] = size, self._now_s()

@@ -78,6 +78,7 @@ cdef class RedisSession:
     cdef bint _ending
     cdef object _gate
     cdef readonly bint is_at_gate
+    cdef bint _may_begin_one
     cdef int64_t _admitted_bytes, _command_bytes
 
     @cython.locals(held=int64_t, commands=list, is_busy=bint)
@@ -118,11 +119,13 @@ cdef class RedisSession:
     cdef bint _encode_short(self, reply) except -1
     @cython.locals(kind=object)
     cdef bint _encode(self, reply, int protocol) except -1
-    @cython.locals(size=int64_t, at=Py_ssize_t, is_lone=bint, left=list)
+    @cython.locals(size=int64_t, at=Py_ssize_t, begins_one=bint, left=list)
     cdef list _run_admitted(self, list commands)
+    @cython.locals(is_queued=bint)
+    cdef bint _is_lone(self, args) except -1
     @cython.locals(size=int64_t)
     cdef int64_t _outstanding_bytes(self) except -1
-    @cython.locals(at=Py_ssize_t, name=bytes, is_queued=bint)
+    @cython.locals(at=Py_ssize_t, name=bytes)
     cdef Py_ssize_t _first_write(self, list commands) except -1
     cdef bint _enter_gate(self) except -1
     @cython.locals(size=int64_t, count=int64_t, unparsed_count=int64_t, more=int64_t)

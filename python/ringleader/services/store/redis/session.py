@@ -228,6 +228,7 @@ class RedisSession:
         "_large",
         "_leased_reader",
         "_long_rest",
+        "_may_begin_one",
         "_out",
         "_out_bytes",
         "_parser",
@@ -330,6 +331,8 @@ class RedisSession:
         self.is_at_gate = False
         #: The unparsed input that the last admission covers. It is negative once that is used up.
         self._admitted_bytes = 0
+        #: True if the last admission covers only the next write.
+        self._may_begin_one = False
         #: The average size of the commands that were parsed last.
         self._command_bytes = 1
         #: The slots of the commands in flight, oldest first.
@@ -651,6 +654,7 @@ class RedisSession:
         while parser.more and parser.error is None and parser.count_buffered() > uncounted_bytes:
             count += len(parser.take())
         self.state.dropped_commands += count
+        self._note_departure()
         self.finish()
         self.state.router.abandon(self.origin)
 
@@ -669,6 +673,7 @@ class RedisSession:
     def end(self) -> None:
         """Note the end of the client's input: answer all received commands, and then close."""
         self._ending = True
+        self._note_departure()
         if self.blocker is not None and not self.state.blocking.is_stopping:
             self.close()  # the client has gone, so it must not get an element
         self._update_is_full()
@@ -944,20 +949,28 @@ class RedisSession:
 
     def _run_admitted(self, commands: list[list[bytes]]) -> list[list[bytes]]:
         """Like `_run`, but stop at the first write if that needs an admission, and gets none."""
-        if self._admitted_bytes >= 0:
+        if self._admitted_bytes >= 0 or self._outstanding_bytes() <= CLIENT_SHORT_BYTES:
             return self._run(commands)
-        size = self._outstanding_bytes()
-        if size <= CLIENT_SHORT_BYTES:
+        begins_one, self._may_begin_one = self._may_begin_one, False
+        at = self._first_write(commands) + begins_one
+        if at >= len(commands) or (at == len(commands) - 1 and self._is_lone(commands[at])):
             return self._run(commands)
-        at = self._first_write(commands)
-        is_lone = at == len(commands) - 1 and not (self._pending or self._parser.count_buffered())
-        if at == len(commands) or (is_lone and size <= CLIENT_LONG_BYTES):
-            return self._run(commands)
-        if at:  # these may choose the database, or say that the client wants no replies
+        if at:  # these may also choose the database, or say that the client wants no replies
             left = self._run(commands[:at])
+            if begins_one and self._pending and not left:  # it counts apart from its backlog
+                size = min(sum(map(len, commands[at - 1])), self.flow.backlog_bytes)
+                self.flow.backlog_bytes -= size
+                self.flow.hold_input(size, self.answered_count + len(self._pending))
             if left or not self._has_room():
                 return [] if self.closing else left + commands[at:]
         return self._run(commands[at:]) if self._enter_gate() else commands[at:]
+
+    def _is_lone(self, args: list[bytes]) -> bool:
+        """Return whether the last parsed command is no part of a pipeline, and logs little."""
+        if self._pending or self._parser.count_buffered():
+            return False
+        is_queued = self.transaction is not None and args[0].upper() != b"EXEC"
+        return is_queued or self._outstanding_bytes() <= CLIENT_LONG_BYTES
 
     def _outstanding_bytes(self) -> int:
         """Return the size of all received commands that are not executed yet."""
@@ -970,9 +983,7 @@ class RedisSession:
         for at, args in enumerate(commands):
             if args[0] != name and self.is_authenticated:
                 name = args[0]
-                upper = name.upper()
-                is_queued = self.transaction is not None and upper != b"EXEC"
-                if not is_queued and may_write(self._table.get(upper, _NO_ENTRY)):
+                if may_write(self._table.get(name.upper(), _NO_ENTRY)):
                     return at
         return len(commands)
 
@@ -988,9 +999,10 @@ class RedisSession:
             self._admitted_bytes = self._parser.count_buffered()
         return not self.is_at_gate
 
-    def admit(self) -> int:
+    def admit(self, is_whole: bool) -> int:
         """See `gate.Applicant`."""
-        self.is_at_gate, self._admitted_bytes = False, self._parser.count_buffered()
+        self.is_at_gate, self._may_begin_one = False, not is_whole
+        self._admitted_bytes = self._parser.count_buffered() if is_whole else -1
         self._wake_up()
         return self._flight_bytes()
 
@@ -1007,10 +1019,15 @@ class RedisSession:
         assert self._gate is not None
         return size + count * self._gate.command_bytes
 
+    def _note_departure(self) -> None:
+        if self._gate is not None and self.replying:
+            self._gate.note_departure(self)
+
     def _leave_gate(self) -> None:
         gate, self._gate = self._gate, None
         if gate is not None:
-            self.is_at_gate, self._admitted_bytes = False, -1
+            self.is_at_gate = self._may_begin_one = False
+            self._admitted_bytes = -1
             gate.leave(self)
 
     # --- the hot loop ---------------------------------------------------------------------------
