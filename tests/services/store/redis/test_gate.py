@@ -257,3 +257,14 @@ def test_once_a_client_leaves_it_mostly_serves_the_newest_and_still_the_oldest(d
     node, waiting = with_a_growing_queue()
     getattr(waiting.pop(1).session, departure)()
     assert served_next(node, waiting, 8) == [waiting[0], *waiting[-7:]]
+
+
+def test_a_client_that_leaves_does_not_end_the_replies_of_those_that_wait() -> None:
+    node, waiting = with_a_growing_queue()
+    waiting.pop(0).session.give_up()
+    for talk in waiting:
+        talk.read()
+    for _ in range(7):
+        node.step(0.25)
+    assert any(it.session.is_at_gate for it in waiting)
+    assert all(it.read() for it in waiting)

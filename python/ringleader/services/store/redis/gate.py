@@ -9,9 +9,9 @@ would time out and send its pipeline again. So about once a second, each connect
 admitted for one command, and keeps its place.
 
 That does not help clients with a deadline for the whole pipeline, and a queue that is longer than
-it would answer nobody in time. So if clients leave a queue that keeps growing, most admissions go
-to the newest connection instead (adaptive LIFO). The others go to the oldest, so none waits without
-end.
+it would answer nobody in time. So if clients leave a queue that keeps growing, most whole
+admissions go to the newest connection (adaptive LIFO). The others go to the oldest, so none waits
+without end.
 """
 
 from __future__ import annotations
@@ -102,12 +102,9 @@ class Gate:
         self.flight_bytes -= self._admitted.pop(applicant, (0, 0))[0]
         self._admit_waiting()
 
-    def note_departure(self, applicant: Applicant) -> None:
-        """Note that a client has closed its connection, perhaps because it has waited too long."""
-        waited_s = self._now_s() - self._waiting.get(applicant, math.inf)
-        if waited_s >= CLIENT_GIVE_UP_SECONDS and self.is_overloaded:
-            self._is_lifo = True
-            self._due.clear()
+    def note_departure(self) -> None:
+        """Note that a client has closed its connection before it had all its replies."""
+        self._is_lifo = self.is_overloaded
 
     def poll(self) -> None:
         """Watch the queue, and stop counting old admissions. Those wait for something else than
@@ -119,7 +116,7 @@ class Gate:
                 self.flight_bytes -= size
         self._is_lifo &= self.is_overloaded
         long_ago_s = now_s - CLIENT_GIVE_UP_SECONDS
-        if not (self._is_lifo or self._due) and self._due_served_s < long_ago_s:
+        if not self._due and self._due_served_s < long_ago_s:
             self._due.extend(it for it, since_s in self._waiting.items() if since_s < long_ago_s)
         self._admit_waiting()
         wait_s = now_s - next(iter(self._waiting.values()), now_s)

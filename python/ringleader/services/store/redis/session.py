@@ -1021,7 +1021,7 @@ class RedisSession:
 
     def _note_departure(self) -> None:
         if self._gate is not None and self.replying:
-            self._gate.note_departure(self)
+            self._gate.note_departure()
 
     def _leave_gate(self) -> None:
         gate, self._gate = self._gate, None
