@@ -148,7 +148,7 @@ def test_a_batch_job_is_served_and_keeps_the_queue_short(tmp_path: Path) -> None
             time.sleep(0.4)  # the node takes in what it can
             other.send(("GET", "count"), ("INCR", "count"))
             before, count = int(other.reply()), other.reply()
-            assert count - before < 20_000  # the gate has room for about 15,000
+            assert count - before < 32_000  # the gate has room for about 27,000
         assert {type(worker.reply()) for worker in workers for _ in range(1000)} == {int}
 
 

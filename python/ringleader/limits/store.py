@@ -41,7 +41,8 @@ CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
 #: A pipeline of writes counts as long above this size. A lone write up to it needs no admission.
 CLIENT_LONG_BYTES: Final = 2**16
 #: Each command in flight also counts as a share of a gate's bytes, so that at most so many fit.
-CLIENTS_FLIGHT_COMMANDS: Final = 2**14
+#: Fewer would slow down a bulk load to a distant majority, and more would prolong a peak.
+CLIENTS_FLIGHT_COMMANDS: Final = 2**15
 #: The bytes that a command reserves for a reply of unknown size: at first, and at least.
 CLIENT_REPLY_BYTES_FIRST: Final = 2**18
 CLIENT_REPLY_BYTES_MIN: Final = 2**12
