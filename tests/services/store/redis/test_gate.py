@@ -240,8 +240,8 @@ def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
     """Return the next `count` clients that get a whole admission, in the order of their arrival."""
     gate, served = node.state.gates[0, True], []
     while len(served) < count:
-        next(it for it in gate._admitted if it not in gate._waiting).close()
-        served = [it for it in waiting if it.session not in gate._waiting]
+        next(it for it in gate._admitted if it not in gate._queue).close()
+        served = [it for it in waiting if it.session not in gate._queue]
     return served
 
 

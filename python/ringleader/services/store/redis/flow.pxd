@@ -42,5 +42,6 @@ cdef class FlowControl:
     @cython.locals(is_within_limit=bint)
     cdef bint has_room(self) except -1
     cdef hold_input(self, int64_t size, int64_t last_reply)
+    cdef note_begun(self, int64_t size, int64_t last_reply)
     cdef release_input(self, int64_t last_reply)
     cdef update_is_full(self, bint has_more, int64_t pending_count, int64_t pending_max)

@@ -172,6 +172,12 @@ class FlowControl:
         self._chunks.append((last_reply, size))
         self.unanswered_bytes += size
 
+    def note_begun(self, size: int, last_reply: int) -> None:
+        """Move up to `size` bytes from the backlog to the input in flight, as `hold_input` does."""
+        size = min(size, self.backlog_bytes)
+        self.backlog_bytes -= size
+        self.hold_input(size, last_reply)
+
     def release_input(self, last_reply: int) -> None:
         """Stop counting the input that the replies up to this number have answered."""
         chunks = self._chunks

@@ -62,7 +62,7 @@ class Gate:
         #: The bytes and the time of each connection's last admission.
         self._admitted: dict[Applicant, tuple[int, float]] = {}
         #: Since when each connection waits, oldest first.
-        self._waiting: OrderedDict[Applicant, float] = OrderedDict()
+        self._queue: OrderedDict[Applicant, float] = OrderedDict()
         #: Those that are due for one command, and when the last of them got it.
         self._due: deque[Applicant] = deque()
         self._due_served_s = -math.inf
@@ -81,11 +81,11 @@ class Gate:
         Its own bytes do not hold it up, so a lone pipeline has only the limits of a connection.
         """
         own_bytes, _ = self._admitted.get(applicant, (0, 0))
-        if not self._waiting and self.flight_bytes - own_bytes < self._bytes_max:
+        if not self._queue and self.flight_bytes - own_bytes < self._bytes_max:
             self._admitted[applicant] = own_bytes, self._now_s()
             return True
-        if applicant not in self._waiting:
-            self._waiting[applicant] = self._now_s()
+        if applicant not in self._queue:
+            self._queue[applicant] = self._now_s()
             self._queued_count += 1
         return False
 
@@ -94,13 +94,13 @@ class Gate:
         if entry := self._admitted.get(applicant):
             self._admitted[applicant] = size, entry[1]
             self.flight_bytes += size - entry[0]
-            self._admit_waiting()
+            self._admit_queued()
 
     def leave(self, applicant: Applicant) -> None:
         """Forget a connection, whether it is admitted or waits."""
-        self._waiting.pop(applicant, None)
+        self._queue.pop(applicant, None)
         self.flight_bytes -= self._admitted.pop(applicant, (0, 0))[0]
-        self._admit_waiting()
+        self._admit_queued()
 
     def note_departure(self) -> None:
         """Note that a client has closed its connection before it had all its replies."""
@@ -115,24 +115,24 @@ class Gate:
                 del self._admitted[applicant]
                 self.flight_bytes -= size
         self._is_lifo &= self.is_overloaded
-        long_ago_s = now_s - CLIENT_GIVE_UP_SECONDS
+        long_ago_s = now_s - CLIENT_GIVE_UP_SECONDS  # a longer silence may make a client give up
         if not self._due and self._due_served_s < long_ago_s:
-            self._due.extend(it for it, since_s in self._waiting.items() if since_s < long_ago_s)
-        self._admit_waiting()
-        wait_s = now_s - next(iter(self._waiting.values()), now_s)
+            self._due.extend(it for it, since_s in self._queue.items() if since_s < long_ago_s)
+        self._admit_queued()
+        wait_s = now_s - next(iter(self._queue.values()), now_s)
         self._detector.note(Sample(now_s, self._queued_count, self._dequeued_count), wait_s)
         if self._detector.is_overloaded and wait_s > OVERLOAD_TARGET_S:
             self.overloaded_s = now_s
 
-    def _admit_waiting(self) -> None:
+    def _admit_queued(self) -> None:
         while self._due and self.flight_bytes < self._bytes_max:
-            if (applicant := self._due.popleft()) in self._waiting and not applicant.is_waiting:
+            if (applicant := self._due.popleft()) in self._queue and not applicant.is_waiting:
                 self._due_served_s = self._now_s()
                 self._admit(applicant, is_whole=False)
-        while self._waiting and self.flight_bytes < self._bytes_max:
+        while self._queue and self.flight_bytes < self._bytes_max:
             self._dequeued_count += 1
             takes_newest = self._is_lifo and self._dequeued_count % _OLDEST_EVERY > 0
-            self._admit(self._waiting.popitem(last=takes_newest)[0], is_whole=True)
+            self._admit(self._queue.popitem(last=takes_newest)[0], is_whole=True)
 
     def _admit(self, applicant: Applicant, is_whole: bool) -> None:
         size = applicant.admit(is_whole)

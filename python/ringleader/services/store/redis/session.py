@@ -429,8 +429,9 @@ class RedisSession:
         flow = self.flow
         if flow.backlog_bytes and not self._backlog:
             if self._pending:
-                flow.hold_input(flow.backlog_bytes, self.answered_count + len(self._pending))
-            flow.backlog_bytes = 0
+                flow.note_begun(flow.backlog_bytes, self.answered_count + len(self._pending))
+            else:
+                flow.backlog_bytes = 0
 
     def _begin_buffered(self) -> None:
         """Parse and begin buffered commands until the client's time slice is over.
@@ -958,9 +959,8 @@ class RedisSession:
         if at:  # these may also choose the database, or say that the client wants no replies
             left = self._run(commands[:at])
             if begins_one and self._pending and not left:  # it counts apart from its backlog
-                size = min(sum(map(len, commands[at - 1])), self.flow.backlog_bytes)
-                self.flow.backlog_bytes -= size
-                self.flow.hold_input(size, self.answered_count + len(self._pending))
+                size = sum(map(len, commands[at - 1]))
+                self.flow.note_begun(size, self.answered_count + len(self._pending))
             if left or not self._has_room():
                 return [] if self.closing else left + commands[at:]
         return self._run(commands[at:]) if self._enter_gate() else commands[at:]
