@@ -844,6 +844,35 @@ def test_only_an_overloaded_node_drops_a_client_that_left_before_it_was_accepted
     run(main())
 
 
+def test_a_client_that_leaves_a_gate_has_given_up_despite_its_single_replies() -> None:
+    async def main() -> None:
+        router = FakeRouter(deferred=True, shard_count=1)
+        router.on_dirty = lambda: None
+        async with (
+            serving(router, gate_bytes_max=50_000) as server,
+            wire(server) as first,
+            wire(server) as second,
+            wire(server) as last,
+        ):
+            state, gate = server.state, server.state.gates[0, True]
+            for count, client in enumerate([first, second, last]):
+                await client.send(encoded("RPUSH", "events", bytes(5000)) * 14)
+                await until(lambda count=count: gate.flight_bytes and len(gate._queue) == count)
+            await asyncio.sleep(CLIENT_GIVE_UP_SECONDS + 0.05)
+            # The gate stays full, as if further clients took the room that becomes free.
+            gate.count = gate.leave = lambda *args: None
+            [*gate._queue][-1].admit(is_whole=False)
+            await until(lambda: router.begun_count == 15)
+            router.commit()
+            assert await last.line() == b":15\r\n"
+            state.is_overloaded = True
+            await last.close()
+            await until(lambda: len(server.connections) == 2, seconds=5)
+            assert state.dropped_commands == 13
+
+    run_here(main())
+
+
 @pytest.mark.parametrize("has_certificate", [False, True])
 @pytest.mark.parametrize(
     ("obstacle", "at_once"), [("", 20), ("late newcomers", 1), ("many logins", 1)]
