@@ -9,7 +9,8 @@ import threading
 from contextlib import asynccontextmanager
 
 import pytest
-from services.store.redis.test_server import contexts, in_thread, run_here, serving, until
+from services.store.redis.fake_router import FakeRouter
+from services.store.redis.test_server import contexts, in_thread, run_here, serving, until, wire
 from support.resp import encoded
 
 from ringleader.runtime.net.native_tls import native_accept
@@ -74,5 +75,34 @@ def test_an_idle_client_of_tls_does_not_hold_up_a_stop(tmp_path, is_graceful):
             # TLS by itself would wait 30 s for the client's answer.
             await asyncio.wait_for(server.drain(is_graceful), 25)
             assert not server.connections
+
+    run_here(main())
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("is_graceful", [False, True])
+def test_a_stop_amid_a_bulk_load_answers_every_executed_write(is_graceful):
+    """The shard would need more than 10 s for the load, and the stop may take 6 s."""
+    router = FakeRouter(deferred=True, shard_count=1)
+    router.on_dirty = lambda: asyncio.get_running_loop().call_later(0.2, router.commit)
+
+    def stored_count(key):
+        return router.stores[0].read([b"LLEN", key])
+
+    async def load(server, key, first=b""):
+        async with wire(server) as client:
+            await client.send(first + encoded("RPUSH", key, bytes(5000)) * 14)
+            return (await client.rest()).count(b":")
+
+    async def main():
+        async with serving(router, gate_bytes_max=50_000, drain_s_max=6) as server:
+            loads = asyncio.gather(*[load(server, "events") for _ in range(80)])
+            await until(lambda: len(server.connections) == 80 and stored_count(b"events"))
+            muted = asyncio.create_task(load(server, "muted", encoded("CLIENT", "REPLY", "OFF")))
+            await until(lambda: not all(it.replying for it in server.state.sessions.values()))
+            await server.drain(is_graceful)
+        router.commit()
+        assert sum(await loads) == stored_count(b"events") < 80 * 14
+        assert (await muted, stored_count(b"muted")) == (0, 14)
 
     run_here(main())

@@ -441,16 +441,18 @@ class RedisServer:
             self._memory.check_all()
 
     async def drain(self, is_graceful: bool = False) -> None:
-        """Stop accepting, answer all received commands, and close each connection.
+        """Stop accepting, answer the received commands, and close each connection.
 
-        Returns when all are closed, at the latest after `drain_s_max`. A blocking command that
-        still waits gets no reply.
+        Returns when all are closed, at the latest after `drain_s_max`. Commands that have not begun
+        after half of that time are dropped, so that the rest of it serves to answer those in
+        flight. A blocking command that still waits gets no reply.
 
         Args:
             is_graceful: clients have another node to go to. So each connection first gets some time
                 to reach a moment at which its client notices nothing (`graceful.py`).
         """
         blocking = self.state.blocking
+        cutoff = self.loop.call_later(self.settings.drain_s_max / 2, self._drop_waiting_commands)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.settings.drain_s_max):
                 if is_graceful:
@@ -467,6 +469,16 @@ class RedisServer:
                     await asyncio.sleep(CLOSE_POLL_S)
                     for connection in flushed:
                         connection.abort()
+        cutoff.cancel()
+
+    def _drop_waiting_commands(self) -> None:
+        """Begin no further commands of the clients that read replies, and so can send them again.
+        The others go on for as long as possible."""
+        for connection in list(self.connections.values()):
+            session = connection.session
+            if session is not None and session.replying and not connection.is_flushed:
+                session.finish()
+                connection.write_replies()
 
     async def _close_gracefully(self) -> None:
         """Stop accepting, and wait a while until only subscribers and sentinels' clients are left.
