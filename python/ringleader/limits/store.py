@@ -193,8 +193,10 @@ TLS_TURN_SECONDS: Final = 0.02
 TLS_HELLO_RETRY_SECONDS: Final = 0.01
 #: If accepting a connection fails (no file descriptors left), the node tries again after this time.
 ACCEPT_RETRY_SECONDS: Final = 0.1
-#: A stopping node waits at most this time for its pending commands.
+#: A stopping node goes on with its received commands for at most this time. It then drops those
+#: that have not begun, and waits at most CLIENT_DRAIN_REPLY_SECONDS for the replies to the others.
 CLIENT_DRAIN_SECONDS: Final = 10
+CLIENT_DRAIN_REPLY_SECONDS: Final = 2
 
 # --- shards and commands --------------------------------------------------------------------
 #: Shards of a cluster: each is a range of Redis' 16384 slots, and a consensus group.

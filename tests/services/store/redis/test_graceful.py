@@ -9,12 +9,14 @@ import threading
 from contextlib import asynccontextmanager
 
 import pytest
+from services.store.redis.conversation import with_users
 from services.store.redis.fake_router import FakeRouter
 from services.store.redis.test_server import contexts, in_thread, run_here, serving, until, wire
 from support.resp import encoded
 
 from ringleader.runtime.net.native_tls import native_accept
 from ringleader.services.store.redis import graceful
+from ringleader.services.store.redis.server import ClientSettings, RedisServer
 
 
 @asynccontextmanager
@@ -82,7 +84,7 @@ def test_an_idle_client_of_tls_does_not_hold_up_a_stop(tmp_path, is_graceful):
 @pytest.mark.ci
 @pytest.mark.parametrize("is_graceful", [False, True])
 def test_a_stop_amid_a_bulk_load_answers_every_executed_write(is_graceful):
-    """The shard would need more than 10 s for the load, and the stop may take 6 s."""
+    """The shard would need more than 10 s for the load, and may go on with it for 3 s."""
     router = FakeRouter(deferred=True, shard_count=1)
     router.on_dirty = lambda: asyncio.get_running_loop().call_later(0.2, router.commit)
 
@@ -95,7 +97,7 @@ def test_a_stop_amid_a_bulk_load_answers_every_executed_write(is_graceful):
             return (await client.rest()).count(b":")
 
     async def main():
-        async with serving(router, gate_bytes_max=50_000, drain_s_max=6) as server:
+        async with serving(router, gate_bytes_max=50_000, drain_s_max=3) as server:
             loads = asyncio.gather(*[load(server, "events") for _ in range(80)])
             await until(lambda: len(server.connections) == 80 and stored_count(b"events"))
             muted = asyncio.create_task(load(server, "muted", encoded("CLIENT", "REPLY", "OFF")))
@@ -104,5 +106,46 @@ def test_a_stop_amid_a_bulk_load_answers_every_executed_write(is_graceful):
         router.commit()
         assert sum(await loads) == stored_count(b"events") < 80 * 14
         assert (await muted, stored_count(b"muted")) == (0, 14)
+
+    run_here(main())
+
+
+@pytest.mark.ci
+def test_a_stop_cuts_no_pipeline_that_ends_within_its_time():
+    """redis-py would send all of a cut pipeline again. The shard stalls for over half the time."""
+    router = FakeRouter(deferred=True, shard_count=1)
+    router.on_dirty = lambda: None
+
+    def resume():
+        router.on_dirty = lambda: asyncio.get_running_loop().call_soon(router.commit)
+        router.commit()
+
+    async def load(server):
+        async with wire(server) as client:
+            await client.send(encoded("RPUSH", "events", bytes(5000)) * 14)
+            return (await client.rest()).count(b":")
+
+    async def main():
+        async with serving(router, gate_bytes_max=50_000, drain_s_max=6) as server:
+            loads = asyncio.gather(*[load(server) for _ in range(8)])
+            sessions = server.state.sessions.values()
+            await until(lambda: sum(it.taken_count for it in sessions) == 8 * 14)
+            assert any(it.is_at_gate for it in sessions)
+            asyncio.get_running_loop().call_later(3.2, resume)
+            await server.drain()
+        assert await loads == [14] * 8
+
+    run_here(main())
+
+
+def test_a_server_that_has_never_started_can_be_stopped():
+    """A node does that when its start fails, and must then report the cause of that failure."""
+
+    async def main():
+        router = FakeRouter()
+        server = RedisServer(ClientSettings(**with_users({})), router, router)
+        await server.drain()
+        await server.stop()
+        assert server.is_draining
 
     run_here(main())

@@ -30,6 +30,7 @@ from typing import Any, Final, Protocol, cast, final
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
+    CLIENT_DRAIN_REPLY_SECONDS,
     CLIENT_DRAIN_SECONDS,
     CLIENT_GIVE_UP_SECONDS,
     CLIENT_HANDSHAKE_SECONDS,
@@ -106,7 +107,7 @@ class ClientSettings:
         stalled_s_max: a client that reads none of its replies for this long is closed.
         handshake_s_max: time to authenticate, if there is a password.
         command_timeout_s: how long a command may stay in flight after its client is gone.
-        drain_s_max: how long `drain` waits for commands in flight.
+        drain_s_max: how long `drain` goes on executing the received commands.
         sweep_s: the interval at which timeouts are checked.
         requests: limits of one command.
     """
@@ -443,33 +444,39 @@ class RedisServer:
     async def drain(self, is_graceful: bool = False) -> None:
         """Stop accepting, answer the received commands, and close each connection.
 
-        Returns when all are closed, at the latest after `drain_s_max`. Commands that have not begun
-        after half of that time are dropped, so that the rest of it serves to answer those in
-        flight. A blocking command that still waits gets no reply.
+        Returns when all are closed. Commands that have not begun after `drain_s_max` are dropped,
+        and those in flight then get `CLIENT_DRAIN_REPLY_SECONDS` more. A blocking command that
+        still waits gets no reply.
 
         Args:
             is_graceful: clients have another node to go to. So each connection first gets some time
                 to reach a moment at which its client notices nothing (`graceful.py`).
         """
-        blocking = self.state.blocking
-        cutoff = self.loop.call_later(self.settings.drain_s_max / 2, self._drop_waiting_commands)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.settings.drain_s_max):
                 if is_graceful:
                     await self._close_gracefully()
                 self.is_draining = True
                 await self._close_listener()
-                blocking.stop()
+                self.state.blocking.stop()
                 for connection in list(self.connections.values()):
                     connection.end()
-                # Elements may have to be pushed back, or their delivery be confirmed.
-                while self.connections or blocking.unsettled_count or blocking.redelivery.unsettled:
-                    # A connection that lies in a client's pool never answers the closing of TLS.
-                    flushed = [it for it in self.connections.values() if it.is_flushed]
-                    await asyncio.sleep(CLOSE_POLL_S)
-                    for connection in flushed:
-                        connection.abort()
-        cutoff.cancel()
+                await self._wait_until_drained()
+        self._drop_waiting_commands()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLIENT_DRAIN_REPLY_SECONDS):
+                await self._wait_until_drained()
+
+    async def _wait_until_drained(self) -> None:
+        """Wait until all connections are closed, and each popped element is pushed back or its
+        delivery is confirmed."""
+        blocking = self.state.blocking
+        while self.connections or blocking.unsettled_count or blocking.redelivery.unsettled:
+            # A connection that lies in a client's pool never answers the closing of TLS.
+            flushed = [it for it in self.connections.values() if it.is_flushed]
+            await asyncio.sleep(CLOSE_POLL_S)
+            for connection in flushed:
+                connection.abort()
 
     def _drop_waiting_commands(self) -> None:
         """Begin no further commands of the clients that read replies, and so can send them again.
