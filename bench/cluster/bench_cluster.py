@@ -81,7 +81,7 @@ LOADS = [
 ]
 
 
-@pytest.mark.headline("set-32", "set-pipelined", "get-32")
+@pytest.mark.headline("set-32", "get-32")
 @pytest.mark.parametrize(("title", "work", "goals"), LOADS)
 @pytest.mark.usefixtures("tls")
 def test_load(

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Any
 
 import numpy as np
-import pytest
 from numpy.typing import NDArray
 
 from bench.lookups import columns, rings
@@ -91,7 +90,6 @@ def precomputed(keys: NDArray[np.uint64]) -> list[Contestant | Absent]:
     return [entry(columns.NUMPY), entry(columns.NUMBA)]
 
 
-@pytest.mark.headline
 def test_get_nodes(compare: Compare) -> None:
     keys = user_keys(CALLS)
     on = ring(NODES)
