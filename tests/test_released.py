@@ -18,7 +18,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SEVENTH, SIXTH, TENTH, release
+from cluster.releases import (
+    EIGHTH,
+    ELEVENTH,
+    FIFTH,
+    FIRST,
+    FOURTH,
+    NINTH,
+    SEVENTH,
+    SIXTH,
+    TENTH,
+    release,
+)
 
 RELEASED: dict[str, Any] = json.loads(
     (Path(__file__).parent / "vectors" / "released.json").read_text("utf-8")
@@ -52,7 +63,7 @@ def surface(source: Path) -> set[str]:
 
 
 @pytest.mark.soak
-@pytest.mark.ci(f"{TENTH}-ringleader.HashRing.set_nodes")
+@pytest.mark.ci(f"{ELEVENTH}-ringleader.HashRing.handoffs(limit=)")
 @pytest.mark.parametrize(
     ("commit", "sample"),
     [
@@ -64,6 +75,7 @@ def surface(source: Path) -> set[str]:
         (EIGHTH, "ringleader import --journal"),
         (NINTH, "ringleader cluster split --force"),
         (TENTH, "ringleader.HashRing.set_nodes"),
+        (ELEVENTH, "ringleader.HashRing.handoffs(limit=)"),
     ],
 )
 def test_methods_arguments_and_flags_stay(tmp_path: Path, commit: str, sample: str) -> None:

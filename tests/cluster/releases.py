@@ -28,8 +28,10 @@ EIGHTH = "8da516cc"
 NINTH = "63fb26fa"
 #: The eighth release.  It knows level 10.
 TENTH = "671bf445"
+#: The ninth release, 0.9.0.  It knows level 10 too.
+ELEVENTH = "87cab568"
 #: .ci/run compares the kernels with those of this release.
-LAST = TENTH
+LAST = ELEVENTH
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -22,6 +22,7 @@ from cluster.pages import status
 from cluster.processes import Cluster, Node, wait_until
 from cluster.releases import (
     EIGHTH,
+    ELEVENTH,
     FIFTH,
     FIRST,
     FOURTH,
@@ -131,11 +132,12 @@ def grow(cluster: Cluster) -> None:
     cluster.wait_ready()
 
 
-@pytest.mark.soak("paxos")
-@pytest.mark.ci("raft")
-def test_the_last_release_needs_no_new_level(tmp_path: Path, consensus: str) -> None:
+@pytest.mark.soak(f"paxos-{ELEVENTH}")
+@pytest.mark.ci(f"raft-{ELEVENTH}")
+@pytest.mark.parametrize("commit", [TENTH, ELEVENTH])
+def test_the_last_releases_need_no_new_level(tmp_path: Path, consensus: str, commit: str) -> None:
     """So each node can go back to that release at any time, with the data that it has written."""
-    last = release(TENTH, tmp_path / "last")
+    last = release(commit, tmp_path / "last")
     with Cluster(tmp_path / "c", settings={"consensus": consensus, "shards": 2}) as cluster:
         for node in cluster.nodes.values():
             node.release = last

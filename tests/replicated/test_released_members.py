@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import EIGHTH, FIFTH, NINTH, SEVENTH, SIXTH, TENTH, release
+from cluster.releases import EIGHTH, ELEVENTH, FIFTH, NINTH, SEVENTH, SIXTH, TENTH, release
 from runtime.counter import wait_for
 from support.ports import free_ports
 
@@ -120,10 +120,10 @@ def program(
             process.kill()
 
 
-@pytest.mark.soak("671bf445-paxos")
-@pytest.mark.ci("671bf445-raft")
+@pytest.mark.soak(f"{ELEVENTH}-paxos")
+@pytest.mark.ci(f"{ELEVENTH}-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH])
+@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH])
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
     old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
