@@ -596,11 +596,116 @@ static void first_of(const rl_rendezvous *state, uint64_t hash, size_t wanted, u
     for (size_t r = 0; r < wanted; r++) out[r] = state->targets[out[r]];
 }
 
+/* For LANES hashes at once, a filter keeps the least few *marks* in order. A mark is a double that
+ * bounds an entry's time from below, or with equal weights its draw. Its last 32 bits are the entry.
+ * The loops over the lanes are plain, so that the compiler turns them into vectors. */
+enum { LANES = 32, FEW_MAX = 20 };
+#define ENTRY_BITS ((uint64_t)UINT32_MAX)
+
+RL_INLINE uint64_t bits_of(double number) {
+    uint64_t bits;
+    memcpy(&bits, &number, sizeof bits);
+    return bits;
+}
+
+RL_INLINE double number_of(uint64_t bits) {
+    double number;
+    memcpy(&number, &bits, sizeof number);
+    return number;
+}
+
+RL_INLINE void least_marks(const rl_rendezvous *state, const uint64_t *hashes, size_t kept,
+                           double (*RL_RESTRICT least)[LANES], const int even) {
+    for (size_t r = 0; r < kept; r++)
+        for (size_t i = 0; i < LANES; i++) least[r][i] = 1e300;
+    for (uint64_t j = 0; j < state->starts[1]; j++) {
+        const uint64_t salt = state->salts[j];
+        const double scale = state->bounds[j] / TO_FRACTION;
+        double marks[LANES];
+        for (size_t i = 0; i < LANES; i++) {
+            const uint64_t draw = rl_mix(hashes[i], salt);
+            const double fraction = number_of(bits_of(1.0) | draw >> 12) - 1.0;
+            /* Positive doubles are ordered like their bits. Bit 61 keeps them normal. */
+            const uint64_t bits = even ? (uint64_t)1 << 61 | draw >> 3 : bits_of(fraction * scale);
+            marks[i] = number_of((bits & ~ENTRY_BITS) | j);
+        }
+        for (size_t r = 0; r < kept; r++) {
+            for (size_t i = 0; i < LANES; i++) {
+                const double old = least[r][i], mark = marks[i];
+                least[r][i] = old < mark ? old : mark;
+                marks[i] = old > mark ? old : mark;
+            }
+        }
+    }
+}
+
+/* Fill the row from the marks of a lane. Returns 0 if they are too close to decide it. */
+RL_INLINE int row_from(const rl_rendezvous *state, uint64_t hash, double (*least)[LANES],
+                       size_t lane, size_t wanted, uint32_t *row) {
+    if (state->even[0]) {
+        int is_certain = 1;
+        for (size_t r = 0; r < wanted; r++) {
+            const uint64_t mark = bits_of(least[r][lane]);
+            is_certain &= (mark | ENTRY_BITS) < bits_of(least[r + 1][lane]);
+            row[r] = state->targets[mark & ENTRY_BITS];
+        }
+        return is_certain;
+    }
+    contest first[FEW_MAX];
+    for (size_t r = 0; r < wanted; r++) {
+        const contest one = contest_of(state, hash, (uint32_t)bits_of(least[r][lane]));
+        size_t at = r;
+        for (; at > 0 && before(one, first[at - 1]); at--) first[at] = first[at - 1];
+        first[at] = one;
+    }
+    for (size_t r = 0; r < wanted; r++) row[r] = state->targets[first[r].entry];
+    return first[wanted - 1].time < number_of(bits_of(least[wanted][lane]) & ~ENTRY_BITS);
+}
+
+RL_INLINE size_t filtered_rows(const rl_rendezvous *state, const uint64_t *hashes, size_t count,
+                               size_t wanted, uint32_t *out) {
+    double least[FEW_MAX + 1][LANES];
+    size_t i = 0;
+    for (; i + LANES <= count; i += LANES) {
+        if (state->even[0]) {
+            least_marks(state, hashes + i, wanted + 1, least, 1);
+        } else {
+            least_marks(state, hashes + i, wanted + 1, least, 0);
+        }
+        for (size_t lane = 0; lane < LANES; lane++) {
+            uint32_t *row = out + (i + lane) * wanted;
+            if (!row_from(state, hashes[i + lane], least, lane, wanted, row))
+                first_of(state, hashes[i + lane], wanted, row);
+        }
+    }
+    return i;
+}
+
+#if RL_X86_64
+RL_TARGET_AVX512 static size_t rows_avx512(const rl_rendezvous *state, const uint64_t *hashes,
+                                           size_t count, size_t wanted, uint32_t *out) {
+    return filtered_rows(state, hashes, count, wanted, out);
+}
+
+RL_TARGET_AVX2 static size_t rows_avx2(const rl_rendezvous *state, const uint64_t *hashes,
+                                       size_t count, size_t wanted, uint32_t *out) {
+    return filtered_rows(state, hashes, count, wanted, out);
+}
+#endif
+
 static void replicas(const rl_placer *placer, const uint64_t *hashes, size_t count, size_t wanted,
                      uint32_t *out, uint64_t *seen) {
+    const rl_rendezvous *state = (const rl_rendezvous *)placer;
+    size_t i = 0;
     (void)seen;
-    for (size_t i = 0; i < count; i++)
-        first_of((const rl_rendezvous *)placer, hashes[i], wanted, out + i * wanted);
+#if RL_X86_64
+    if (wanted <= FEW_MAX && rl_simd() >= RL_SIMD_AVX512) {
+        i = rows_avx512(state, hashes, count, wanted, out);
+    } else if (wanted <= FEW_MAX && rl_simd() >= RL_SIMD_AVX2) {
+        i = rows_avx2(state, hashes, count, wanted, out);
+    }
+#endif
+    for (; i < count; i++) first_of(state, hashes[i], wanted, out + i * wanted);
 }
 
 int rl_rendezvous_init(rl_rendezvous *state, uint32_t kind, uint64_t seed, uint64_t seed_hi,

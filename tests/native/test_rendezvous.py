@@ -103,7 +103,7 @@ def test_any_weights(weights: list[float], equal_salts: int) -> None:
     ours, plain = (flat(m, weights, salts[: len(weights)]) for m in (native, reference))
     assert owners(ours, KEYS[:40]) == owners(plain, KEYS[:40])
     wanted = (len(weights) + 1) // 2
-    assert replicas(ours, KEYS[:10], wanted) == replicas(plain, KEYS[:10], wanted)
+    assert replicas(ours, KEYS[:33], wanted) == replicas(plain, KEYS[:33], wanted)
 
 
 def test_equal_weights_are_no_weights(simd: str) -> None:
@@ -154,19 +154,22 @@ def test_constructed_ties(simd: str, ratio: float, scale: float) -> None:
                     )
                     wanted = owners(plain, keys[:1])
                     assert owners(ours, keys) == wanted * len(keys), (draw, other, step)
+                    assert replicas(ours, keys, 1) == [wanted] * len(keys), (draw, other, step)
                     winners.add((step, *wanted))
     assert len(winners) == 4
 
 
 @pytest.mark.parametrize("count", [3, 100, 256, 257, 700])
 @pytest.mark.parametrize("digits", [0, 1, 30])
-def test_arrays_have_the_owners_of_single_keys(simd: str, count: int, digits: int) -> None:
+def test_arrays_have_the_nodes_of_single_keys(simd: str, count: int, digits: int) -> None:
     """Single keys never pass a filter. With repeated salts, nodes far apart have equal draws."""
     weights = 10.0 ** np.random.default_rng(count).uniform(0, digits, count)
     keys = np.arange(1500, dtype=np.uint64)
     for salts in (SALTS[:count], np.resize(SALTS[: min(256, count // 2 + 1)], count)):
         on = flat(native, weights, salts)
         assert owners(on, keys) == [on.owner(key) for key in range(len(keys))]
+        for wanted in (3, min(20, count)):
+            assert replicas(on, keys[:100], wanted) == [on.walk(key, wanted) for key in range(100)]
 
 
 def test_blocks_of_any_size(simd: str) -> None:
