@@ -109,6 +109,15 @@ def test_pandas_objects_are_not_guessed_at(values: list[Any]) -> None:
     assert compute(pandas.Index(values, dtype=object)).tolist() == expected(values).tolist()
 
 
+def test_an_index_of_arrow_texts_is_read_in_place() -> None:
+    pandas, _ = pytest.importorskip("pandas"), pytest.importorskip("pyarrow")
+    index = pandas.Index(["a", "é", "", None], dtype="string[pyarrow]")
+    assert compute(index[1:3]).tolist() == expected(["é", ""]).tolist()
+    assert not keys.as_column(index[:3]).needs_gil
+    with pytest.raises(KeyTypeError, match="position 3"):
+        compute(index)
+
+
 def test_pandas_numbers_are_read_in_place() -> None:
     pandas = pytest.importorskip("pandas")
     numbers = np.arange(10)

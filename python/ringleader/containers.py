@@ -35,6 +35,8 @@ def recognise(keys: Any) -> Container:
         return _Objects(keys)
     if isinstance(keys, np.ndarray):
         return _Array(keys)
+    if isinstance(keys, range):
+        return _Range(keys)
     if isinstance(keys, Container):
         return keys
     if isinstance(keys, Column):
@@ -198,6 +200,19 @@ class _Iterable(_Objects):
         return None
 
 
+class _Range(_Objects):
+    """A `range`. It becomes an array if all its numbers fit, and its batches are lists."""
+
+    def _read(self, first: int) -> Column | None:
+        keys = self.keys
+        if max(abs(keys.start), abs(keys.stop), abs(keys.step)) >= 2**62:
+            return None
+        numbers = np.arange(len(keys), dtype=np.int64)
+        numbers *= keys.step
+        numbers += keys.start
+        return Column(numbers, first)
+
+
 class _StandardArray(_Objects):
     """An `array.array`. It is read in place, and its batches are lists."""
 
@@ -269,6 +284,15 @@ class _Pandas(_Exporter):
 
     def _is_one_column_frame(self) -> bool:
         return isinstance(self.keys, sys.modules["pandas"].DataFrame) and self.keys.shape[1] == 1
+
+    def _read(self, first: int) -> Column | None:
+        pandas = sys.modules["pandas"]
+        # An Index does not export the Arrow array that it holds, and NumPy would make objects.
+        if type(self.keys) is pandas.Index and isinstance(self.keys.dtype, pandas.StringDtype):
+            cells = self.keys.array
+            if isinstance(cells, pandas.arrays.ArrowExtensionArray):
+                return Column(cells.__arrow_array__(), first)
+        return super()._read(first)
 
     def _for_export(self) -> Any:
         # pandas exports the index of a filtered frame as one more column.
