@@ -9,127 +9,6 @@
 #include <immintrin.h>
 #endif
 
-/* --- rules ---------------------------------------------------------------------------------- */
-
-RL_INLINE uint8_t least(size_t a, size_t b) { return (uint8_t)(a < b ? a : b); }
-
-int rl_rule_init(rl_rule *rule, const uint32_t *wanted, uint8_t *seen) {
-    enum { DC = 1, ZONE = 2 };
-    for (size_t group = 0; group < rule->group_count; group++) {
-        size_t nodes = 0, dcs = 0, zones = 0;
-        for (size_t i = 0; i < rule->node_count; i++) {
-            const rl_place *place = &rule->places[i];
-            if (place->group != group) continue;
-            nodes++;
-            dcs += !(seen[place->dc] & DC);
-            seen[place->dc] |= DC;
-            zones += !(seen[place->zone] & ZONE);
-            seen[place->zone] |= ZONE;
-        }
-        size_t left = wanted[group];
-        if (nodes < left) return -1;
-        rl_quota *quota = &rule->quotas[group];
-        quota->tiers[0] = rule->spreads_dcs ? least(left, dcs) : 0;
-        left -= quota->tiers[0];
-        /* The first node of a datacenter is the first of its zone, too. */
-        quota->tiers[1] = rule->spreads_zones ? least(left, zones - (rule->spreads_dcs ? dcs : 0))
-                                              : 0;
-        quota->tiers[2] = (uint8_t)(left - quota->tiers[1]);
-        for (size_t i = 0; i < rule->node_count; i++)
-            if (rule->places[i].group == group)
-                seen[rule->places[i].dc] = seen[rule->places[i].zone] = 0;
-    }
-    return 0;
-}
-
-/* A row that is being filled. */
-typedef struct filling {
-    size_t found;
-    uint32_t *row;
-    rl_quota left[RL_REPLICAS_MAX];
-    uint8_t reasons[RL_REPLICAS_MAX]; /* why an even rule took each node of the row */
-} filling;
-
-RL_INLINE void begin(filling *f, const rl_rule *rule, uint32_t *row) {
-    f->found = 0;
-    f->row = row;
-    memcpy(f->left, rule->quotas, rule->group_count * sizeof *f->left);
-}
-
-static RL_NOINLINE void meet_evenly(filling *f, const rl_rule *rule, uint32_t position) {
-    enum { LEVEL, ABOVE, EXTRA };
-    const rl_place place = rule->places[position];
-    const rl_even even = rule->evens[position];
-    size_t in_zone = 0, above = 0, extras = 0;
-    for (size_t i = 0; i < f->found; i++) {
-        const rl_place *other = &rule->places[f->row[i]];
-        if (f->row[i] == position) return;
-        if (other->group != place.group) continue;
-        in_zone += other->zone == place.zone;
-        above += f->reasons[i] != LEVEL && (!rule->spreads_dcs || other->dc == place.dc);
-        extras += f->reasons[i] == EXTRA;
-    }
-    if (in_zone > even.level) return;
-    uint8_t reason = in_zone < even.level ? LEVEL : above < even.above ? ABOVE : EXTRA;
-    if (reason == EXTRA && (above > even.above || extras >= even.extras)) return;
-    f->reasons[f->found] = reason;
-    f->row[f->found++] = position;
-}
-
-/* Meet one node. */
-RL_INLINE void meet(filling *f, const rl_rule *rule, uint32_t position) {
-    const rl_place place = rule->places[position];
-    if (place.group == RL_NO_GROUP) return;
-    if (rule->evens != NULL) {
-        meet_evenly(f, rule, position);
-        return;
-    }
-    uint8_t *left = f->left[place.group].tiers;
-    if (!(left[0] | left[1] | left[2])) return;
-    int new_dc = rule->spreads_dcs, new_zone = rule->spreads_zones;
-    for (size_t i = 0; i < f->found; i++) {
-        uint32_t other = f->row[i];
-        if (other == position) return;
-        new_dc &= rule->places[other].dc != place.dc;
-        new_zone &= rule->places[other].zone != place.zone;
-    }
-    uint8_t *quota = left + (new_dc ? 0 : new_zone ? 1 : 2);
-    if (*quota == 0) return;
-    (*quota)--;
-    f->row[f->found++] = position;
-}
-
-size_t rl_rule_select(const rl_rule *rule, const uint32_t *candidates, size_t count,
-                      uint32_t *row) {
-    filling f;
-    begin(&f, rule, row);
-    for (size_t i = 0; i < count && f.found < rule->total; i++) meet(&f, rule, candidates[i]);
-    return f.found;
-}
-
-static size_t walk_from(const rl_rule *rule, const rl_ring_view *view, size_t point,
-                        uint32_t *row) {
-    const rl_ring *ring = view->ring;
-    filling f;
-    begin(&f, rule, row);
-    for (size_t step = 0; step < ring->count && f.found < rule->total; step++, point++) {
-        if (point >= ring->count) point = 0;
-        meet(&f, rule, view->ranks[ring->owners[point]]);
-    }
-    return f.found;
-}
-
-size_t rl_rule_walk(const rl_rule *rule, const rl_ring_view *view, uint64_t hash, uint32_t *row) {
-    return walk_from(rule, view, rl_ring_find(view->ring, hash), row);
-}
-
-size_t rl_rule_walks(const rl_rule *rule, const rl_ring_view *view, const uint64_t *hashes,
-                     size_t count, uint32_t *out) {
-    for (size_t i = 0; i < count; i++, out += rule->total)
-        if (rl_rule_walk(rule, view, hashes[i], out) < rule->total) return i;
-    return count;
-}
-
 /* --- the rows of all points ----------------------------------------------------------------- */
 
 void rl_successors_plan(rl_successors *s, const rl_rule *rule, size_t count) {
@@ -158,65 +37,59 @@ RL_INLINE void put(void *rows, size_t at, uint32_t value, const int is_wide) {
     }
 }
 
-/* Where the position stands that leaves the row behind `next` when `first` is put before it: its
- * own, or that of the node whose tier, now that `first` is the first of its datacenter and zone, has
- * no room for it.  stamps[dc] and stamps[node_count + zone] are `turn` where they were met. */
-RL_INLINE size_t leaving(const rl_successors *s, const rl_rule *rule, size_t next, uint32_t first,
-                         uint32_t *stamps, uint32_t turn, const int is_wide) {
-    const size_t total = s->total;
-    const rl_place place = rule->places[first];
-    uint32_t *zone_stamps = stamps + rule->node_count;
-    for (size_t i = 0; i < total; i++)
-        if (get(s->rows, next + i, is_wide) == first) return i;
-    if (rule->evens != NULL) {
-        uint32_t row[RL_REPLICAS_MAX];
-        filling f;
-        begin(&f, rule, row);
-        meet_evenly(&f, rule, first);
-        for (size_t i = 0; i + 1 < total; i++) {
-            meet_evenly(&f, rule, get(s->rows, next + i, is_wide));
-            if (f.found < i + 2) return i;
-        }
-        return total - 1;
-    }
-    rl_quota left = rule->quotas[place.group];
-    left.tiers[rule->spreads_dcs ? 0 : rule->spreads_zones ? 1 : 2]--;
-    stamps[place.dc] = zone_stamps[place.zone] = turn;
-    for (size_t i = 0; i < total; i++) {
-        const rl_place *other = &rule->places[get(s->rows, next + i, is_wide)];
-        if (other->group != place.group) continue;
-        int new_dc = rule->spreads_dcs && stamps[other->dc] != turn;
-        int new_zone = rule->spreads_zones && zone_stamps[other->zone] != turn;
-        uint8_t *quota = left.tiers + (new_dc ? 0 : new_zone ? 1 : 2);
-        if (*quota == 0) return i;
-        (*quota)--;
-        stamps[other->dc] = zone_stamps[other->zone] = turn;
-    }
-    return total; /* never: one more than the quotas were met */
+RL_INLINE void hold(const rl_chooser *chooser, uint32_t position, uint32_t change) {
+    const rl_place place = chooser->rule->places[position];
+    chooser->dcs[place.dc].taken += change;
+    chooser->zones[place.zone].taken += change;
 }
 
-RL_INLINE int build_rows(const rl_successors *s, const rl_rule *rule, const rl_ring_view *view,
-                         uint32_t *stamps, const int is_wide) {
+RL_INLINE uint32_t others(rl_tally tally, uint32_t cap) {
+    return tally.taken - 1 < cap ? tally.taken - 1 : cap;
+}
+
+/* The place of the node that leaves the row at `next` when `first` is put before it. That is `first`
+ * itself, or else the node that its group would take last: the last one of the greatest cost.
+ * The chooser holds the nodes of the row at `next` before, and those of the new row afterwards. */
+RL_INLINE size_t displace(const rl_successors *s, const rl_chooser *chooser, size_t next,
+                          uint32_t first, const int is_wide) {
+    const rl_rule *rule = chooser->rule;
+    const uint32_t group = rule->places[first].group, last = (uint32_t)s->total - 1;
+    uint32_t dearest = 0; /* cost << 8 | place in the row */
+    for (uint32_t i = 0; i <= last; i++)
+        if (get(s->rows, next + i, is_wide) == first) return i;
+    if (rule->zone_count == 1) return last; /* all costs are equal */
+    hold(chooser, first, 1);
+    for (uint32_t i = 0; i <= last; i++) {
+        const rl_place other = rule->places[get(s->rows, next + i, is_wide)];
+        const uint32_t cost = others(chooser->dcs[other.dc], rule->dc_cap) << 8 |
+                              others(chooser->zones[other.zone], rule->zone_cap);
+        const uint32_t own = (cost << 8 | i) & (0 - (uint32_t)(other.group == group));
+        dearest = own > dearest ? own : dearest;
+    }
+    hold(chooser, get(s->rows, next + (dearest & 255), is_wide), UINT32_MAX);
+    return dearest & 255;
+}
+
+RL_INLINE int build_rows(const rl_successors *s, const rl_chooser *chooser,
+                         const rl_ring_view *view, const int is_wide) {
     const rl_ring *ring = view->ring;
+    const rl_rule *rule = chooser->rule;
     const size_t total = s->total, stride = s->stride;
     uint32_t row[RL_REPLICAS_MAX];
-    if (walk_from(rule, view, 0, row) < total) return -1;
+    rl_order order = {.view = view};
+    if (rl_choose_replicas(chooser, &order, row) != 0) return -1;
+    for (size_t i = 0; i < total; i++) hold(chooser, row[i], 1);
     for (size_t i = 0; i < stride; i++)
         put(s->rows, ring->count * stride + i, row[i < total ? i : 0], is_wide);
     for (size_t point = ring->count; point-- > 0;) {
         const size_t own = point * stride, next = own + stride;
-        uint32_t first = view->ranks[ring->owners[point]];
-        size_t gap = total;
-        if (rule->places[first].group != RL_NO_GROUP) {
-            uint32_t turn = (uint32_t)(ring->count - point);
-            gap = leaving(s, rule, next, first, stamps, turn, is_wide);
-            if (gap == total) return -1;
-        }
-        if (gap == total) {
+        const uint32_t first = view->ranks[ring->owners[point]];
+        if (rule->places[first].group == RL_NO_GROUP) {
             for (size_t i = 0; i < stride; i++)
                 put(s->rows, own + i, get(s->rows, next + i, is_wide), is_wide);
             continue;
         }
+        const size_t gap = displace(s, chooser, next, first, is_wide);
         put(s->rows, own, first, is_wide);
         for (size_t i = 1; i < stride; i++)
             put(s->rows, own + i, get(s->rows, next + i - (i <= gap), is_wide), is_wide);
@@ -224,12 +97,11 @@ RL_INLINE int build_rows(const rl_successors *s, const rl_rule *rule, const rl_r
     return 0;
 }
 
-int rl_successors_build(const rl_successors *s, const rl_rule *rule, const rl_ring_view *view,
-                        uint32_t *stamps) {
-    assert(s->count == view->ring->count && s->total == rule->total);
+int rl_successors_build(const rl_successors *s, const rl_chooser *chooser,
+                        const rl_ring_view *view) {
+    assert(s->count == view->ring->count && s->total == chooser->rule->total);
     fill_splits(s, view->ring);
-    return s->is_wide ? build_rows(s, rule, view, stamps, 1)
-                      : build_rows(s, rule, view, stamps, 0);
+    return s->is_wide ? build_rows(s, chooser, view, 1) : build_rows(s, chooser, view, 0);
 }
 
 /* --- rows of many hashes -------------------------------------------------------------------- */

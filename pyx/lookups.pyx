@@ -1,8 +1,8 @@
 """The entry points of `lookup`, `lookup_names` and `group_keys`, with their direct path.
 
 `DirectPath` decorates these methods of `Located` and of `Snapshot`. A compiled method answers a
-call by itself if the keys are exactly a list, a tuple or a NumPy array, there is one thread, and
-nulls are refused. With `exclude`, it must be the `Exclusion` that was used last. The method passes
+call by itself if the keys are exactly a built-in collection, a generator or a NumPy array, there is
+one thread, and nulls are refused. With `exclude`, its table must be prepared. The method passes
 any other call on to the method that it decorates, which gives the same results and errors. Both
 take a locator's table from `self.table`, which a subclass may override.
 """
@@ -25,8 +25,10 @@ from csrc.direct cimport (
 from csrc.excluding cimport rl_prepared_table
 from csrc.keys cimport RL_BLOCK_KEYS, rl_keys, rl_scratch, rl_scratch_free
 
+from itertools import chain, islice
+
 from ringleader.errors import ColumnError, KeyTypeError
-from ringleader.limits import KERNEL_RUN_KEYS
+from ringleader.limits import ITERATOR_CHUNK_KEYS, KERNEL_RUN_KEYS
 
 cdef extern from "pyarrays.h":
     enum: NPY_INTP
@@ -42,6 +44,11 @@ cdef extern from "pyarrays.h":
 
 cdef extern from "Python.h":
     dict _PyDict_NewPresized(Py_ssize_t count)  # Cython calls it too, for large literals
+    bint PyDictKeys_Check(object it) noexcept
+    bint PyDictValues_Check(object it) noexcept
+    bint PyAnySet_CheckExact(object it) noexcept
+    bint PyRange_Check(object it) noexcept
+    bint PyGen_CheckExact(object it) noexcept
 
 cdef extern from *:
     """
@@ -58,6 +65,7 @@ cdef enum:
     RANK_SORT_KEYS_MAX = 16  # a multiple of 4
 
 cdef size_t run_keys = KERNEL_RUN_KEYS
+cdef Py_ssize_t chunk_keys = ITERATOR_CHUNK_KEYS
 
 
 ctypedef struct Call:
@@ -126,7 +134,7 @@ cdef class DirectPath:
             return locator
         table = locator.table
         if exclude is not None:
-            table = rl_prepared_table(<list?>table.recent_exclusion, exclude, table)  # or None
+            table = rl_prepared_table(<list?>table.prepared, exclude, table)  # or None
         if Py_TYPE(table) == self._rings.type:
             call.table = self._rings
         elif Py_TYPE(table) == self._placers.type:
@@ -152,6 +160,25 @@ cdef inline bint _is_direct(const Call *call, threads, nulls) except -1:
     return threads == 1 and <str>nulls == "refuse"
 
 
+cdef inline bint _is_collection(keys) noexcept:
+    return (
+        PyDictKeys_Check(keys) or PyDictValues_Check(keys) or PyAnySet_CheckExact(keys)
+        or PyRange_Check(keys)
+    )
+
+
+cdef inline object _listed(keys):
+    """A short collection or generator as a list. A long one is looked up in chunks instead."""
+    if type(keys) is list:
+        return keys
+    if _is_collection(keys):
+        return PySequence_List(keys) if len(keys) <= chunk_keys else keys
+    if PyGen_CheckExact(keys):
+        first = PySequence_List(islice(keys, chunk_keys))
+        return first if len(first) < chunk_keys else chain(first, keys)
+    return keys
+
+
 cdef inline Py_ssize_t _find_few(const Call *call, table, keys, uint32_t *out) noexcept:
     """`_find` for a few texts. Returns their number, or -1 for any other keys and on an error."""
     cdef rl_few_texts few
@@ -168,6 +195,8 @@ def _lookup(DirectPath path, general):
         cdef Call call
         cdef uint32_t positions[RL_BLOCK_KEYS]
         table = path._table_of(&call, self, exclude)
+        if _is_direct(&call, threads, nulls):
+            keys = _listed(keys)
         column = path._open(&call, keys, threads, nulls)
         if column is not None and out is None:
             found = rl_array_new(call.keys.count, NPY_UINT32)
@@ -188,10 +217,12 @@ def _lookup_names(DirectPath path, general):
         cdef Call call
         cdef uint32_t *positions
         cdef uint32_t few[RL_FEW_TEXTS_MAX]
-        cdef Py_ssize_t count
+        cdef Py_ssize_t count = -1
         if to is None or (type(to) is str and <str>to == "numpy"):
             table = path._table_of(&call, self, exclude)
-            count = _find_few(&call, table, keys, few) if _is_direct(&call, threads, nulls) else -1
+            if _is_direct(&call, threads, nulls):
+                keys = _listed(keys)
+                count = _find_few(&call, table, keys, few)
             if count >= 0:
                 return _names(&call, table, few, <size_t>count)
             column = path._open(&call, keys, threads, nulls)
@@ -215,10 +246,15 @@ def _group_keys(DirectPath path, general):
         cdef size_t count
         if rows is False or rows is True:
             table = path._table_of(&call, self, exclude)
-            held = keys
-            if rows is False and (type(keys) is list or type(keys) is tuple):
-                held = PySequence_List(keys)  # to be sorted, and cut into batches
-            column = path._open(&call, held, threads, nulls)
+            if _is_direct(&call, threads, nulls):
+                if rows is True:
+                    keys = _listed(keys)
+                elif (
+                    type(keys) is list or type(keys) is tuple or _is_collection(keys)
+                    or PyGen_CheckExact(keys)
+                ):
+                    keys = PySequence_List(keys)  # a copy, to be sorted and cut into batches
+            column = path._open(&call, keys, threads, nulls)
             if column is not None:
                 count = call.keys.count
                 room = <uint64_t *>_allocate(2 * count * sizeof(uint64_t))
@@ -227,7 +263,7 @@ def _group_keys(DirectPath path, general):
                     _find(&call, self, table, column, positions)
                     _sort(positions, count, room)
                     return _batches(
-                        &call, table, _ordered(None if rows else held, count, room), room
+                        &call, table, _ordered(None if rows else keys, count, room), room
                     )
                 finally:
                     PyMem_Free(room)

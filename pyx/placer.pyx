@@ -14,7 +14,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_decimal, rl_table_calls
-from csrc.excluding cimport rl_prepared_table, rl_surely_lacks
+from csrc.excluding cimport RL_NAMES, rl_policy_method, rl_prepared_table, rl_surely_lacks
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
 from csrc.namecache cimport rl_name_at, rl_name_cache, rl_name_cache_free
@@ -85,14 +85,20 @@ cdef class Placer:
     cdef rl_name_cache _name_cache  # used only without a GIL
     cdef bint _is_numbered
     cdef readonly Py_ssize_t live_count
-    # Policy -> its replica kernel on this placer (placement/located.py).
+    # Policy -> its replica kernel on this placer (placement/policies.py).
     cdef readonly dict policies
-    # A cell with the last `Exclusion` and the table without its nodes (placement/exclusion.py).
-    cdef readonly list recent_exclusion
+    # The cells of excluding.h.
+    cdef readonly list recent_policies
+    cdef readonly list prepared
+    # Empty until names have been asked for often, and then whole (placement/located.py).
+    cdef readonly dict nodes_by_name
+    cdef public size_t names_asked
 
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
-        self.recent_exclusion = [None]
+        self.recent_policies = [()]
+        self.prepared = [()]
+        self.nodes_by_name = {}
 
     def __dealloc__(self):
         rl_name_cache_free(&self._name_cache)
@@ -205,15 +211,6 @@ cdef class Placer:
     def walk_names(self, key, n):
         """The names of the first `n` distinct nodes of one key, as a list."""
         return self._walk(key, n, True)
-
-    cdef bint _can_give(self, n) except -1:
-        """Whether the placer is known to have enough nodes for a number or a policy."""
-        if type(n) is int:
-            return PyNumber_AsSsize_t(n, NULL) <= self.live_count
-        try:
-            return n in self.policies
-        except TypeError:  # not hashable, so not a policy
-            return False
 
     cdef list _walk(self, key, n, bint as_names):
         cdef size_t wanted = <size_t>self._check_wanted(n), at
@@ -404,8 +401,8 @@ cdef class PlacerBase:
         """The name of the node that owns `key`; the same as `locator[key]`.
 
         Args:
-            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
-                use it many times. Unknown names are ignored.
+            exclude: names of nodes to leave out. Unknown names are ignored. `Exclusion` says what
+                that costs.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
@@ -417,7 +414,7 @@ cdef class PlacerBase:
         cdef Placer placer = <Placer>rl_cell_take(self._cell)
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
-        prepared = rl_prepared_table(placer.recent_exclusion, exclude, placer)
+        prepared = rl_prepared_table(placer.prepared, exclude, placer)
         if type(prepared) is Placer:
             return (<Placer>prepared)._name((<Placer>prepared)._owner(key))
         if self._skips_excluded:
@@ -426,17 +423,12 @@ cdef class PlacerBase:
                 return name
         return self._nodes_among(placer, key, 1, exclude, False)[0]
 
-    def _replicas(self, Placer table, n):
-        """The replica kernel for a policy on `table`. A subclass implements it."""
-        table._check_wanted(n)
-        raise NotImplementedError
-
     def get_nodes(self, key, n, *, exclude=None, allow_fewer=False):
         """The names of the key's replicas, owner first: `n` distinct nodes, or those of a policy.
 
         Args:
-            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
-                use it many times. Unknown names are ignored.
+            exclude: names of nodes to leave out. Unknown names are ignored. `Exclusion` says what
+                that costs.
             allow_fewer: if there are too few nodes, return those that there are, and raise no
                 `TooFewNodes`. A policy takes what each datacenter has. One node is still needed.
 
@@ -448,22 +440,24 @@ cdef class PlacerBase:
             EmptyRingError: no node has a positive weight.
         """
         cdef Placer placer = <Placer?>self.table  # a subclass may override the property
-        if exclude is not None or allow_fewer is not False:
-            other = placer
-            if exclude is not None:
-                other = rl_prepared_table(placer.recent_exclusion, exclude, placer)
-            if (
-                type(other) is not Placer
-                or type(allow_fewer) is not bool
-                or not (<Placer>other)._can_give(n)
-            ):
-                return self._nodes_among(placer, key, n, exclude, allow_fewer)
-            placer = <Placer>other
+        other = placer if exclude is None else rl_prepared_table(placer.prepared, exclude, placer)
+        if type(other) is not Placer or type(allow_fewer) is not bool:
+            return self._nodes_among(placer, key, n, exclude, allow_fewer)
+        cdef Placer table = <Placer>other
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
         if PyIndex_Check(n):
-            return placer._walk(key, n, True)
-        return self._replicas(placer, n).names(placer, key)
+            if exclude is None and allow_fewer is False:
+                return table._walk(key, n, True)
+            if type(n) is int and PyNumber_AsSsize_t(n, NULL) <= table.live_count:
+                return table._walk(key, n, True)
+        else:
+            names = rl_policy_method(
+                table.recent_policies, table.policies, n, allow_fewer is True, RL_NAMES
+            )
+            if names is not None:
+                return names(table, key)
+        return self._nodes_among(placer, key, n, exclude, allow_fewer)
 
 
 cdef object _lowest = KEY_INT_MIN, _highest = KEY_INT_MAX

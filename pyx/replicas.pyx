@@ -9,19 +9,22 @@ from cpython.pycapsule cimport PyCapsule_GetPointer
 from cpython.ref cimport PyObject
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free, malloc
+from libc.string cimport memcpy, memset
 
+from csrc.chooser cimport (
+    RL_NO_GROUP, RL_REPLICAS_MAX, rl_choose_handoffs, rl_choose_replicas, rl_chooser,
+    rl_chooser_bytes, rl_chooser_in, rl_order, rl_place, rl_rule, rl_rule_plan,
+)
 from csrc.hash cimport rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_span
 from csrc.keys cimport RL_BLOCK_KEYS, RL_KEYS_CAPSULE, rl_keys, rl_scratch, rl_scratch_free
 from csrc.namecache cimport rl_name_cache, rl_name_cache_free
 from csrc.placer cimport RL_PLACER_CAPSULE, rl_placer, rl_placer_word_spans
 from csrc.pykey cimport rl_key_release, rl_key_room, rl_key_span, rl_pykey_init
 from csrc.replicas cimport (
-    RL_NO_GROUP, RL_REPLICAS_MAX, rl_place, rl_quota, rl_rows_by_rank, rl_rule, rl_rule_init,
-    rl_rule_select, rl_rule_walk, rl_rule_walks, rl_successors, rl_successors_build,
-    rl_successors_plan, rl_successors_row, rl_successors_rows, rl_successors_unpack,
-    rl_successors_word_rows, rl_even,
+    rl_rows_by_rank, rl_successors, rl_successors_build, rl_successors_plan, rl_successors_row,
+    rl_successors_rows, rl_successors_unpack, rl_successors_word_rows,
 )
-from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring_view
+from csrc.ring cimport RL_RING_CAPSULE, RL_TOKENS_PAD, rl_ring_find, rl_ring_view
 from csrc.simd cimport rl_simd, rl_simd_force, rl_simd_supported
 from csrc.tablecell cimport rl_table_names
 
@@ -31,10 +34,18 @@ import numpy as np
 
 from ringleader.errors import KeyEncodingError, KeyRangeError, KeyTypeError
 
+cdef extern from "Python.h":
+    # Clips to what fits when the error is NULL, which the declaration in cpython.number forbids.
+    Py_ssize_t PyNumber_AsSsize_t(object number, PyObject *overflow_error) except? -1
+
 rl_pykey_init(KeyTypeError, KeyRangeError, KeyEncodingError)
 rl_simd()  # decided here, under the import lock, and then only read
 
 NO_GROUP = RL_NO_GROUP
+# For each spread, the most replicas of a datacenter and of a zone that count (csrc/chooser.h).
+cdef tuple _CAPS = (
+    (0, 0), (0, 1), (1, 1), (0, RL_REPLICAS_MAX), (RL_REPLICAS_MAX, RL_REPLICAS_MAX)
+)
 
 
 def simd_supported():
@@ -66,31 +77,39 @@ cdef object _unsatisfied():
     return ValueError("the rule does not match this table's nodes")
 
 
-cdef object _evens_of(list places, list wanted, bint spreads_dcs):
-    """The rl_even of each position.
+cdef enum:
+    STACK_WORDS = 1024
 
-    A replica costs (replicas in its pool, replicas in its zone), and a group takes the cheapest.
-    The costs are the same for all keys: the walk only decides between equal ones.
-    """
-    pools, in_zone, evens = [{} for _ in wanted], {}, {}
-    for group, dc, zone in places:
-        if group != NO_GROUP:
-            in_zone[group, zone] = rank = in_zone.get((group, zone), -1) + 1
-            pools[group].setdefault(dc if spreads_dcs else 0, []).append(rank)
-    for group, count in enumerate(wanted):
-        costs = []
-        for ranks in pools[group].values():
-            ranks.sort()
-            costs.extend(enumerate(ranks[:count]))
-        costs = sorted(costs)[:count]
-        dearest = costs[count - 1]
-        for pool, ranks in pools[group].items():
-            sure = sum([cost < dearest for cost in enumerate(ranks[:count])])
-            level = ranks[sure] if sure < len(ranks) else RL_REPLICAS_MAX
-            extras = costs.count(dearest) if (sure, level) == dearest else 0
-            evens[group, pool] = (level, ranks[:sure].count(level), extras)
-    rows = [evens.get((group, dc if spreads_dcs else 0), (0, 0, 0)) for group, dc, _ in places]
-    return np.array(rows, dtype=np.uint8)
+# The working memory of one call. For most fleets, it fits on the stack.
+ctypedef struct Room:
+    rl_chooser chooser
+    rl_order order
+    uint32_t *out
+    void *heap
+    uint64_t stack[STACK_WORDS]
+
+
+cdef int _open(
+    Room *room, const rl_rule *rule, size_t out_count, const rl_placer *placer=NULL,
+    size_t met_max=0,
+) except -1:
+    """Prepare a chooser, `out_count` positions, and the order of a placer. Free `heap` later."""
+    cdef size_t chooser_words = (rl_chooser_bytes(rule) + 7) // 8
+    cdef size_t seen_words = 0 if placer == NULL else placer.node_count // 64 + 1
+    cdef size_t words = chooser_words + seen_words + (out_count + met_max + 1) // 2
+    cdef uint64_t *memory = room.stack
+    room.heap = NULL
+    if words > STACK_WORDS:
+        room.heap = memory = <uint64_t *>malloc(words * sizeof(uint64_t))
+        if memory == NULL:
+            raise MemoryError()
+    room.chooser = rl_chooser_in(memory, rule)
+    room.out = <uint32_t *>(memory + chooser_words + seen_words)
+    room.order.view, room.order.placer, room.order.met_max = NULL, placer, met_max
+    room.order.seen, room.order.room = memory + chooser_words, room.out + out_count
+    if seen_words:
+        memset(room.order.seen, 0, seen_words * sizeof(uint64_t))
+    return 0
 
 
 @cython.final
@@ -98,75 +117,141 @@ cdef class Rule:
     """A policy over positions: how many replicas each group of nodes takes, and how they spread.
 
     `groups`, `dcs`, `zones`: for each position a number; NO_GROUP for a node that takes none.
-    `wanted`: how many replicas each group takes.  `spread`: 0 over nodes, 1 over zones, 2 over
-    datacenters and then zones; 3 and 4 as 1 and 2, but evenly.
+    `wanted`: how many replicas each group takes, if it has so many nodes.  `spread`: 0 over nodes,
+    1 over zones, 2 over datacenters and then zones; 3 and 4 as 1 and 2, but evenly.
     """
 
     cdef rl_rule _rule
-    cdef uint32_t[:, ::1] _places
-    cdef uint8_t[:, ::1] _quotas
-    cdef uint8_t[:, ::1] _evens
+    cdef tuple _layout  # the arrays that the rules of `without` share
+    cdef uint32_t *_sizes
+    cdef size_t _wanted_total  # 0 until the rule is initialised
+
+    def __dealloc__(self):
+        free(self._sizes)
 
     def __init__(self, groups, dcs, zones, wanted, int spread):
-        if self._rule.total != 0:
+        if self._wanted_total != 0:
             raise TypeError("the rule is already initialised and may be in use")
-        cdef Py_ssize_t count = len(groups), i
-        cdef Py_ssize_t group_count = len(wanted), total = 0
-        if not (len(dcs) == len(zones) == count) or not 0 <= spread <= 4:
+        if not (len(dcs) == len(zones) == len(groups)) or not 0 <= spread <= 4:
             raise ValueError("groups, dcs and zones must have one number for each node")
-        cdef uint32_t[:, ::1] places = np.array([groups, dcs, zones], dtype=np.uint32).T.copy()
         cdef uint32_t[::1] each = np.array(wanted, dtype=np.uint32)
-        for i in range(group_count):
-            if not 1 <= each[i] <= RL_REPLICAS_MAX:
-                raise ValueError(f"{each[i]} replicas in group {i}")
-            total += each[i]
+        cdef size_t position, total = 0
+        for position in range(<size_t>each.shape[0]):
+            if not 1 <= each[position] <= RL_REPLICAS_MAX:
+                raise ValueError(f"{each[position]} replicas in group {position}")
+            total += each[position]
         if not 1 <= total <= RL_REPLICAS_MAX:
             raise ValueError(f"{total} replicas")
-        for i in range(count):
-            if places[i, 0] != RL_NO_GROUP and places[i, 0] >= group_count:
-                raise ValueError(f"group {places[i, 0]} of {group_count}")
-            if places[i, 1] >= count or places[i, 2] >= count:
+        self._rule.dc_cap, self._rule.zone_cap = _CAPS[spread]
+        self._lay_out(np.array([groups, dcs, zones], dtype=np.uint32).T.copy(), each)
+        self._wanted_total = total
+        self._make_sizes()
+        for position in range(self._rule.node_count):
+            if self._rule.places[position].group != RL_NO_GROUP:
+                self._sizes[self._rule.places[position].zone] += 1
+        self._plan()
+
+    cdef int _lay_out(self, uint32_t[:, ::1] given, uint32_t[::1] wanted) except -1:
+        """Number the places as chooser.h says. What the spread ignores becomes one place."""
+        cdef size_t count = <size_t>given.shape[0], group_count = <size_t>wanted.shape[0], position
+        cdef rl_place *places = <rl_place *>&given[0, 0] if count else NULL
+        cdef rl_place *place
+        cdef dict numbers = {}
+        for position in range(count):
+            place = places + position
+            if place.group != RL_NO_GROUP and place.group >= group_count:
+                raise ValueError(f"group {place.group} of {group_count}")
+            if place.dc >= count or place.zone >= count:
                 raise ValueError("datacenters and zones must be numbered from 0")
-        cdef uint8_t[::1] seen = np.zeros(max(1, count), dtype=np.uint8)
-        cdef uint8_t[:, ::1] quotas = np.zeros((group_count, 3), dtype=np.uint8)
-        if count == 0:
-            raise _unsatisfied()
-        cdef rl_rule rule
-        rule.node_count = <size_t>count
-        rule.group_count = <size_t>group_count
-        rule.total = <size_t>total
-        rule.spreads_dcs = spread == 2 or spread == 4
-        rule.spreads_zones = spread >= 1
-        rule.places = <const rl_place *>&places[0, 0]
-        rule.quotas = <rl_quota *>&quotas[0, 0]
-        if rl_rule_init(&rule, &each[0], &seen[0]) != 0:
-            raise _unsatisfied()
-        rule.evens = NULL
-        if spread >= 3:
-            self._evens = _evens_of(np.asarray(places).tolist(), list(each), rule.spreads_dcs)
-            rule.evens = <const rl_even *>&self._evens[0, 0]
-        self._rule = rule
-        self._places = places
-        self._quotas = quotas
+            if place.group != RL_NO_GROUP:
+                dc = place.dc if self._rule.dc_cap else 0
+                zone = (place.group, dc, place.zone if self._rule.zone_cap else 0)
+                place.zone = numbers.setdefault(zone, len(numbers))
+        cdef uint32_t[:, ::1] renumbered = np.empty((len(numbers), 2), np.uint32)
+        cdef uint32_t[::1] dc_starts = np.zeros(group_count + 1, np.uint32)
+        cdef uint32_t[::1] zone_starts = np.empty(len(numbers) + 1, np.uint32)
+        cdef uint32_t dc_count = 0, zone_count = 0
+        cdef size_t group, number
+        previous = None
+        for zone in sorted(numbers):
+            if zone[:2] != previous:
+                previous, zone_starts[dc_count] = zone[:2], zone_count
+                dc_count += 1
+            group, number = zone[0], numbers[zone]
+            dc_starts[group + 1] = dc_count
+            renumbered[number, 0], renumbered[number, 1] = dc_count - 1, zone_count
+            zone_count += 1
+        zone_starts[dc_count] = zone_count
+        for group in range(group_count):  # a group without nodes ends where it begins
+            dc_starts[group + 1] = max(dc_starts[group + 1], dc_starts[group])
+        for position in range(count):
+            place = places + position
+            if place.group == RL_NO_GROUP:
+                place.dc = place.zone = 0
+            else:
+                place.dc, place.zone = renumbered[place.zone, 0], renumbered[place.zone, 1]
+        self._layout = (given, wanted, dc_starts, zone_starts)
+        self._rule.node_count, self._rule.group_count = count, group_count
+        self._rule.dc_count, self._rule.zone_count = dc_count, zone_count
+        self._rule.places, self._rule.wanted = places, &wanted[0]
+        self._rule.dc_starts, self._rule.zone_starts = &dc_starts[0], &zone_starts[0]
+        return 0
+
+    cdef int _make_sizes(self) except -1:
+        self._sizes = <uint32_t *>calloc(self._rule.zone_count + 1, sizeof(uint32_t))
+        if self._sizes == NULL:
+            raise MemoryError()
+        self._rule.sizes = self._sizes
+        return 0
+
+    cdef int _plan(self) except -1:
+        cdef Room room
+        _open(&room, &self._rule, 0)
+        rl_rule_plan(&self._rule, &room.chooser)
+        free(room.heap)
+        return 0
 
     @property
     def total(self):
-        """Replicas of a key."""
+        """Replicas of a key. It is 0 if no group has a node."""
         return self._rule.total
 
-    def select(self, uint32_t[::1] candidates not None):
-        """The positions that the rule selects from these distinct ones, as a list, in order.
+    @property
+    def is_short(self):
+        """Whether a group has fewer nodes than it wants."""
+        return self._rule.total < self._wanted_total
 
-        Fewer than `total` when it needs more candidates.
-        """
-        cdef uint32_t row[RL_REPLICAS_MAX]
-        cdef size_t count = <size_t>candidates.shape[0], found = 0, i
-        for i in range(count):
-            if candidates[i] >= self._rule.node_count:
-                raise ValueError(f"there is no position {candidates[i]}")
-        if count:
-            found = rl_rule_select(&self._rule, &candidates[0], count, row)
-        return [row[i] for i in range(found)]
+    def without(self, frozenset positions not None):
+        """The rule for a table that skips these nodes. It does not visit the other nodes."""
+        cdef Rule rule = Rule.__new__(Rule)
+        cdef size_t position
+        if self._sizes == NULL:
+            raise _unsatisfied()
+        rule._rule, rule._layout, rule._wanted_total = self._rule, self._layout, self._wanted_total
+        rule._make_sizes()
+        memcpy(rule._sizes, self._sizes, self._rule.zone_count * sizeof(uint32_t))
+        for each in positions:
+            if not 0 <= each < self._rule.node_count:
+                raise ValueError(f"there is no position {each}")
+            position = each
+            if self._rule.places[position].group != RL_NO_GROUP:
+                rule._sizes[self._rule.places[position].zone] -= 1
+        rule._plan()
+        return rule
+
+
+cdef inline rl_order *_from_hash(
+    Room *room, const rl_ring_view *view, uint64_t value
+) noexcept nogil:
+    room.order.view, room.order.start = view, rl_ring_find(view.ring, value)
+    return &room.order
+
+
+cdef inline size_t _at_most(object limit, size_t most) except? 0:
+    cdef Py_ssize_t count = PyNumber_AsSsize_t(limit, NULL)
+    if count < 0:
+        raise ValueError(f"limit={limit} is negative")
+    return min(<size_t>count, most)
 
 
 cdef inline size_t _rows_bytes(const rl_successors *planned) noexcept:
@@ -183,7 +268,6 @@ cdef class _Successors:
     @staticmethod
     cdef _Successors build(const rl_successors *planned, Rule rule, const rl_ring_view *view):
         cdef _Successors self = _Successors.__new__(_Successors)
-        cdef uint32_t[::1] stamps = np.zeros(2 * rule._rule.node_count, np.uint32)
         cdef uint8_t[::1] rows = np.empty(_rows_bytes(planned), np.uint8)
         cdef uint16_t[::1] splits = np.empty(planned.count + RL_TOKENS_PAD, np.uint16)
         self._successors = planned[0]
@@ -191,8 +275,11 @@ cdef class _Successors:
         self._successors.splits = &splits[0]
         self._buffers = (rows, splits)
         cdef int failed
+        cdef Room room
+        _open(&room, &rule._rule, 0)
         with nogil:
-            failed = rl_successors_build(&self._successors, &rule._rule, view, &stamps[0])
+            failed = rl_successors_build(&self._successors, &room.chooser, view)
+        free(room.heap)
         if failed:
             raise _unsatisfied()
         return self
@@ -202,7 +289,7 @@ cdef const rl_ring_view *_ring_view(object table, Rule rule) except NULL:
     cdef const rl_ring_view *view = <const rl_ring_view *>PyCapsule_GetPointer(
         table.capsule, RL_RING_CAPSULE
     )
-    if rule._rule.node_count != <size_t>len(table.nodes):
+    if rule._rule.node_count != <size_t>len(table.nodes) or rule._rule.total == 0:
         raise _unsatisfied()
     return view
 
@@ -295,13 +382,44 @@ cdef class RingReplicas:
 
     cdef int _row(self, table, key, uint32_t *row) except -1:
         cdef const rl_ring_view *view = self._view(table)
-        cdef uint64_t value = _hash(view.hasher, key)
+        return self._row_of(view, _hash(view.hasher, key), row)
+
+    cdef int _row_of(self, const rl_ring_view *view, uint64_t value, uint32_t *row) except -1:
         cdef _Successors successors = self._successors(view, 1)
-        if successors is not None:
-            rl_successors_row(&successors._successors, view.ring, value, row)
-        elif rl_rule_walk(&self.rule._rule, view, value, row) < self.rule._rule.total:
+        if successors is None:
+            return self._walked_row(view, value, row)
+        rl_successors_row(&successors._successors, view.ring, value, row)
+        return 0
+
+    cdef int _walked_row(self, const rl_ring_view *view, uint64_t value, uint32_t *row) except -1:
+        cdef Room room
+        _open(&room, &self.rule._rule, 0)
+        cdef int failed = rl_choose_replicas(&room.chooser, _from_hash(&room, view, value), row)
+        free(room.heap)
+        if failed:
             raise _unsatisfied()
         return 0
+
+    def handoffs(self, table, key, limit):
+        """The names of the first `limit` handoffs of one key, as a list."""
+        cdef const rl_ring_view *view = self._view(table)
+        cdef uint64_t value = _hash(view.hasher, key)
+        cdef size_t most = _at_most(limit, self.rule._rule.node_count), count
+        cdef uint32_t row[RL_REPLICAS_MAX]
+        cdef Room room
+        self._row_of(view, value, row)
+        _open(&room, &self.rule._rule, most)
+        try:
+            _from_hash(&room, view, value)
+            if rl_choose_handoffs(&room.chooser, &room.order, row, most, room.out, &count) != 0:
+                raise _unsatisfied()
+            return rl_table_names(&self._name_cache, room.out, <Py_ssize_t>count)
+        finally:
+            free(room.heap)
+
+    def recent(self, policy):
+        """The tuple for a table's cell `recent_policies` (excluding.h)."""
+        return policy, self.rule.is_short, self.names, self.handoffs
 
     def rows(self, table):
         """The replicas of every point of the ring, uint32, shape (points, total)."""
@@ -341,16 +459,14 @@ cdef class RingReplicas:
         scratch.capacity = 0
         scratch.error = 0
         scratch.error_index = 0
+        cdef Room room
+        _open(&room, &self.rule._rule, 0)
         if keys.needs_gil:
-            done = _ring_blocks(
-                keys, view, &self.rule._rule, rows, &out[0, 0], <size_t>lo, <size_t>hi, &scratch
-            )
+            done = _ring_blocks(keys, view, &room, rows, &out[0, 0], lo, hi, &scratch)
         else:
             with nogil:
-                done = _ring_blocks(
-                    keys, view, &self.rule._rule, rows, &out[0, 0], <size_t>lo, <size_t>hi,
-                    &scratch,
-                )
+                done = _ring_blocks(keys, view, &room, rows, &out[0, 0], lo, hi, &scratch)
+        free(room.heap)
         rl_scratch_free(&scratch)
         if done < 0:
             raise _unsatisfied()
@@ -359,7 +475,7 @@ cdef class RingReplicas:
 
 
 cdef int _ring_blocks(
-    const rl_keys *keys, const rl_ring_view *view, const rl_rule *rule, const rl_successors *rows,
+    const rl_keys *keys, const rl_ring_view *view, Room *room, const rl_successors *rows,
     uint32_t *out, size_t lo, size_t hi, rl_scratch *scratch,
 ) noexcept nogil:
     """Look up replicas by block. 0 if a key cannot be decoded, -1 if the rule fails."""
@@ -367,10 +483,10 @@ cdef int _ring_blocks(
     cdef rl_span spans[RL_BLOCK_KEYS]
     cdef const uint64_t *words
     cdef uint32_t *to
-    cdef size_t at = lo, size
+    cdef size_t at = lo, size, i, total = room.chooser.rule.total
     while at < hi:
         size = min(hi - at, <size_t>RL_BLOCK_KEYS)
-        to = out + at * rule.total
+        to = out + at * total
         if keys.is_words:
             words = keys.words(keys, at, size, buffer, scratch)
             if words == NULL:
@@ -387,18 +503,18 @@ cdef int _ring_blocks(
             rl_hash_spans(view.hasher, spans, size, buffer)
         if rows != NULL:
             rl_successors_rows(rows, view.ring, buffer, size, to)
-        elif rl_rule_walks(rule, view, buffer, size, to) < size:
-            return -1
+        else:
+            for i in range(size):
+                _from_hash(room, view, buffer[i])
+                if rl_choose_replicas(&room.chooser, &room.order, to + i * total) != 0:
+                    return -1
         at += size
     return 1
 
 
 @cython.final
 cdef class PlacerReplicas:
-    """A rule on one placer, applied in the placer's order of distinct nodes.
-
-    The number of candidates for a key doubles until the rule is satisfied.
-    """
+    """A rule on one placer, applied in the placer's order of distinct nodes."""
 
     cdef readonly Rule rule
 
@@ -415,38 +531,51 @@ cdef class PlacerReplicas:
 
     def walk(self, table, key):
         """The positions of the replicas of one key, as a list."""
-        cdef const rl_placer *placer = _placer(table, self.rule)
-        cdef uint64_t value = 0
-        cdef rl_span span
-        cdef rl_key_room room
-        cdef uint32_t row[RL_REPLICAS_MAX]
-        cdef uint64_t *seen = NULL
-        cdef uint32_t *candidates = NULL
-        cdef size_t total = self.rule._rule.total, most = _met_max(table, placer), i
-        cdef bint done
-        rl_key_span(key, -1, &span, &room)
-        try:
-            if placer.span_replicas == NULL:
-                value = rl_hash_bytes(&placer.hasher, span.data, span.size)
-            seen = <uint64_t *>calloc(placer.node_count // 64 + 1, sizeof(uint64_t))
-            candidates = <uint32_t *>malloc(most * sizeof(uint32_t))
-            if seen == NULL or candidates == NULL:
-                raise MemoryError()
-            done = _more(
-                placer, &self.rule._rule, value, &span, total, most, candidates, seen, row
-            )
-        finally:
-            rl_key_release(&room)
-            free(seen)
-            free(candidates)
-        if not done:
-            raise _unsatisfied()
-        return [row[i] for i in range(total)]
+        return self._choose(table, key, None)
 
     def names(self, table, key):
         """The names of the replicas of one key, as a list."""
         names = table.names
-        return [names[position] for position in self.walk(table, key)]
+        return [names[position] for position in self._choose(table, key, None)]
+
+    def handoffs(self, table, key, limit not None):
+        """The names of the first `limit` handoffs of one key, as a list."""
+        names = table.names
+        return [names[position] for position in self._choose(table, key, limit)]
+
+    def recent(self, policy):
+        """The tuple for a table's cell `recent_policies` (excluding.h)."""
+        return policy, self.rule.is_short, self.names, self.handoffs
+
+    cdef list _choose(self, table, key, limit):
+        """The positions of the replicas, or with a `limit` those of the handoffs."""
+        cdef const rl_placer *placer = _placer(table, self.rule)
+        cdef size_t count = self.rule._rule.total, met_max = _met_max(table, placer), i
+        cdef size_t most = 0 if limit is None else _at_most(limit, met_max)
+        cdef rl_span span
+        cdef rl_key_room text
+        cdef Room room
+        cdef rl_order *order = &room.order
+        cdef uint32_t row[RL_REPLICAS_MAX]
+        rl_key_span(key, -1, &span, &text)
+        room.heap = NULL
+        try:
+            _open(&room, &self.rule._rule, most, placer, met_max)
+            order.span, order.known = &span, order.room
+            order.known_count = min(most + count, met_max)
+            if placer.span_replicas == NULL:
+                order.hash = rl_hash_bytes(&placer.hasher, span.data, span.size)
+            _first_nodes(order, &order.hash, &span, 1, order.known_count, order.room)
+            if rl_choose_replicas(&room.chooser, order, row) != 0:
+                raise _unsatisfied()
+            if limit is None:
+                return [row[i] for i in range(count)]
+            if rl_choose_handoffs(&room.chooser, order, row, most, room.out, &count) != 0:
+                raise _unsatisfied()
+            return [room.out[i] for i in range(count)]
+        finally:
+            rl_key_release(&text)
+            free(room.heap)
 
     def lookup(
         self, table, column not None, uint32_t[:, ::1] out not None, Py_ssize_t lo, Py_ssize_t hi
@@ -462,39 +591,19 @@ cdef class PlacerReplicas:
         cdef const rl_keys *keys = <const rl_keys *>PyCapsule_GetPointer(
             column.capsule, RL_KEYS_CAPSULE
         )
-        cdef size_t most = _met_max(table, placer)
-        cdef size_t width_max = min(most, 4 * self.rule._rule.total)
-        cdef rl_scratch scratch
-        cdef uint64_t *seen = NULL
-        cdef uint32_t *few = NULL
-        cdef uint32_t *many = NULL
+        cdef size_t met_max = _met_max(table, placer)
+        cdef size_t width_max = min(met_max, 4 * self.rule._rule.total)
+        cdef rl_scratch scratch = rl_scratch(NULL, 0, 0, 0)
         cdef int done
-        scratch.bytes = NULL
-        scratch.capacity = 0
-        scratch.error = 0
-        scratch.error_index = 0
-        try:
-            seen = <uint64_t *>calloc(placer.node_count // 64 + 1, sizeof(uint64_t))
-            few = <uint32_t *>malloc(RL_BLOCK_KEYS * width_max * sizeof(uint32_t))
-            many = <uint32_t *>malloc(most * sizeof(uint32_t))
-            if seen == NULL or few == NULL or many == NULL:
-                raise MemoryError()
-            if keys.needs_gil:
-                done = _placer_blocks(
-                    keys, placer, &self.rule._rule, &out[0, 0], <size_t>lo, <size_t>hi, &scratch,
-                    few, width_max, most, many, seen,
-                )
-            else:
-                with nogil:
-                    done = _placer_blocks(
-                        keys, placer, &self.rule._rule, &out[0, 0], <size_t>lo, <size_t>hi,
-                        &scratch, few, width_max, most, many, seen,
-                    )
-        finally:
-            free(seen)
-            free(few)
-            free(many)
-            rl_scratch_free(&scratch)
+        cdef Room room
+        _open(&room, &self.rule._rule, min(hi - lo, RL_BLOCK_KEYS) * width_max, placer, met_max)
+        if keys.needs_gil:
+            done = _placer_blocks(keys, &room, width_max, &out[0, 0], lo, hi, &scratch)
+        else:
+            with nogil:
+                done = _placer_blocks(keys, &room, width_max, &out[0, 0], lo, hi, &scratch)
+        free(room.heap)
+        rl_scratch_free(&scratch)
         if done < 0:
             raise _unsatisfied()
         if done == 0:
@@ -507,7 +616,7 @@ cdef const rl_placer *_placer(object table, Rule rule) except NULL:
     cdef const rl_placer *placer = <const rl_placer *>PyCapsule_GetPointer(
         table.state.capsule, RL_PLACER_CAPSULE
     )
-    if placer.node_count > rule._rule.node_count or placer.live_count < rule._rule.total:
+    if placer.node_count > rule._rule.node_count or not 0 < rule._rule.total <= placer.live_count:
         raise _unsatisfied()
     return placer
 
@@ -530,35 +639,28 @@ def live(placer):
     return [state.live[i] for i in range(state.live_count)]
 
 
-cdef bint _more(
-    const rl_placer *placer, const rl_rule *rule, uint64_t value, const rl_span *span,
-    size_t width, size_t most, uint32_t *candidates, uint64_t *seen, uint32_t *row,
+cdef inline void _first_nodes(
+    const rl_order *order, const uint64_t *hashes, const rl_span *spans, size_t count, size_t width,
+    uint32_t *out,
 ) noexcept nogil:
-    """One key's replicas, from `width` candidates, or up to `most` if needed."""
-    while True:
-        width = min(width, most)
-        if placer.span_replicas != NULL:
-            placer.span_replicas(placer, span, 1, width, candidates, seen)
-        else:
-            placer.replicas(placer, &value, 1, width, candidates, seen)
-        if rl_rule_select(rule, candidates, width, row) == rule.total:
-            return True
-        if width == most:
-            return False
-        width *= 2
+    """The first `width` nodes that each key meets on the placer of `order`."""
+    if order.placer.span_replicas != NULL:
+        order.placer.span_replicas(order.placer, spans, count, width, out, order.seen)
+    else:
+        order.placer.replicas(order.placer, hashes, count, width, out, order.seen)
 
 
 cdef int _placer_blocks(
-    const rl_keys *keys, const rl_placer *placer, const rl_rule *rule, uint32_t *out, size_t lo,
-    size_t hi, rl_scratch *scratch, uint32_t *few, size_t width_max, size_t most, uint32_t *many,
-    uint64_t *seen,
+    const rl_keys *keys, Room *room, size_t width_max, uint32_t *out, size_t lo, size_t hi,
+    rl_scratch *scratch,
 ) noexcept nogil:
     """Look up replicas by block. 0 if a key cannot be decoded, -1 if the rule fails."""
+    cdef rl_order *order = &room.order
+    cdef const rl_placer *placer = order.placer
     cdef uint64_t buffer[RL_BLOCK_KEYS]
     cdef rl_span spans[RL_BLOCK_KEYS]
     cdef const uint64_t *words
-    cdef uint32_t *to
-    cdef size_t at = lo, size, i, short, width = min(rule.total, width_max)
+    cdef size_t at = lo, size, i, short, total = room.chooser.rule.total, width = total
     while at < hi:
         size = min(hi - at, <size_t>RL_BLOCK_KEYS)
         if keys.is_words:
@@ -575,19 +677,14 @@ cdef int _placer_blocks(
                 return 0
             if placer.span_replicas == NULL:
                 rl_hash_spans(&placer.hasher, spans, size, buffer)
-        if placer.span_replicas != NULL:
-            placer.span_replicas(placer, spans, size, width, few, seen)
-        else:
-            placer.replicas(placer, buffer, size, width, few, seen)
+        _first_nodes(order, buffer, spans, size, width, room.out)
         short = 0
         for i in range(size):
-            to = out + (at + i) * rule.total
-            if rl_rule_select(rule, few + i * width, width, to) < rule.total:
-                short += 1
-                if not _more(
-                    placer, rule, buffer[i], &spans[i], 2 * width, most, many, seen, to
-                ):
-                    return -1
+            order.hash, order.span = buffer[i], &spans[i]
+            order.known, order.known_count = room.out + i * width, width
+            if rl_choose_replicas(&room.chooser, order, out + (at + i) * total) != 0:
+                return -1
+            short += order.known_count > width
         if short > size // 8:  # starting wider is cheaper than retrying
             width = min(2 * width, width_max)
         at += size

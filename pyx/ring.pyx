@@ -13,7 +13,9 @@ from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcpy, memset
 
 from csrc.direct cimport RL_TABLE_CALLS_CAPSULE, rl_table_calls
-from csrc.excluding cimport rl_prepared_table, rl_surely_lacks
+from csrc.excluding cimport (
+    RL_HANDOFFS, RL_NAMES, rl_policy_method, rl_prepared_table, rl_surely_lacks,
+)
 from csrc.hash cimport (
     rl_hash_bytes, rl_hash_spans, rl_hash_words, rl_hasher, rl_hasher_init, rl_span,
 )
@@ -206,21 +208,24 @@ cdef class Table:
     cdef readonly Py_ssize_t live_count
     # Whether the tokens were given, and so cannot be derived from the names.
     cdef readonly bint has_given_tokens
-    # Policy -> its replica kernel on this table (placement/located.py). The kernels do not refer
+    # Policy -> its replica kernel on this table (placement/policies.py). The kernels do not refer
     # to the table, so they do not keep it alive.
     cdef readonly dict policies
-    # A cell with the last policy of `get_nodes` and its `names`: a policy hashes in Python.
-    cdef list _recent
-    # A cell with the last `Exclusion` and the table without its nodes (placement/exclusion.py).
-    cdef readonly list recent_exclusion
+    # The cells of excluding.h.
+    cdef readonly list recent_policies
+    cdef readonly list prepared
+    # Empty until names have been asked for often, and then whole (placement/located.py).
+    cdef readonly dict nodes_by_name
+    cdef public size_t names_asked
     cdef rl_ring_view _view  # set with the ring's buffers
     cdef rl_cell_cache _cells
     cdef object _capsule
 
     def __cinit__(self, *args, **kwargs):
         self.policies = {}
-        self._recent = [None]
-        self.recent_exclusion = [None]
+        self.recent_policies = [()]
+        self.prepared = [()]
+        self.nodes_by_name = {}
         self._capsule = PyCapsule_New(&self._view, RL_RING_CAPSULE, NULL)
 
     def __dealloc__(self):
@@ -721,18 +726,6 @@ cdef class Table:
             at += size
         return True
 
-    cdef bint _can_give(self, n) except -1:
-        """Whether the table is known to have enough nodes for a number or a policy."""
-        if type(n) is int:
-            return PyNumber_AsSsize_t(n, NULL) <= self.live_count
-        cdef tuple recent = <tuple>rl_cell_take(self._recent)
-        if recent is not None and recent[0] is n:
-            return True
-        try:
-            return n in self.policies
-        except TypeError:  # not hashable, so not a policy
-            return False
-
     def walk_names(self, key, n):
         """The names of the first `n` distinct nodes of one key, as a list."""
         return self._walk(key, n)
@@ -935,8 +928,8 @@ cdef class RingBase:
         """The name of the node that owns `key`; the same as `ring[key]`.
 
         Args:
-            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
-                use it many times. Unknown names are ignored.
+            exclude: names of nodes to leave out. Unknown names are ignored. `Exclusion` says what
+                that costs.
 
         Raises:
             KeyTypeError, KeyRangeError, KeyEncodingError: `key` is not a key.
@@ -946,7 +939,7 @@ cdef class RingBase:
         if exclude is None:
             return self._current_owner_name(key)
         cdef Table table = self._table()
-        prepared = rl_prepared_table(table.recent_exclusion, exclude, table)
+        prepared = rl_prepared_table(table.prepared, exclude, table)
         if type(prepared) is Table:
             return self._owner_name(<Table>prepared, key)
         name = self._owner_name(table, key)
@@ -954,10 +947,20 @@ cdef class RingBase:
             return name
         return self._nodes_among(table, key, 1, exclude, False)[0]
 
-    def _replicas(self, Table table, n):
-        """The replica kernel for a policy on `table`. A subclass implements it."""
-        table._check_wanted(n)
-        raise NotImplementedError
+    def node(self, name):
+        """Return the `Node` that has this name.
+
+        Raises:
+            NodeNotFound: no node has this name.
+        """
+        found = self._table().nodes_by_name.get(name) if type(name) is str else None
+        return self._node_named(name) if found is None else found
+
+    def __contains__(self, name):
+        cdef Table table = self._table()
+        if type(name) is str and len(table.nodes_by_name) == len(table.nodes):
+            return name in table.nodes_by_name
+        return self._has_node(name)
 
     def get_nodes(self, key, n, *, exclude=None, allow_fewer=False):
         """The names of the first `n` distinct nodes clockwise from `key`, owner first.
@@ -965,8 +968,8 @@ cdef class RingBase:
         If `n` is a policy (`Replicas`), returns the first nodes that satisfy it.
 
         Args:
-            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
-                use it many times. Unknown names are ignored.
+            exclude: names of nodes to leave out. Unknown names are ignored. `Exclusion` says what
+                that costs.
             allow_fewer: if there are too few nodes, return those that there are, and raise no
                 `TooFewNodes`. A policy takes what each datacenter has. One node is still needed.
 
@@ -984,29 +987,40 @@ cdef class RingBase:
         cdef PyObject *pinned = rl_pinned(pin)
         if type(n) is int and exclude is None and allow_fewer is False and self._int_key is None:
             return (<Table>pinned)._walk(key, n)
-        cdef Table table = <Table>pinned
-        if exclude is not None or allow_fewer is not False:
-            other = table
-            if exclude is not None:
-                other = rl_prepared_table(table.recent_exclusion, exclude, table)
-            if (
-                type(other) is not Table
-                or type(allow_fewer) is not bool
-                or not (<Table>other)._can_give(n)
-            ):
-                return self._nodes_among(table, key, n, exclude, allow_fewer)
-            table = <Table>other
+        other = <Table>pinned
+        if exclude is not None:
+            other = rl_prepared_table((<Table>pinned).prepared, exclude, <Table>pinned)
+        if type(other) is not Table or type(allow_fewer) is not bool:
+            return self._nodes_among(<Table>pinned, key, n, exclude, allow_fewer)
+        cdef Table table = <Table>other
         if self._int_key is not None and PyIndex_Check(key):
             key = self._int_key(key)
         if PyIndex_Check(n):
-            return table._walk(key, n)
-        cdef tuple recent = <tuple>rl_cell_take(table._recent)
-        if recent is None or recent[0] is not n:
-            try:
-                replicas = table.policies.get(n)
-            except TypeError:  # not hashable, so not a policy
-                replicas = None
-            if replicas is None:
-                replicas = self._replicas(table, n)
-            table._recent[0] = recent = (n, replicas.names)
-        return recent[1](table, key)
+            if exclude is None and allow_fewer is False:
+                return table._walk(key, n)
+            if type(n) is int and PyNumber_AsSsize_t(n, NULL) <= table.live_count:
+                return table._walk(key, n)
+        else:
+            names = rl_policy_method(
+                table.recent_policies, table.policies, n, allow_fewer is True, RL_NAMES
+            )
+            if names is not None:
+                return names(table, key)
+        return self._nodes_among(<Table>pinned, key, n, exclude, allow_fewer)
+
+
+def direct_handoffs(general):
+    """Give `handoffs` a direct path for a policy and a limit. `general` takes all other calls."""
+
+    def handoffs(RingBase self not None, key, n, limit=None):
+        cdef Table table = self._table()
+        if type(limit) is int and PyNumber_AsSsize_t(limit, NULL) >= 0 and self._int_key is None:
+            method = rl_policy_method(table.recent_policies, table.policies, n, False, RL_HANDOFFS)
+            if method is not None:
+                return method(table, key, limit)
+        return general(self, key, n, limit)
+
+    for name in ("__module__", "__qualname__", "__doc__", "__annotations__"):
+        setattr(handoffs, name, getattr(general, name))  # `functools` is slow to import
+    handoffs.__wrapped__ = general
+    return handoffs

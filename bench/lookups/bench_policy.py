@@ -19,10 +19,10 @@ DCS = ("eu", "us", "ap")
 POLICY = Replicas(dict.fromkeys(DCS, 2), spread="zone")
 
 
-def fleet() -> HashRing:
+def fleet(count: int = NODES) -> HashRing:
     """Three datacenters of three zones."""
     return HashRing(
-        (Node(name, dc=DCS[i % 3], zone="abc"[i // 3 % 3]) for i, name in enumerate(names(NODES))),
+        (Node(name, dc=DCS[i % 3], zone="abc"[i // 3 % 3]) for i, name in enumerate(names(count))),
         vnodes=VNODES,
     )
 
@@ -32,7 +32,7 @@ class Driver:
 
     NAME = "cassandra-driver"
 
-    def __init__(self, on: HashRing) -> None:
+    def __init__(self, on: HashRing, policy: Replicas = POLICY) -> None:
         from cassandra import metadata
 
         class Host:
@@ -43,7 +43,7 @@ class Driver:
         self.tokens = [metadata.Murmur3Token(int(token) - 2**63) for token in on.tokens]
         self.owners = dict(zip(self.tokens, (hosts[i] for i in on.token_owners), strict=True))
         self.strategy = metadata.NetworkTopologyStrategy(
-            {dc: str(count) for dc, count in (POLICY.by_dc or {}).items()}
+            {dc: str(count) for dc, count in (policy.by_dc or {}).items()}
         )
         self.map = metadata.TokenMap(metadata.Murmur3Token, self.owners, self.tokens, None)
         self.map.tokens_to_hosts_by_ks["bench"] = self.build()
@@ -135,10 +135,9 @@ def test_table(compare: Compare) -> None:
     on = fleet()
     rival = driver(on)
     table = on.table
-    placing = on._placing(table, POLICY)
 
     def answers() -> Any:
-        return placing.rows(table)
+        return on._rows(table, POLICY)
 
     compare(
         Case(
@@ -147,7 +146,7 @@ def test_table(compare: Compare) -> None:
             [
                 Contestant(
                     "ringleader",
-                    lambda: on._placing(table, POLICY).rows(table),
+                    answers,
                     1,
                     "ours",
                     answers=answers,

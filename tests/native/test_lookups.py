@@ -103,6 +103,36 @@ def test_results_and_errors_are_those_of_the_general_path(make: Callable[[], Any
             assert outcome(direct, locator, keys, **options) == wanted, (name, options, keys)
 
 
+COLLECTIONS: list[Callable[[list[Any]], Any]] = [
+    set,
+    frozenset,
+    lambda keys: dict.fromkeys(keys).keys(),
+    lambda keys: dict(enumerate(keys)).values(),
+    lambda keys: (key for key in keys),
+    lambda keys: range(-3, 2 * len(keys) - 3, 2),
+]
+
+
+@pytest.mark.parametrize("collect", COLLECTIONS)
+def test_other_collections_answer_as_their_lists(collect: Any) -> None:
+    ring = changed_ring()
+    for keys in ([], ["a", "b", 5], ["a", None], list(range(40))):
+        for name, options in CALLS:
+            call = getattr(ring, name)
+            wanted = outcome(call, list(collect(keys)), **options)
+            assert outcome(call, collect(keys), **options) == wanted, (name, keys)
+    keys = list(range(limits.ITERATOR_CHUNK_KEYS + 1))
+    for some in (keys, keys[:-1]):
+        assert np.array_equal(ring.lookup(collect(some)), ring.lookup(list(collect(some))))
+
+
+def test_long_ranges_of_any_numbers() -> None:
+    ring, count = changed_ring(), limits.ITERATOR_CHUNK_KEYS + 1
+    for first, step in (-(2**62) + 1, 2**46), (2**63 - 9, 1), (2**61, -(2**46)):
+        keys = range(first, first + count * step, step)
+        assert np.array_equal(ring.lookup(keys), ring.lookup(list(keys)))
+
+
 @pytest.mark.parametrize("kind", ["ring", "ketama text", "slots bytes", "pymemcache", "jump"])
 def test_a_snapshot_has_the_results_and_errors_of_its_locator(kind: str) -> None:
     locator = LOCATORS[kind]()
@@ -136,9 +166,9 @@ def test_plain_containers_do_not_take_the_general_path(monkeypatch: pytest.Monke
     for general in ("columns", "owners"):
         monkeypatch.delattr(located, general)
     for locator in (changed_ring(), JumpHash(5), KetamaRing(NAMES, int_keys="text")):
-        for keys in (["a", 1], ("a", 1), np.arange(2)):
+        for collect in (list, tuple, np.array, *COLLECTIONS):
             for name, options in CALLS:
-                assert len(getattr(locator, name)(keys, **options)) > 0
+                assert len(getattr(locator, name)(collect(["a", 1]), **options)) > 0
 
 
 @pytest.mark.parametrize("name", ["lookup", "lookup_names", "group_keys"])

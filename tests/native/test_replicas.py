@@ -9,8 +9,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 from support.inverse import COLLIDING, around, undo
 from support.placers import Named
 
@@ -19,6 +17,7 @@ from ringleader._native import keys as native_keys
 from ringleader._native import placer as native_placer
 from ringleader._native import replicas as native
 from ringleader._native import ring as native_ring
+from ringleader._native import skipping as native_skipping
 from ringleader._reference import jump as reference_jump
 from ringleader._reference import keys as reference_keys
 from ringleader._reference import placer as reference_placer
@@ -129,6 +128,9 @@ def test_implementations_on_rings(simd: str, seed: int, spread: int, by_dc: bool
     names = [[f"n{position:06}" for position in row] for row in rows]
     assert [made.names(table, key) for key in texts] == names
     assert [want.names(plain, key) for key in texts] == names
+    for key, limit in zip(texts, [0, 1, 3, 2**70] * 2, strict=False):
+        handoffs = want.handoffs(plain, key, limit)
+        assert made.handoffs(table, key, limit) == walked.handoffs(table, key, limit) == handoffs
 
 
 @pytest.mark.ci
@@ -194,7 +196,8 @@ def rows_on_a_placer(name: str, seed: int, spread: int, by_dc: bool) -> list[Any
     assert [made.walk(placer, key) for key in texts] == rows
     names = [[f"n{position:06}" for position in row] for row in rows]
     assert [made.names(placer, key) for key in texts] == names
-    return [rows, lookup(implementation, made, placer, keys)]
+    handoffs = [made.handoffs(placer, texts[limit], limit) for limit in (0, 1, 3, 39)]
+    return [rows, handoffs, lookup(implementation, made, placer, keys)]
 
 
 #: Slow, and the same at every instruction level.
@@ -211,18 +214,44 @@ def test_implementations_on_placers(simd: str, seed: int, spread: int, by_dc: bo
     assert rows_on_a_placer("native", seed, spread, by_dc) == reference_rows(seed, spread, by_dc)
 
 
-@given(st.integers(0, 2**32), st.booleans(), st.sampled_from(range(5)))
-def test_select_is_the_definition(seed: int, by_dc: bool, spread: int) -> None:
-    rng = random.Random(seed)
-    node_count = rng.randint(1, 12)
-    rule = layout(rng, node_count, by_dc, spread)
-    order = rng.sample(range(node_count), rng.randint(0, node_count))
-    candidates = np.array(order, dtype=np.uint32)
-    one, two = native.Rule(*rule), reference.Rule(*rule)
-    assert one.total == two.total == sum(rule.wanted)
-    assert one.select(candidates) == two.select(candidates)
-    if len(order) == node_count:
-        assert one.select(candidates) == two.choose(order)
+@pytest.mark.parametrize("spread", range(5))
+@pytest.mark.parametrize(("node_count", "dc_count", "zone_count"), [(9, 3, 9), (90, 3, 45)])
+def test_a_rule_without_some_nodes(
+    node_count: int, dc_count: int, zone_count: int, spread: int
+) -> None:
+    """Groups may be left with too few nodes, or with none."""
+    rng = random.Random(spread)
+    table = ring_of(IMPLEMENTATIONS["native"], [4] * node_count)
+    for _ in range(20):
+        zones = [rng.randrange(zone_count) for _ in range(node_count)]
+        dcs, by_dc = [zone % dc_count for zone in zones], spread % 2 or spread == 0
+        wanted = [rng.randint(1, 6) for _ in range(dc_count if by_dc else 1)]
+        rule = (dcs if by_dc else [0] * node_count, dcs, zones, wanted, spread)
+        gone = frozenset(rng.sample(range(node_count), rng.randrange(node_count)))
+        ours, plain = native.Rule(*rule).without(gone), reference.Rule(*rule).without(gone)
+        assert (ours.total, ours.is_short) == (plain.total, plain.is_short)
+        rest = native_placer.Placer(native_skipping.State(table, gone, False), table.nodes)
+        order = rest.walk("key", rest.live_count)
+        replicas = native.PlacerReplicas(rest, ours)
+        assert replicas.walk(rest, "key") == plain.choose(order)
+        handoffs: list[int] = []
+        chosen = plain.choose(order)
+        while order := [at for at in order if at not in chosen]:
+            handoffs += (chosen := plain.choose(order))
+        assert replicas.handoffs(rest, "key", node_count) == [table.names[at] for at in handoffs]
+
+
+def test_the_memory_of_a_large_fleet_is_not_on_the_stack() -> None:
+    count = 3000
+    rule = native.Rule([0] * count, [0] * count, list(range(count)), [3], 3)
+    ring = ring_of(IMPLEMENTATIONS["native"], [1] * count)
+    jump = native_placer.Placer(native_jump.State(0, 0, 0, count), named(count))
+    for table, made in (
+        (ring, native.RingReplicas(ring, rule, 0)),
+        (jump, native.PlacerReplicas(jump, rule)),
+    ):
+        found = made.names(table, "key") + made.handoffs(table, "key", count)
+        assert found == table.walk_names("key", count)
 
 
 def test_by_rank(implementation: Implementation) -> None:
@@ -256,14 +285,22 @@ def test_by_rank(implementation: Implementation) -> None:
         ([0, 1], [0, 0], [0, 0], [1], 0),
         ([0, 0], [0, 2], [0, 0], [1], 0),
         ([0, 0], [0, 0], [0, 2], [1], 0),
-        ([0, 0], [0, 0], [0, 0], [3], 0),
-        ([0, NONE], [0, 0], [0, 0], [2], 0),
-        ([], [], [], [1], 0),
     ],
 )
 def test_rules_that_are_refused(implementation: Implementation, rule: Any) -> None:
     with pytest.raises(ValueError, match=r"group|node|replicas|numbered"):
         implementation.replicas.Rule(*rule)
+
+
+@pytest.mark.parametrize("groups", [[0, 0], [0, NONE], [NONE, NONE], []])
+def test_a_rule_of_too_few_nodes_is_short(implementation: Implementation, groups: Any) -> None:
+    rule = implementation.replicas.Rule(groups, [0] * len(groups), [0] * len(groups), [3], 0)
+    assert (rule.total, rule.is_short) == (groups.count(0), True)
+    with pytest.raises(ValueError, match="no position 2"):
+        rule.without(frozenset({2}))
+    nobody = rule.without(frozenset(range(len(groups))))
+    with pytest.raises(ValueError, match="does not match this table"):
+        implementation.replicas.RingReplicas(ring_of(implementation, [3, 3]), nobody, 0)
 
 
 def test_a_rule_of_other_nodes_is_refused(implementation: Implementation) -> None:
@@ -283,6 +320,10 @@ def test_a_rule_of_other_nodes_is_refused(implementation: Implementation) -> Non
         unfit.walk(half, "a")
     with pytest.raises(ValueError, match="does not match this table"):
         unfit.rows(half)
+    with pytest.raises(ValueError, match="does not match this table"):
+        unfit.handoffs(half, "a", 1)
+    with pytest.raises(ValueError, match="negative"):
+        replicas.handoffs(table, "a", -1)
     with pytest.raises(ValueError, match="does not match this table"):
         unfit.lookup(half, column, np.empty((1, 2), np.uint32), 0, 1)
     placer = implementation.placer.Placer(implementation.jump.State(0, 0, 0, 3), named(3))

@@ -13,7 +13,7 @@ import numpy as np
 import pytest
 from placement.test_locators import KINDS, NAMES, NODES, Kind, of_kinds
 
-from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, placement
+from ringleader import Exclusion, HashRing, Node, Replicas, errors, kernels, limits, placement
 from ringleader.placement import NO_NODE
 
 pytestmark = pytest.mark.filterwarnings("ignore::ringleader.placement.IntKeyWarning")
@@ -325,12 +325,114 @@ def test_a_retry_does_not_visit_all_nodes(make: Any, zones: int) -> None:
     assert cost(1000) < 1.5 * cost(50)
 
 
-def test_an_exclusion_is_prepared_once_it_has_served_enough_keys() -> None:
-    ring, down = HashRing(NODES), Exclusion(DOWN)
-    for key in range(len(NODES)):
-        assert ring.table.recent_exclusion == [None]
-        ring.get_node(key, exclude=down)
-    assert ring.table.recent_exclusion[0][1].point_count == 160 * (len(NODES) - len(DOWN))
+# --- prepared tables ----------------------------------------------------------------------------
+
+
+def prepared(locator: Any) -> list[set[str]]:
+    return [set(names) for names, _ in locator.table.prepared[0]]
+
+
+def serve(locator: Any, down: Any, **options: Any) -> None:
+    """Look up enough keys for a prepared table."""
+    keys = 2 if kernels.PURE else 2000
+    for _ in range(2000 // keys // 20 + 1):
+        locator.lookup_replicas(np.arange(keys), POLICY, exclude=down, **options)
+
+
+def test_equal_sets_earn_one_prepared_table_together() -> None:
+    ring = HashRing(NODES, vnodes=20)
+    forms = [set, frozenset, list, tuple, Exclusion] * 2
+    for form in forms[: len(NODES)]:
+        assert prepared(ring) == []
+        ring.get_nodes("key", POLICY, exclude=form(DOWN))
+    ((_, table),) = ring.table.prepared[0]
+    assert table.point_count == 20 * (len(NODES) - len(DOWN))
+    for form in forms:
+        ring.get_nodes("key", POLICY, exclude=form(DOWN))
+        assert [each for _, each in ring.table.prepared[0]] == [table]
+
+
+@of_kinds(KINDS)
+@pytest.mark.parametrize("form", [set, list])
+def test_a_set_may_change_between_calls(kind: Kind, form: Any) -> None:
+    locator, down = kind.make(NODES), form(DOWN)
+    serve(locator, down)
+    assert prepared(locator) == [set(DOWN)]
+    for names in ([NAMES[0], *DOWN[1:]], [DOWN[0], *DOWN[:2]], DOWN[:1], DOWN, []):
+        down.clear()
+        (down.update if form is set else down.extend)(names)
+        fresh = kind.make(NODES)
+        for key in KEYS[:10]:
+            wanted = fresh.get_nodes(key, POLICY, exclude=iter(names))
+            assert locator.get_nodes(key, POLICY, exclude=down) == wanted
+    for bad in ([[], [], []], {1, 2, 3}):
+        with pytest.raises(errors.NodeTypeError):
+            locator.get_nodes("key", POLICY, exclude=bad)
+
+
+def test_retries_build_no_table_and_displace_none() -> None:
+    ring = HashRing(map(str, range(100)), vnodes=4)
+    serve(ring, {"7"}), serve(ring, {"7"})
+    for name in ring.names * 3:
+        ring.lookup(KEYS[:20], exclude={name, "0"})
+        ring.lookup(iter(KEYS[:2]), exclude={name, "1"})
+        ring.snapshot(exclude={name, "2"})
+    assert prepared(ring) == [{"7"}]
+
+
+def test_the_memory_of_prepared_tables_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    for tables, kept in (0, 0), (2, 2), (100, limits.EXCLUSIONS_CACHED_MAX):
+        ring = HashRing(NODES, vnodes=4)
+        monkeypatch.setattr(limits, "EXCLUSIONS_BYTES_MAX", tables * ring.table.nbytes)
+        for name in NAMES:
+            serve(ring, {name})
+        assert prepared(ring) == [{name} for name in reversed(NAMES)][:kept]
+        serve(ring, Exclusion(DOWN))
+        assert prepared(ring)[0] == set(DOWN)
+
+
+def test_an_exclusion_keeps_its_table_while_others_come_and_go() -> None:
+    ring, down = HashRing(NODES, vnodes=4), Exclusion(DOWN)
+    serve(ring, down)
+    (first,) = ring.table.prepared[0]
+    for name in NAMES:
+        serve(ring, {name})
+    assert set(DOWN) not in prepared(ring)
+    ring.get_nodes("key", 2, exclude=down)
+    assert ring.table.prepared[0][0] == first
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references are Python")
+@pytest.mark.parametrize("form", [set, frozenset, list, tuple, Exclusion])
+def test_lookups_stay_in_the_kernels_while_a_datacenter_is_down(form: Any) -> None:
+    ring, policy = HashRing(NODES), Replicas({"eu": 2, "us": 1}, "even-zone")
+    down = form([node.name for node in NODES if node.dc == "us"])
+
+    def work() -> None:
+        ring.get_nodes("key", policy, exclude=down, allow_fewer=True)
+        ring.get_nodes("key", POLICY, exclude=down)
+        ring.group_keys(KEYS[:10], exclude=down)
+        ring.handoffs("key", policy, limit=3)
+        assert ring.node(NAMES[0]).name in ring
+        assert "unknown" not in ring
+
+    for _ in range(20):
+        work()
+    assert lines_run(work) == 8  # the call, its six lines, and the return
+    with pytest.raises(errors.PolicyError, match="excluded"):
+        ring.get_nodes("key", policy, exclude=down)
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the references visit all nodes in each round")
+@pytest.mark.parametrize("spread", ["node", "zone", "dc", "even-zone", "even-dc"])
+def test_all_handoffs_of_a_lopsided_fleet(spread: str) -> None:
+    rng = random.Random(spread)
+    places = [(dc, zone) for dc in ("eu", "eu", "us") for zone in "aaaaaaabbc"]
+    ring = HashRing(Node(f"n{at}", 1, *rng.choice(places)) for at in range(400))
+    order, policy = [*map(ring.node, ring.get_nodes("key", 400))], Replicas(4, spread)
+    wanted = [node.name for node in policy.handoffs(order)]
+    assert ring.handoffs("key", policy) == wanted
+    assert len(wanted) == 396
 
 
 @pytest.mark.skipif(kernels.PURE, reason="the reference keeps no spare table")

@@ -3,6 +3,7 @@ from types import ModuleType
 from typing import Any, Self, TypeVar, final
 
 _Method = TypeVar("_Method", bound=Callable[..., Any])
+ITERATOR_CHUNK_KEYS: int
 KERNEL_RUN_KEYS: int
 
 @final

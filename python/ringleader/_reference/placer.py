@@ -77,7 +77,10 @@ class Placer:
         self.state = state
         self.nodes = nodes
         self.policies: dict[Any, Any] = {}
-        self.recent_exclusion: list[Any] = [None]
+        self.recent_policies: list[Any] = [()]
+        self.prepared: list[Any] = [()]
+        self.nodes_by_name: dict[str, Any] = {}
+        self.names_asked = 0
         self.live_count = 0 if state is None else len(state.live)
         if state is not None and len(state.live) and state.live[-1] >= len(nodes):
             raise ValueError(f"the state has more than {len(nodes)} nodes")
@@ -172,21 +175,14 @@ class PlacerBase:
     def get_node(self, key: Any, *, exclude: Any = None) -> str:
         return self[key] if exclude is None else self.get_nodes(key, 1, exclude=exclude)[0]
 
-    def _replicas(self, table: Placer, n: Any) -> Any:
-        table.check_wanted(n)
-        raise NotImplementedError
-
     def get_nodes(
         self, key: Any, n: Any, *, exclude: Any = None, allow_fewer: bool = False
     ) -> list[str]:
-        if exclude is not None or allow_fewer is not False:
+        if exclude is not None or allow_fewer is not False or not hasattr(n, "__index__"):
             return self._nodes_among(self.table, key, n, exclude, allow_fewer)
         placer = self.table
         if self._int_key is not None:
             key = self._int_key(key)
-        if not hasattr(n, "__index__"):
-            names: list[str] = self._replicas(placer, n).names(placer, key)
-            return names
         return [placer.nodes[position].name for position in placer.walk(key, n)]
 
 

@@ -1,8 +1,8 @@
 """Replica policies in plain Python, from their definition (docs/formats/placement.md).
 
 A group's replicas are its first nodes by (tier, walk order), listed in walk order. The C code
-decides on each node as the walk meets it, and derives each point's row from the next point's.
-This reference implementation walks all nodes and sorts them.
+takes the cheapest node at a time, and derives each point's row from the next point's. This
+reference implementation walks all nodes and sorts them.
 """
 
 from __future__ import annotations
@@ -49,20 +49,28 @@ class Rule:
         for group, count in enumerate(self.wanted):
             if not 1 <= count <= REPLICAS_MAX:
                 raise ValueError(f"{count} replicas in group {group}")
-        if not 1 <= self.total <= REPLICAS_MAX:
-            raise ValueError(f"{self.total} replicas")
+        if not 1 <= sum(self.wanted) <= REPLICAS_MAX:
+            raise ValueError(f"{sum(self.wanted)} replicas")
         for group in self.groups:
             if group != NO_GROUP and group >= len(self.wanted):
                 raise ValueError(f"group {group} of {len(self.wanted)}")
         if any(number >= len(self.groups) for number in self.dcs + self.zones):
             raise ValueError("datacenters and zones must be numbered from 0")
-        for group, count in enumerate(self.wanted):
-            if self.groups.count(group) < count:
-                raise unsatisfied()
 
     @property
     def total(self) -> int:
-        return sum(self.wanted)
+        return sum(min(count, self.groups.count(at)) for at, count in enumerate(self.wanted))
+
+    @property
+    def is_short(self) -> bool:
+        return self.total < sum(self.wanted)
+
+    def without(self, positions: frozenset[int]) -> Rule:
+        for position in positions:
+            if not 0 <= position < len(self.groups):
+                raise ValueError(f"there is no position {position}")
+        groups = [NO_GROUP if at in positions else group for at, group in enumerate(self.groups)]
+        return Rule(groups, self.dcs, self.zones, self.wanted, self.spread)
 
     def choose(self, order: Iterable[int]) -> list[int]:
         """Choose the replicas from all distinct positions, given in walk order."""
@@ -104,18 +112,6 @@ class Rule:
                 zones[self.zones[best]] += 1
         return [position for position in order if position in taken]
 
-    def select(self, candidates: NDArray[np.uint32]) -> list[int]:
-        """As `choose`, for a prefix. Returns fewer than `total` if it needs more candidates."""
-        some = candidates.tolist()
-        for position in some:
-            if position >= len(self.groups):
-                raise ValueError(f"there is no position {position}")
-        everybody = set(range(len(self.groups)))
-        # The nodes that are chosen in every order with this prefix.
-        rest = sorted(everybody.difference(some))
-        chosen = self.choose([*some, *rest])
-        return [position for position in chosen if position in some]
-
 
 def _checked(rule: Rule, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
     if not 0 <= lo <= hi <= len(column) or hi > len(out):
@@ -134,7 +130,7 @@ class _Replicas:
         raise NotImplementedError
 
     def _check(self, table: Any) -> None:
-        if len(table.nodes) != len(self.rule.groups):
+        if len(table.nodes) != len(self.rule.groups) or self.rule.total == 0:
             raise unsatisfied()
 
     def _row(self, table: Any, data: bytes) -> list[int]:
@@ -149,6 +145,18 @@ class _Replicas:
 
     def names(self, table: Any, key: Any) -> list[str]:
         return [table.names[position] for position in self.walk(table, key)]
+
+    def handoffs(self, table: Any, key: Any, limit: int) -> list[str]:
+        self._check(table)
+        data = key_bytes(key)
+        if limit < 0:
+            raise ValueError(f"limit={limit} is negative")
+        chosen, rest = self._row(table, data), self.order(table, data)
+        found: list[int] = []
+        while chosen and len(found) < limit:
+            rest = [position for position in rest if position not in chosen]
+            found += (chosen := self.rule.choose(rest))
+        return [table.names[position] for position in found[:limit]]
 
     def lookup(self, table: Any, column: Column, out: NDArray[np.uint32], lo: int, hi: int) -> None:
         self._check(table)

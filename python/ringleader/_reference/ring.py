@@ -66,7 +66,10 @@ class Table:
             raise ValueError(f"{len(counts)} counts for {len(nodes)} nodes")
         self.settings = (kind, seed, seed_hi)
         self.policies: dict[Any, Any] = {}
-        self.recent_exclusion: list[Any] = [None]
+        self.recent_policies: list[Any] = [()]
+        self.prepared: list[Any] = [()]
+        self.nodes_by_name: dict[str, Any] = {}
+        self.names_asked = 0
         self.nodes = nodes
         self._counts = [int(count) for count in counts]
         self._hash = hash_function(kind, seed, seed_hi)
@@ -203,7 +206,10 @@ class RingBase:
 
     _table = Table(0, 0, 0, (), ())
     _int_key: Any = None  # or a function that replaces an int key
-    _nodes_among: Callable[..., list[str]]  # a subclass implements it
+    # A subclass implements these.
+    _nodes_among: Callable[..., list[str]]
+    _node_named: Callable[[str], Any]
+    _has_node: Callable[[object], bool]
 
     def _build(
         self,
@@ -289,20 +295,29 @@ class RingBase:
     def get_node(self, key: Any, *, exclude: Any = None) -> str:
         return self[key] if exclude is None else self.get_nodes(key, 1, exclude=exclude)[0]
 
-    def _replicas(self, table: Table, n: Any) -> Any:
-        table.check_wanted(n)
-        raise NotImplementedError
+    def node(self, name: str) -> Any:
+        """Return the `Node` that has this name.
+
+        Raises:
+            NodeNotFound: no node has this name.
+        """
+        return self._node_named(name)
+
+    def __contains__(self, name: object) -> bool:
+        return self._has_node(name)
 
     def get_nodes(
         self, key: Any, n: Any, *, exclude: Any = None, allow_fewer: bool = False
     ) -> list[str]:
-        if exclude is not None or allow_fewer is not False:
+        if exclude is not None or allow_fewer is not False or not hasattr(n, "__index__"):
             return self._nodes_among(self.table, key, n, exclude, allow_fewer)
         if self._int_key is not None:
             key = self._int_key(key)
         table = self._table
-        if not hasattr(n, "__index__"):
-            names: list[str] = self._replicas(table, n).names(table, key)
-            return names
         data = key_bytes(key)
         return [table.nodes[position].name for position in table.walk(data, n)]
+
+
+def direct_handoffs(general: Callable[..., list[str]]) -> Callable[..., list[str]]:
+    """The reference of the direct path of `handoffs` is the method itself."""
+    return general

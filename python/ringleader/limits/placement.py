@@ -54,10 +54,12 @@ PROBES_MAX: Final = 1024
 REPLICAS_MAX: Final = 255
 #: Policies whose precomputed tables a locator caches. The oldest is dropped for a new one.
 POLICIES_CACHED_MAX: Final = 8
-#: Plain sets of excluded nodes whose tables a locator caches. The oldest is dropped for a new one.
+#: Sets of excluded nodes whose prepared tables a locator caches, and as many that are not prepared
+#: yet. The oldest is dropped for a new one. An `Exclusion` keeps its own table besides.
 EXCLUSIONS_CACHED_MAX: Final = 8
-#: Rules of policies that the lookups with `exclude` in one table share. A full cache is emptied.
-RULES_CACHED_MAX: Final = 16
+#: The prepared tables of plain sets, unless the algorithm needs them for its answers. Each counts
+#: as much as the locator's own table, so a larger locator prepares tables only for an `Exclusion`.
+EXCLUSIONS_BYTES_MAX: Final = 2**27
 #: Subsets of tenants that a `ShuffleShards` caches.
 SUBSETS_CACHED_MAX: Final = 4096
 #: Table of the successors of all points of a ring, for one policy. If it would be larger, the ring

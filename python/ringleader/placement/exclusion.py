@@ -5,17 +5,19 @@ A lookup with `exclude` runs on another table, in which all nodes have their old
 - A *drained* table is the one that the locator would have if the nodes had the weight 0. Building
   it costs as much as a change of the locator, and lookups in it cost nothing extra.
 - A *skipping* table passes the nodes in the order of `get_nodes` (csrc/skipping.h). It takes a bit
-  for each node. For an `Exclusion` on a table of partitions, it also lists each partition's nodes.
+  for each node. Once it is prepared for a table of partitions, it lists each partition's nodes.
 
-Where both give the same answers, every set gets the second at first. An `Exclusion` is *prepared*
-once it has served as many keys as the table has nodes, and gets the first from then on. Where they
+Where both give the same answers, every set gets the second at first. It is *prepared* once its
+lookups have cost about as much as building the first, and gets the first from then on. Where they
 differ, the drained table is right. Some algorithms cannot drain a node.
+
+Equal sets share their tables, whatever their types. The kernels find a prepared table by themselves
+(pyx/excluding.h). Threads that race here may build a table twice, but never wait.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 from ringleader import kernels, limits
@@ -39,17 +41,22 @@ class Exclusion(frozenset[str]):
         >>> ring.get_node("user:42"), ring.get_node("user:42", exclude=down)
         ('cache-3', 'cache-2')
 
-    `exclude` takes any collection of names, and gives the same answers for all. But for an
-    `Exclusion`, the locator prepares a table without these nodes, and keeps it for as long as the
-    `Exclusion` is in use. Lookups then cost about as much as those without `exclude`.
+    `exclude` takes any collection of names, and gives the same answers for all. If equal sets are
+    used often, the locator prepares a table without these nodes. Lookups then cost about as much as
+    those without `exclude`. Preparing takes about as much time and memory as building the locator.
+    So it waits until the lookups with that set have cost as much, counted since the locator last
+    changed. For single keys, that is about one lookup for each node.
 
-    Preparing that table takes about as much time and memory as building the locator. So it happens
-    only when the `Exclusion` has served about as many keys as the locator has nodes, counted since
-    the locator last changed. Until then, it costs as much as a plain set. Operators such as
-    `down | {"cache-1"}` return a plain set.
+    You need an `Exclusion` only in these cases:
 
-    Threads and locators may share an `Exclusion`. If you use several on one locator in turns, each
-    switch between them costs a few microseconds.
+    - A set, a list or a tuple may have changed, so each lookup compares all its names. An
+      `Exclusion` or a `frozenset` is recognized at once, even if it has a whole datacenter.
+    - A locator keeps the prepared tables of eight sets, or of fewer if they are large. It also
+      keeps that of every `Exclusion`, for as long as the `Exclusion` is in use.
+    - `snapshot` prepares a table for an `Exclusion` at once.
+
+    Threads and locators may share an `Exclusion`. Operators such as `down | {"cache-1"}` return a
+    plain set.
 
     Args:
         nodes: names or `Node` objects. A locator ignores names that it does not have.
@@ -65,6 +72,10 @@ class Exclusion(frozenset[str]):
 
 
 _COLLECTIONS = frozenset({set, frozenset, list, tuple})
+# A prepared table saves a lookup of one key about as much time as so many owners of a column, and
+# as building so many bytes of a table takes.
+_KEYS_PER_CALL = 512
+_BYTES_PER_CALL = 4096
 
 
 def names_in(nodes: typing.Any) -> frozenset[str]:
@@ -87,78 +98,121 @@ def _name_of(node: object) -> str:
     return "".join(node)
 
 
-class _Kept:
-    """The tables that were derived from one table."""
+class _Derived:
+    """The tables without some nodes, and how many calls they have served."""
 
-    def __init__(self, table: typing.Any) -> None:
+    __slots__ = ("calls", "positions", "prepared", "skipping")
+
+    def __init__(self, positions: frozenset[int]) -> None:
+        self.positions = positions
+        self.calls = 0
+        self.skipping: typing.Any = None
+        self.prepared: typing.Any = None
+
+
+class _Kept:
+    """What was derived from one table, apart from the pairs in its cell `prepared`."""
+
+    def __init__(self, table: typing.Any, skips: bool) -> None:
         self.table = table
         # What skipping tables wrap. A placer holds them in its cell, so they must not refer to it.
         self.inner = table
         if hasattr(table, "state"):
             self.inner = kernels.placer.Placer(table.state, table.nodes, _names_of(table))
-        self.prepared: WeakKeyDictionary[Exclusion, typing.Any] = WeakKeyDictionary()
-        self.keys_served: WeakKeyDictionary[Exclusion, int] = WeakKeyDictionary()
-        self.plain: dict[frozenset[str], typing.Any] = {}
+        self.of_exclusions: WeakKeyDictionary[frozenset[str], _Derived] = WeakKeyDictionary()
+        self.unprepared: dict[frozenset[typing.Any], _Derived] = {}  # the last used comes last
+        self.calls_due, self.prepared_max = 0, limits.EXCLUSIONS_CACHED_MAX
+        if skips:
+            nbytes = max(1, table.nbytes)
+            self.calls_due = max(len(table.nodes), nbytes // _BYTES_PER_CALL)
+            self.prepared_max = min(self.prepared_max, limits.EXCLUSIONS_BYTES_MAX // nbytes)
 
-    def is_worth_preparing(self, exclude: Exclusion, keys: int) -> bool:
-        keys += len(exclude) // 100  # finding a large set in a cache costs as much as several keys
-        served = self.keys_served[exclude] = self.keys_served.get(exclude, 0) + keys
-        return served >= len(self.table.nodes)
+    def keep_unprepared(self, names: frozenset[typing.Any], derived: _Derived) -> None:
+        unprepared = self.unprepared
+        while len(unprepared) >= limits.EXCLUSIONS_CACHED_MAX:
+            unprepared.pop(next(iter(unprepared.copy()), names), None)
+        unprepared[names] = derived
+
+    def publish(self, names: frozenset[typing.Any], table: typing.Any) -> None:
+        """Put a prepared table first into the cell. The oldest one may have to go."""
+        others = [pair for pair in self.table.prepared[0] if pair[0] != names]
+        pair = (names, None if table is self.table else table)
+        self.table.prepared[0] = (pair, *others)[: max(1, self.prepared_max)]
 
 
-def count_of(keys: typing.Any) -> int:
-    """The number of keys in a column. If it cannot tell, as many as justify any preparation."""
+def calls_for(keys: typing.Any, effort: int) -> int | None:
+    """What skipping nodes costs for a column, in lookups of one key. None if it has no length."""
     try:
-        return len(keys)
+        return 1 + len(keys) * effort // _KEYS_PER_CALL
     except TypeError:
-        return limits.NODES_MAX
+        return None
 
 
 def table_without(
-    locator: typing.Any, table: typing.Any, exclude: Iterable[str | Node], keys: int
+    locator: typing.Any, table: typing.Any, exclude: typing.Any, calls: int | None
 ) -> typing.Any:
-    """The table for looking so many `keys` up in `table` of `locator` without the nodes `exclude`.
+    """The table for lookups in `table` of `locator` without the nodes `exclude`.
+
+    Args:
+        calls: as from `calls_for`. If it is not known, only an `Exclusion` is prepared at once.
 
     Raises:
         EmptyRingError: no node is left.
         NodeTypeError: `exclude` is not a collection of names.
     """
     table.check_wanted(1)
-    tables = locator._tables_without
-    if tables is None or tables.table is not table:
-        tables = locator._tables_without = _Kept(table)
-    # A set that is in the cache has been checked before.
-    is_set = type(exclude) in (set, frozenset)
-    names: typing.Any
-    if isinstance(exclude, Exclusion):
-        is_prepared = not locator._skips_excluded or tables.is_worth_preparing(exclude, keys)
-        names = exclude if is_prepared else frozenset(exclude)
-    else:
-        is_prepared, names = False, frozenset(exclude) if is_set else names_in(exclude)
-    kept = tables.prepared if is_prepared else tables.plain
-    derived = kept.get(names)
+    kept = locator._tables_without
+    if kept is None or kept.table is not table:
+        kept = locator._tables_without = _Kept(table, locator._skips_excluded)
+    # The items of a set are checked only if it is new.
+    names = frozenset(exclude) if type(exclude) in (set, frozenset) else names_in(exclude)
+    for known, prepared in table.prepared[0]:
+        if known is names or known == names:
+            prepared = table if prepared is None else prepared
+            if names is exclude and known is not names:
+                kept.publish(names, prepared)  # the kernels know a frozen set by its identity
+            return prepared
+    is_exclusion = isinstance(exclude, Exclusion)
+    derived = kept.unprepared.pop(names, None)
+    if is_exclusion:
+        derived = kept.of_exclusions.get(names, derived)
     if derived is None:
-        if is_set:
-            names = names_in(names)
-        positions = positions_of(locator, table, names)
-        if not positions:
-            derived = table
-        elif not locator._skips_excluded or (is_prepared and _ours(locator, "_drain")):
-            clone = _ours(locator, "copy")(locator)
-            if clone.table is not table:  # the locator has changed meanwhile
-                return table_without(clone, clone.table, names, keys)
-            derived = _ours(clone, "_drain")(clone, positions)
-        else:
-            derived = _skipping(tables.inner, positions, locator._rehashes, is_prepared)
-        if derived.live_count == 0:
-            raise EmptyRingError(
-                f"all {table.live_count} nodes that own keys are excluded; exclude fewer"
-            )
-        while not is_prepared and len(kept) >= limits.EXCLUSIONS_CACHED_MAX:
-            kept.pop(next(iter(kept.copy()), None), None)
-        kept[names] = derived
-    if is_prepared:
-        table.recent_exclusion[0] = (exclude, None if derived is table else derived)
+        derived = _Derived(positions_of(locator, table, names_in(names)))
+    # Finding a large set in a cache costs as much as several lookups.
+    derived.calls += (calls or 1) + len(names) // 100
+    is_due = derived.calls >= kept.calls_due or (calls is None and is_exclusion)
+    if is_exclusion:
+        kept.of_exclusions[names] = derived
+    if derived.prepared is None and is_due and (is_exclusion or kept.prepared_max > 0):
+        source = locator
+        if derived.positions and _ours(locator, "_drain"):
+            source = _ours(locator, "copy")(locator)
+            if source.table is not table:  # the locator has changed meanwhile
+                return table_without(source, source.table, names, calls)
+        derived.prepared = _derive(source, kept, derived.positions, prepares=True)
+    if derived.prepared is not None:
+        kept.publish(names, derived.prepared)
+        return derived.prepared
+    if derived.skipping is None:
+        derived.skipping = _derive(locator, kept, derived.positions, prepares=False)
+    kept.keep_unprepared(names, derived)
+    return derived.skipping
+
+
+def _derive(
+    locator: typing.Any, kept: _Kept, positions: frozenset[int], *, prepares: bool
+) -> typing.Any:
+    """The table without the nodes at `positions`. To drain them changes `locator`."""
+    if not positions:
+        return kept.table
+    if prepares and (drain := _ours(locator, "_drain")):
+        derived = drain(locator, positions)
+    else:
+        derived = _skipping(kept.inner, positions, locator._rehashes, prepares)
+    if derived.live_count == 0:
+        raise EmptyRingError(
+            f"all {kept.table.live_count} nodes that own keys are excluded; exclude fewer"
+        )
     return derived
 
 
@@ -172,8 +226,10 @@ def positions_of(locator: typing.Any, table: typing.Any, names: Iterable[str]) -
     """The positions of those nodes that the table has."""
     nodes, found = table.nodes, []
     for name in names:
-        with suppress(NodeNotFound):
+        try:
             found.append(locator._position(nodes, name))
+        except NodeNotFound:
+            continue
     return frozenset(found)
 
 
@@ -202,11 +258,10 @@ def is_skipping(table: typing.Any) -> bool:
 
 def live_flags(table: typing.Any) -> list[bool]:
     """For each position of a table that skips no nodes, whether its node can have replicas."""
-    count = len(table.nodes)
     if not hasattr(table, "state"):
-        return [table.points_at(at) > 0 for at in range(count)]
+        return list(map(bool, table.counts().tolist()))
     live = set(kernels.replicas.live(table))
-    return [at in live for at in range(count)]
+    return [at in live for at in range(len(table.nodes))]
 
 
 def check_allow_fewer(allow_fewer: object) -> None:

@@ -13,7 +13,6 @@ from ringleader import forks, kernels, limits
 from ringleader._internal.lazy import LazyModule
 from ringleader.errors import (
     DuplicateNode,
-    EmptyRingError,
     LimitError,
     NodeNotFound,
     NodeTypeError,
@@ -36,7 +35,7 @@ if TYPE_CHECKING:
     import numpy.typing as npt
 
     from ringleader import keys as columns
-    from ringleader.placement import bounded, exclusion, movement, owners, topology, zones
+    from ringleader.placement import bounded, exclusion, movement, owners, policies, topology
     from ringleader.placement import snapshot as snapshots  # a method has the name
     from ringleader.placement.locator import Placing as Placing
     from ringleader.placement.locator import Table as Table
@@ -48,9 +47,9 @@ else:
     exclusion = LazyModule("ringleader.placement.exclusion")
     movement = LazyModule("ringleader.placement.movement")
     owners = LazyModule("ringleader.placement.owners")
+    policies = LazyModule("ringleader.placement.policies")
     snapshots = LazyModule("ringleader.placement.snapshot")
     topology = LazyModule("ringleader.placement.topology")
-    zones = LazyModule("ringleader.placement.zones")
 
     #: Classes that programs may import from here, and the modules that define them.
     _ELSEWHERE = {
@@ -67,6 +66,10 @@ else:
 
 
 _NAME = attrgetter("name")
+#: Skipping nodes costs a key's replicas at least so many times as much as its owner.
+_REPLICAS_EFFORT = 16
+#: A binary search for a name costs as much as putting so many nodes into a dict.
+_SEARCH_NODES = 8
 
 
 class _NodeNames(Sequence[str]):
@@ -135,18 +138,25 @@ class Located(TableLocator):
         return reversed(self.names)
 
     def __contains__(self, name: object) -> bool:
-        if isinstance(name, Node):
-            name = name.name
-        return isinstance(name, str) and position_of(self.nodes, name)[1]
+        return self._has_node(name)
 
     def node(self, name: str) -> Node:
-        """Return the `Node` that has this name. This takes O(log nodes).
+        """Return the `Node` that has this name.
 
         Raises:
             NodeNotFound: no node has this name.
         """
-        nodes = self.nodes
-        return nodes[found_position(nodes, name)]
+        return self._node_named(name)
+
+    def _has_node(self, name: object) -> bool:
+        if isinstance(name, Node):
+            name = name.name
+        return isinstance(name, str) and _search(self.table, name) is not None
+
+    def _node_named(self, name: str) -> Node:
+        table = self.table
+        found = _search(table, name) if isinstance(name, str) else None
+        return table.nodes[found_position(table.nodes, name)] if found is None else found
 
     def set_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
         """Replace all nodes in one step. A reader sees either the old nodes or the new ones.
@@ -275,14 +285,17 @@ class Located(TableLocator):
         names = _NodeNames(nodes) if isinstance(nodes, tuple) else table.names
         return snapshots.Snapshot(table, names, choice, ints if choice is None else None)
 
-    def _table_without(self, exclude: Iterable[str | Node] | None, keys: object = None) -> Table:
+    def _table_without(
+        self, exclude: Iterable[str | Node] | None, keys: object = None, effort: int = 1
+    ) -> Table:
         """The current table, or one without these nodes in which positions are the same.
 
-        `keys` is the column that will be looked up in it, if that is known.
+        `keys` is the column that will be looked up in it, if that is known. `effort` says how many
+        owners could be found in the time of one of its keys.
         """
         table: Table = self.table
         if exclude is not None:
-            table = exclusion.table_without(self, table, exclude, exclusion.count_of(keys))
+            table = exclusion.table_without(self, table, exclude, exclusion.calls_for(keys, effort))
         return table
 
     def _nodes_among(
@@ -299,15 +312,13 @@ class Located(TableLocator):
         n = self._possible(table, n, exclude, allow_fewer)
         if self._int_key is not None and hasattr(key, "__index__"):
             key = self._int_key(key)
-        if type(n) is not int:
-            return self._replicas(table, n).names(table, key)
-        names: list[str] = table.walk_names(key, n)
+        names: list[str] = table.walk_names(key, n) if type(n) is int else n.names(table, key)
         return names
 
     def _possible(
         self, table: typing.Any, n: typing.Any, exclude: typing.Any, allow_fewer: bool
     ) -> typing.Any:
-        """The int or the policy that the table will satisfy when it is asked for `n`."""
+        """The number of nodes that the table will give for `n`, or the kernel of that policy."""
         if allow_fewer is not False:
             exclusion.check_allow_fewer(allow_fewer)
             table.check_wanted(1)
@@ -316,13 +327,7 @@ class Located(TableLocator):
                 if allow_fewer and hasattr(n, "__index__") and n > table.live_count:
                     n = table.live_count
                 return table.check_wanted(n)
-            if allow_fewer and n not in table.policies:
-                kept = table.policies.get((n, "fewer"))
-                if kept is None:
-                    kept = _PossiblePolicy(table, n)
-                    remember(table, (n, "fewer"), kept)
-                n = kept.policy
-            self._replicas(table, n)
+            return policies.applied(table, n, allow_fewer)
         except (TooFewNodes, PolicyError) as error:
             if exclude is None:
                 raise
@@ -334,7 +339,6 @@ class Located(TableLocator):
                 f"n={n} distinct nodes were asked for, but only {table.live_count} can own keys "
                 "and are not excluded; exclude fewer, or pass allow_fewer=True"
             ) from None
-        return n
 
     def _keyed(self, kernel: columns.Kernel) -> columns.Kernel:
         """`kernel`, with int keys hashed as `int_keys` says."""
@@ -370,8 +374,8 @@ class Located(TableLocator):
             nulls: what to do with missing keys (null, masked, None, NaN, NA). "refuse" raises an
                 error. "skip" leaves their rows out. "keep" gives them the position `NO_NODE`, which
                 is 2**32 - 1. For an Arrow stream, "skip" and "keep" need pyarrow.
-            exclude: names of nodes to leave out, or an `Exclusion` of them, which is faster if you
-                use it many times. Unknown names are ignored. Positions still refer to all `nodes`.
+            exclude: names of nodes to leave out. Unknown names are ignored. Positions still refer
+                to all `nodes`. `Exclusion` says what that costs.
 
         Returns:
             `out`, or a new uint32 array of shape (len(keys),).
@@ -490,10 +494,10 @@ class Located(TableLocator):
                 missing.
             SettingTypeError: `n` is neither an int nor a policy.
         """
-        table = self._table_without(exclude, keys)
+        table = self._table_without(exclude, keys, _REPLICAS_EFFORT)
         possible = self._possible(table, n, exclude, allow_fewer)
         is_policy = type(possible) is not int
-        filled = possible.total if is_policy else possible
+        filled = possible.rule.total if is_policy else possible
         width = n.total if isinstance(n, topology.Replicas) else checked_int("n", n)
 
         def lookup(
@@ -501,7 +505,7 @@ class Located(TableLocator):
         ) -> npt.NDArray[np.uint32]:
             kernel: columns.Kernel = table.lookup_replicas
             if is_policy:
-                kernel = functools.partial(self._replicas(table, possible).lookup, table)
+                kernel = functools.partial(possible.lookup, table)
             elif exclude is None or not exclusion.is_skipping(table):
                 kernel = self._walks(table, filled, some)
             if filled < width:
@@ -524,9 +528,8 @@ class Located(TableLocator):
 
         The list is built in rounds. In the first round, the policy chooses among the nodes that are
         not in `get_nodes(key, n)`. In each later round, it chooses among the nodes that are still
-        left. If a datacenter has too few nodes left, all of them are chosen. With a policy and a
-        `limit`, a round costs as much as `get_nodes` with `exclude`, or O(nodes) if that would
-        build a table. Without a `limit`, it takes O(nodes).
+        left. If a datacenter has too few nodes left, all of them are chosen. A round costs about as
+        much as `get_nodes`, and all rounds together take O(nodes * zones) at most.
 
         Args:
             n: the number of distinct nodes, or a `Replicas` policy.
@@ -536,36 +539,19 @@ class Located(TableLocator):
             SettingError, SettingTypeError: `limit` is negative, or not an int.
             TooFewNodes, PolicyError, KeyTypeError, ...: as `get_nodes`.
         """
-        table = self.table
-        if limit is not None and (limit := checked_int("limit", limit)) < 0:
+        table: typing.Any = self.table
+        limit = len(table.nodes) if limit is None else checked_int("limit", limit)
+        if limit < 0:
             raise SettingError(f"limit={limit} is negative")
-        if isinstance(n, topology.Replicas):
-            self._replicas(table, n)  # raises PolicyError if the nodes cannot satisfy it
-            if limit is not None and self._skips_excluded:
-                return self._first_handoffs(table, key, n, limit)
+        n = self._possible(table, n, None, False)
+        ints = getattr(self, "_int_key", None)
+        if ints is not None:
+            key = ints(key)
+        if type(n) is int:
+            names: list[str] = table.walk_names(key, min(n + limit, table.live_count))[n:]
         else:
-            n = table.check_wanted(n)
-        count = table.live_count
-        if isinstance(n, int) and limit is not None:
-            count = min(count, n + limit)
-        found = np.empty((1, count), dtype=np.uint32)
-        self._keyed(table.lookup_replicas)(columns.Column([key]), found, 0, 1)
-        order = [table.nodes[position] for position in found[0].tolist()]
-        if isinstance(n, topology.Replicas):
-            return [node.name for node in n.handoffs(order, limit)]
-        return [node.name for node in order[n:][:limit]]
-
-    def _first_handoffs(
-        self, table: typing.Any, key: columns.Key, policy: topology.Replicas, limit: int
-    ) -> list[str]:
-        """Each round is a lookup that excludes the earlier ones, and so visits few nodes."""
-        names = self._nodes_among(table, key, policy, None, False)
-        try:
-            while len(names) < policy.total + limit:
-                names += self._nodes_among(table, key, policy, names, True)
-        except (EmptyRingError, PolicyError):  # no node is left that the policy may choose
-            pass
-        return names[policy.total :][:limit]
+            names = n.handoffs(table, key, limit)
+        return names
 
     if TYPE_CHECKING:
 
@@ -600,8 +586,8 @@ class Located(TableLocator):
             NodeTypeError: a name is not a str, or the array is not uint32.
             PolicyTypeError: `dc` or `zone` is not a str.
         """
-        nodes = self.table.nodes
-        if isinstance(replicas, np.ndarray):
+        if type(replicas) is not list and isinstance(replicas, np.ndarray):
+            nodes = self.table.nodes
             if replicas.dtype != np.uint32:
                 raise NodeTypeError(
                     f"positions must be uint32, as from lookup_replicas, not {replicas.dtype}"
@@ -622,38 +608,24 @@ class Located(TableLocator):
             return kernels.replicas.by_rank(rows, ranks).reshape(replicas.shape)
         if isinstance(replicas, str):
             raise NodeTypeError("local_first takes a list of names, not one name")
-        names = list(replicas)
-        some = [nodes[self._position(nodes, name)] for name in names]
-        return [
-            names[at]
-            for at in np.argsort(topology.closeness(some, dc, zone), kind="stable").tolist()
-        ]
+        if type(dc) is not str or not (zone is None or type(zone) is str):
+            topology.check_place(dc, zone)
+        near: list[str] = []
+        local: list[str] = []
+        far: list[str] = []
+        for name in replicas:
+            node = self.node(name)
+            (far if node.dc != dc else near if node.zone == zone else local).append(name)
+        return near + local + far
 
     def _position(self, nodes: typing.Any, name: str) -> int:
         """The position of the node of this name in a table's nodes, or NodeNotFound."""
         return found_position(nodes, name)
 
-    def _replicas(self, table: typing.Any, policy: typing.Any) -> Placing:
-        """The policy applied to this table. Computed once per table, then cached."""
-        if not isinstance(policy, topology.Replicas):
-            table.check_wanted(policy)  # raises the error
-        placing: Placing | None = table.policies.get(policy)
-        return self._keep(table, policy, policy) if placing is None else placing
-
-    def _keep(self, table: typing.Any, key: typing.Any, policy: topology.Replicas) -> Placing:
-        is_placer = hasattr(table, "state")  # a ring that skips nodes is one too
-        placing = (_on_placer if is_placer else self._placing)(table, policy)
-        remember(table, key, placing)
-        return placing
-
     def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         """The kernel that finds the first `n` distinct nodes for such a column."""
         kernel: columns.Kernel = table.lookup_replicas
         return kernel
-
-    def _placing(self, table: typing.Any, policy: topology.Replicas) -> Placing:
-        """Apply the policy to this table, which is not a placer."""
-        raise NotImplementedError
 
     def diff(
         self,
@@ -704,49 +676,17 @@ class Located(TableLocator):
         return (kind.from_bytes, (kind.to_bytes(self),))
 
 
-def _on_placer(table: typing.Any, policy: topology.Replicas) -> Placing:
-    table.check_wanted(1)
-    if exclusion.is_skipping(table):
-        rule = _zones_of(table.state.table).rule(policy, table.state.positions)
-    else:
-        rule = policy.rule(table.nodes, exclusion.live_flags(table))
-    return kernels.replicas.PlacerReplicas(table, rule)
-
-
-def _zones_of(table: typing.Any) -> zones.Zones:
-    found: zones.Zones | None = table.policies.get("zones")
-    if found is None:
-        found = zones.Zones(table.nodes, exclusion.live_flags(table))
-        remember(table, "zones", found)
-    return found
-
-
-def remember(table: typing.Any, key: typing.Any, value: typing.Any) -> None:
-    """Keep a value that has `nbytes` with the table, in place of the oldest if need be."""
-    policies: dict[typing.Any, typing.Any] = table.policies
-    while len(policies) >= limits.POLICIES_CACHED_MAX:
-        policies.pop(next(iter(list(policies)), None), None)
-    policies[key] = value
-
-
-class _PossiblePolicy:
-    """What `allow_fewer` makes of a policy: no more replicas than each datacenter has nodes for.
-
-    If none of its datacenters has a node, it stays as it is, and so raises its error later.
-    """
-
-    nbytes = 0
-
-    def __init__(self, table: typing.Any, policy: topology.Replicas) -> None:
-        if policy.by_dc is None:
-            self.policy = type(policy)(min(policy.total, table.live_count), policy.spread)
-            return
-        if exclusion.is_skipping(table):
-            there = _zones_of(table.state.table).left(policy.by_dc, table.state.positions)
-        else:
-            there = _zones_of(table).left(policy.by_dc, ())
-        counts = {dc: min(count, there[dc]) for dc, count in policy.by_dc.items() if there[dc]}
-        self.policy = type(policy)(counts, policy.spread) if counts else policy
+def _search(table: typing.Any, name: str) -> Node | None:
+    """The node of this name. The table gets a dict once the searches have cost as much."""
+    by_name: dict[str, Node] = table.nodes_by_name
+    nodes = table.nodes
+    if len(by_name) == len(nodes) and type(name) is str:
+        return by_name.get(name)
+    table.names_asked += 1
+    if not by_name and table.names_asked * _SEARCH_NODES > len(nodes):
+        by_name.update({node.name: node for node in nodes})
+    position, found = position_of(nodes, name)
+    return nodes[position] if found else None
 
 
 def heading(locator: object, names: Sequence[str]) -> str:

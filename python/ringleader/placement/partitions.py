@@ -375,8 +375,8 @@ class Partitions(CopyMixin, PlacerLocator):
 
         With even weights, this takes O(limit). If few nodes are left, it scans the whole table.
         """
-        if n is not None:  # with a limit, a policy chooses as in `get_nodes`: no draining node
-            return super().handoffs(key, n, len(self.table.nodes) if limit is None else limit)
+        if n is not None:
+            return super().handoffs(key, n, limit)
         if limit is not None and (limit := checked_int("limit", limit)) < 0:
             raise SettingError(f"limit={limit} is negative")
         built = self._whole()

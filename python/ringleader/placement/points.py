@@ -20,13 +20,14 @@ if TYPE_CHECKING:
     import numpy.typing as npt
 
     from ringleader import keys as columns
+    from ringleader.placement import policies, topology
     from ringleader.placement import ranges as spaces  # methods have these two names
     from ringleader.placement import stats as statistics
-    from ringleader.placement import topology
 else:
     functools, typing = LazyModule("functools"), LazyModule("typing")
     np, npt = LazyModule("numpy"), LazyModule("numpy.typing")
     columns = LazyModule("ringleader.keys")
+    policies = LazyModule("ringleader.placement.policies")
     spaces = LazyModule("ringleader.placement.ranges")
     statistics = LazyModule("ringleader.placement.stats")
     topology = LazyModule("ringleader.placement.topology")
@@ -65,6 +66,10 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
 
         def to_bytes(self) -> bytes:
             """Save the ring."""
+
+    if not TYPE_CHECKING:  # `Located` comes first, but these are compiled
+        node, __contains__ = kernels.ring.RingBase.node, kernels.ring.RingBase.__contains__
+        handoffs = kernels.ring.direct_handoffs(Located.handoffs)
 
     @property
     def point_count(self) -> int:
@@ -129,18 +134,14 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
             # The ring's own slices give three nodes faster still, unless a node often repeats.
             if n <= 3 and table.counts().max() <= table.point_count // 16:
                 return kernel
-            placing = self._keep(table, n, topology.Replicas(n))
+            placing = policies.keep(table, n, topology.Replicas(n))
         return functools.partial(placing.lookup, table)
 
     def _rows(self, table: kernels.ring.Table, policy: topology.Replicas) -> npt.NDArray[np.uint32]:
-        return self._placing(table, policy).rows(table)
-
-    def _placing(
-        self, table: typing.Any, policy: topology.Replicas
-    ) -> kernels.replicas.RingReplicas:
-        table.check_wanted(1)
-        rule = policy.rule(table.nodes, (table.counts() > 0).tolist())
-        return kernels.replicas.RingReplicas(table, rule, limits.SUCCESSORS_BYTES_MAX)
+        """The replicas of each point. The table does not keep them."""
+        nodes: tuple[Node, ...] = table.nodes  # type: ignore[assignment]
+        rule = policy.rule(nodes, (table.counts() > 0).tolist())
+        return kernels.replicas.RingReplicas(table, rule, 0).rows(table)
 
     def stats(self, policy: topology.Replicas | None = None) -> statistics.RingStats:
         """Return the exact share of the hash space that each node owns, in O(points * replicas).

@@ -36,11 +36,11 @@ from ringleader.placement.located import (
     heading,
     joined,
     position_of,
-    remember,
     swapped,
 )
 from ringleader.placement.node import Node, as_node, sorted_nodes
 from ringleader.placement.points import PointRing
+from ringleader.placement.policies import remember
 from ringleader.placement.ranges import Space
 from ringleader.placement.ring import points_of
 from ringleader.placement.topology import Replicas

@@ -1,28 +1,23 @@
 """Replica policies: how replicas are spread over datacenters and zones.
 
 This is replica placement v1 (docs/formats/placement.md). For each key, a locator visits the nodes
-in its own order; a ring visits them clockwise from the key. Nodes of weight 0 are skipped. Each
-visited node gets a tier:
+in its own order; a ring visits them clockwise from the key. Nodes of weight 0 are skipped.
 
-    tier 0   the first node of its datacenter        (spread="dc")
-    tier 1   otherwise the first node of its zone    (spread="zone" and "dc")
-    tier 2   all other nodes
-
-The replicas are the first nodes by (tier, order of visit), listed in the order of visit. If a
-policy names datacenters, this is done in each of them separately. The result is the same as that
-of Cassandra's NetworkTopologyStrategy, in the same order.
-
-The even spreads have no tiers. Each next replica is the first visited node among those whose
-datacenter ("even-dc" only), and then whose zone, has the fewest replicas so far.
+Each next replica is the first visited node among those whose datacenter, and then whose zone, has
+the fewest replicas so far. A spread only says up to which number these two count. The replicas are
+listed in the order of visit. If a policy names datacenters, this is done in each of them
+separately. With spread="zone", the result is that of Cassandra's NetworkTopologyStrategy, in the
+same order. csrc/chooser.h has the same rule for the kernels.
 """
 
 from __future__ import annotations
 
 import operator
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any
 
 from ringleader import kernels, limits
 from ringleader._internal.lazy import LazyModule
@@ -38,6 +33,14 @@ else:  # a node uses this module, but no function on arrays
 
 #: Saved rings and the kernels use the positions.
 SPREADS = ("node", "zone", "dc", "even-zone", "even-dc")
+#: For each spread, the most replicas of a datacenter and of a zone that count.
+_CAPS = {
+    "node": (0, 0),
+    "zone": (0, 1),
+    "dc": (1, 1),
+    "even-zone": (0, limits.REPLICAS_MAX),
+    "even-dc": (limits.REPLICAS_MAX, limits.REPLICAS_MAX),
+}
 
 
 @dataclass(frozen=True, init=False)
@@ -87,7 +90,7 @@ class Replicas:
                 f"spread={spread!r} is not one of {', '.join(SPREADS)}{nearest(spread, SPREADS)}"
             )
         by_dc: Mapping[str, int] | None = None
-        if isinstance(count, Mapping):
+        if type(count) is not int and isinstance(count, Mapping):  # the second test is slow
             if spread in ("dc", "even-dc"):
                 raise PolicyError(
                     f'spread="{spread}" requires a total number of replicas, '
@@ -201,57 +204,42 @@ class Replicas:
 
     def choose(self, order: Iterable[Node]) -> list[Node]:
         """Choose the replicas among nodes visited in this order. Fewer if nodes are missing."""
-        if self.is_even:
-            return self._choose_evenly(list(order))
-        met: dict[str | None, list[tuple[int, int, Node]]] = {}
-        dcs: set[str] = set()
-        zones: set[tuple[str, str]] = set()
-        for at, node in enumerate(order):
-            if self.by_dc is not None and node.dc not in self.by_dc:
-                continue
-            tier = 2
-            if self.spread == "dc" and node.dc not in dcs:
-                tier = 0
-            elif self.spread != "node" and (node.dc, node.zone) not in zones:
-                tier = 1
-            dcs.add(node.dc)
-            zones.add((node.dc, node.zone))
-            met.setdefault(None if self.by_dc is None else node.dc, []).append((tier, at, node))
-        chosen: list[tuple[int, Node]] = []
-        for dc, nodes in met.items():
-            count = self.total if dc is None or self.by_dc is None else self.by_dc[dc]
-            nodes.sort(key=lambda each: each[:2])
-            chosen += [(at, node) for _, at, node in nodes[:count]]
-        return [node for _, node in sorted(chosen, key=lambda each: each[0])]
-
-    def _choose_evenly(self, order: list[Node]) -> list[Node]:
-        pools: dict[str, list[tuple[int, int]]] = {}
-        in_zone: Counter[tuple[str, str]] = Counter()
-        by_dc = self.by_dc is not None or self.across == "dc"
-        for at, node in enumerate(order):
-            in_zone[node.dc, node.zone] += 1
-            pools.setdefault(node.dc if by_dc else "", []).append((in_zone[node.dc, node.zone], at))
-        ranked = {dc: list(enumerate(sorted(pool))) for dc, pool in pools.items()}
-        if self.by_dc is None:
-            chosen = sorted(each for pool in ranked.values() for each in pool)[: self.total]
-        else:
-            chosen = [each for dc, pool in ranked.items() for each in pool[: self.by_dc.get(dc, 0)]]
-        return [order[at] for at in sorted(at for _, (_, at) in chosen)]
+        return next(self._rounds(list(order)), [])
 
     def handoffs(self, order: Iterable[Node], limit: int | None = None) -> list[Node]:
         """The nodes that replace the replicas if these fail, in order.
 
         In each round, the policy chooses among the nodes that are left after the earlier rounds.
         """
-        rest = list(order)
-        chosen = self.choose(rest)
-        found: list[Node] = []
-        while chosen and (limit is None or len(found) < limit):
-            gone = {node.name for node in chosen}
-            rest = [node for node in rest if node.name not in gone]
-            chosen = self.choose(rest)
-            found += chosen
-        return found if limit is None else found[:limit]
+        found = chain.from_iterable(islice(self._rounds(list(order)), 1, None))
+        return list(found if limit is None else islice(found, max(0, limit)))
+
+    def _rounds(self, order: list[Node]) -> Iterator[list[Node]]:
+        """The replicas, and then each round of handoffs, in O(nodes * zones)."""
+        dc_cap, zone_cap = _CAPS[self.spread]
+        wanted: Mapping[Any, int] = {None: self.total} if self.by_dc is None else self.by_dc
+        # For each group, the steps at which the nodes of each zone are visited.
+        queues: dict[Any, dict[tuple[str, str], deque[int]]] = {group: {} for group in wanted}
+        for step, node in enumerate(order):
+            if (zones := queues.get(None if self.by_dc is None else node.dc)) is not None:
+                zones.setdefault((node.dc, node.zone if zone_cap else ""), deque()).append(step)
+        while any(queues.values()):
+            chosen: list[int] = []
+            held: dict[str | tuple[str, str], int] = defaultdict(int)  # by datacenter and by zone
+            for group, zones in queues.items():
+                for _ in range(wanted[group]):
+                    if not zones:
+                        break
+                    *_, zone = min(
+                        (min(held[it[0]], dc_cap), min(held[it], zone_cap), steps[0], it)
+                        for it, steps in zones.items()
+                    )
+                    chosen.append(zones[zone].popleft())
+                    held[zone[0]] += 1
+                    held[zone] += 1
+                    if not zones[zone]:
+                        del zones[zone]
+            yield [order[step] for step in sorted(chosen)]
 
     def rule(self, nodes: Sequence[Node], live: Iterable[bool]) -> kernels.replicas.Rule:
         """Convert the policy to the form that the kernels use, with positions in `nodes`.
@@ -264,6 +252,10 @@ class Replicas:
         """
         lives = list(live)
         self._check(nodes, lives)
+        return self._rule(nodes, lives)
+
+    def _rule(self, nodes: Sequence[Node], lives: list[bool]) -> kernels.replicas.Rule:
+        """`rule`, also for too few nodes. Each datacenter then takes those that it has."""
         named = {} if self.by_dc is None else {dc: at for at, dc in enumerate(self.by_dc)}
         dcs: dict[str, int] = {}
         zones: dict[tuple[str, str], int] = {}
@@ -286,12 +278,20 @@ def closeness(nodes: Sequence[Node], dc: str, zone: str | None) -> npt.NDArray[n
     Raises:
         PolicyTypeError: `dc` or `zone` is not a str.
     """
-    for name, value in (("dc", dc), ("zone", "" if zone is None else zone)):
-        if not isinstance(value, str):
-            raise PolicyTypeError(f"{name} must be a str, not {type(value).__name__}")
+    check_place(dc, zone)
     return np.array(
         [2 if node.dc != dc else 0 if node.zone == zone else 1 for node in nodes], dtype=np.uint8
     )
+
+
+def check_place(dc: object, zone: object) -> None:
+    """Check a reader's datacenter and zone.
+
+    :meta private:
+    """
+    for name, value in (("dc", dc), ("zone", "" if zone is None else zone)):
+        if not isinstance(value, str):
+            raise PolicyTypeError(f"{name} must be a str, not {type(value).__name__}")
 
 
 def _nodes(count: int) -> str:
