@@ -429,7 +429,7 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
     run = results({"lookup/array[1000]": {"paired": case}}, commit="ba9876543210")
     before, options = generated(), ["--root", str(copy), "--hot-paths"]
     assert command.main([saved(copy, only(run, "lookup")), *options]) == 1
-    assert command.main([saved(copy, only(run, "lookup", "vnodes", "log")), *options]) == 0
+    assert command.main([saved(copy, only(run, "lookup", "vnodes", "log", "down")), *options]) == 0
     assert written(copy)[3] == written(ROOT)[3]
     for old, new in zip(before, generated(), strict=True):
         assert [name for name in old if old[name] != new[name]] == ["Hot paths"]

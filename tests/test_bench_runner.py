@@ -253,7 +253,7 @@ def test_a_few_cases_are_headlines() -> None:
     suites = [
         line.strip().split("/")[0] for line in done.stdout.splitlines() if "(headline" in line
     ]
-    assert 8 <= len(suites) <= 15
+    assert 8 <= len(suites) <= 20
     assert {"lookup", "vnodes", "log", "scalar", "change", "raft", "decree", "cluster"} <= set(
         suites
     )

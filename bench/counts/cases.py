@@ -21,7 +21,7 @@ import hiredis
 import meter
 
 from bench.counts.cluster import Client, Cluster
-from ringleader import HashRing, kernels, limits
+from ringleader import Exclusion, HashRing, Replicas, kernels, limits, placement
 from ringleader.consensus.log import Block, Log
 from ringleader.node.node import Node, replicated_services
 from ringleader.replicated import command
@@ -222,6 +222,27 @@ def _lookup(count: int) -> Load:
     return load
 
 
+def _replicas_down(count: int) -> Load:
+    dcs, keys = ("eu", "us", "ap"), [f"user:{number}" for number in range(count)]
+    ring = HashRing(placement.Node(f"node-{it}", 1, dcs[it % 3], f"{it % 9}") for it in range(100))
+    down = Exclusion(node for node in ring.nodes if node.dc == "ap")
+    policy = Replicas({"eu": 2, "us": 2, "ap": 1}, "even-zone")
+    rows = ring.lookup_replicas(keys, policy, exclude=down, allow_fewer=True)
+    last = ring.get_nodes(keys[-1], Replicas({"eu": 2, "us": 2}, "even-zone"))
+    assert [ring.names[position] for position in rows[-1, :4]] == last
+
+    def look_up() -> None:
+        for key in keys:
+            ring.get_nodes(key, policy, exclude=down, allow_fewer=True)
+
+    def load() -> int:
+        assert ring.get_nodes(keys[-1], policy, exclude=down, allow_fewer=True) == last
+        meter.counted(look_up)()
+        return count
+
+    return load
+
+
 def _log(follows: bool, count: int) -> Load:
     """Append batches as a leader or as a follower does, and compact after every sixteenth."""
     log = Log()
@@ -254,6 +275,7 @@ CASES: Final[dict[str, Callable[[], Load]]] = {
     "idle-second": partial(_idle, 2),
     "proposal": partial(_proposal, 1000),
     "lookup": partial(_lookup, 20_000),
+    "replicas-down": partial(_replicas_down, 20_000),
     "log-append": partial(_log, False, 320),
     "log-try-append": partial(_log, True, 320),
 }

@@ -56,6 +56,11 @@ HOT_PATHS = Section(
         "log/match",
         "log/recover[file-100]",
         "log/recover[segments-100]",
+        "down/node[100]",
+        "down/datacenter",
+        "down/column[100]",
+        "down/group_keys[100]",
+        "down/handoffs[100]",
     ),
     lists_all=True,
 )
@@ -63,6 +68,7 @@ HOT_PATHS = Section(
 PATHS_IN_README = {
     "lookup/array[10]": "Look up an array, 10 nodes",
     "lookup/array[1000]": "Look up an array, 1,000 nodes",
+    "down/datacenter[100]": "One key's replicas while a datacenter is down",
     "vnodes/build[1000]": "Place their virtual nodes",
     "log/append_array[rows]": "Raft log: append an array",
     "log/try_append[bytes-1024]": "Check, match and append a received block",

@@ -15,6 +15,7 @@ TITLES = {
     "lookup": "The ring's lookup",
     "vnodes": "The placement of virtual nodes",
     "log": "The Raft log",
+    "down": "Replicas while nodes are down",
     "bulk_u64": "Columns of integers",
     "strings": "Columns of text",
     "scalar": "One key at a time",

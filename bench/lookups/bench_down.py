@@ -1,0 +1,150 @@
+"""Lookups across datacenters while nodes are down, each beside the same call without a failure.
+
+All contestants have served enough keys for their tables. The policy is that of the guide.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import pytest
+
+from bench.lookups.bench_policy import Driver, fleet
+from bench.support import peers
+from bench.support.cases import scaled, user_keys, words
+from bench.support.harness import Absent, Case, Compare, Contestant, Within
+from ringleader import Exclusion, HashRing, Replicas
+
+POLICY = Replicas({"eu": 2, "us": 2, "ap": 1}, spread="even-zone")
+CALLS = scaled(5_000, 100)
+KEYS = scaled(1_000_000, 2_000)
+HEALTHY = "the same without a failure"
+
+pytestmark = [pytest.mark.parametrize("size", [10, 100, 1_000]), pytest.mark.headline("100")]
+
+
+def served(size: int, **options: Any) -> HashRing:
+    on = fleet(scaled(size, 10 + size // 50))
+    for each in ({}, options):
+        on.lookup_replicas(words(2 * on.point_count), POLICY, **each)
+    return on
+
+
+def one_name(size: int) -> tuple[HashRing, set[str]]:
+    down = {fleet(2).names[1]}
+    return served(size, exclude=down), down
+
+
+def case(
+    title: str,
+    unit: str,
+    ops: int,
+    goal: float,
+    ours: Callable[[], Any],
+    healthy: Callable[[], Any],
+    *others: Contestant | Absent,
+) -> Case:
+    contestants = [
+        Contestant("ringleader", ours, ops, "ours"),
+        *others,
+        Contestant(HEALTHY, healthy, ops, "floor"),
+    ]
+    return Case(title, unit, contestants, [Within(goal, HEALTHY)], in_cpu_time=True, rounds=9)
+
+
+def healthy_lap(on: HashRing, keys: list[str]) -> Callable[[], Any]:
+    def lap() -> Any:
+        for key in keys:
+            answer = on.get_nodes(key, POLICY)
+        return answer
+
+    return lap
+
+
+def by_definition(on: HashRing, key: str, down: Any) -> list[str]:
+    order = [on.node(name) for name in on.get_nodes(key, len(on)) if name not in down]
+    return [node.name for node in POLICY.choose(order)]
+
+
+def test_node(compare: Compare, size: int) -> None:
+    (on, down), keys = one_name(size), user_keys(CALLS)
+
+    def lap() -> Any:
+        for key in keys:
+            answer = on.get_nodes(key, POLICY, exclude=down)
+        return answer
+
+    assert lap() == by_definition(on, keys[-1], down)
+    title = f"Find 5 replicas of one key while a node is down, {len(on):,} nodes"
+    compare(case(title, "call", CALLS, 2, lap, healthy_lap(on, keys)))
+
+
+def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant | Absent:
+    """It drops the replicas that are down, as its own `TokenAwarePolicy` does."""
+    if reason := peers.missing("cassandra-driver"):
+        return Absent(Driver.NAME, reason)
+    get, coded = Driver(on, POLICY).get, [key.encode() for key in keys]
+
+    def lap() -> Any:
+        for key in coded:
+            answer = [host.name for host in get(key) if host.name not in down]
+        return answer
+
+    assert len(lap()) == 4
+    return Contestant(Driver.NAME, lap, len(keys))
+
+
+def test_datacenter(compare: Compare, size: int) -> None:
+    down = Exclusion(node for node in fleet(size).nodes if node.dc == "ap")
+    on, keys = served(size, exclude=down, allow_fewer=True), user_keys(CALLS)
+
+    def lap() -> Any:
+        for key in keys:
+            answer = on.get_nodes(key, POLICY, exclude=down, allow_fewer=True)
+        return answer
+
+    assert lap() == by_definition(on, keys[-1], down)
+    title = f"Find the replicas of one key while a datacenter is down, {len(on):,} nodes"
+    peer = driver_without(on, keys, down)
+    compare(case(title, "call", CALLS, 2, lap, healthy_lap(on, keys), peer))
+
+
+def test_column(compare: Compare, size: int) -> None:
+    (on, down), keys = one_name(size), words(KEYS)
+    out = np.empty((KEYS, POLICY.total), np.uint32)
+
+    def find(**options: Any) -> Any:
+        return on.lookup_replicas(keys, POLICY, out, **options)
+
+    assert [on.names[at] for at in find(exclude=down)[-1]] == by_definition(on, keys[-1], down)
+    title = f"Find 5 replicas of {KEYS:,} integers while a node is down, {len(on):,} nodes"
+    compare(case(title, "key", KEYS, 1.5, lambda: find(exclude=down), find))
+
+
+def test_group_keys(compare: Compare, size: int) -> None:
+    (on, down), keys = one_name(size), user_keys(CALLS)
+    requests = [keys[at : at + 10] for at in range(0, CALLS, 10)]
+
+    def lap(exclude: set[str] | None) -> Any:
+        for request in requests:
+            answer = on.group_keys(request, exclude=exclude)
+        return list(answer)
+
+    assert down.isdisjoint(on.group_keys(keys, exclude=down))
+    title = f"Group ten keys by their owners while a node is down, {len(on):,} nodes"
+    compare(case(title, "call", len(requests), 2, lambda: lap(down), lambda: lap(None)))
+
+
+def test_handoffs(compare: Compare, size: int) -> None:
+    on, keys = served(size), user_keys(CALLS)
+
+    def lap() -> Any:
+        for key in keys:
+            answer = on.handoffs(key, POLICY, limit=3)
+        return answer
+
+    assert lap() == by_definition(on, keys[-1], on.get_nodes(keys[-1], POLICY))[:3]
+    title = f"Find 3 handoffs of one key, {len(on):,} nodes"
+    compare(case(title, "call", CALLS, 4, lap, healthy_lap(on, keys)))
