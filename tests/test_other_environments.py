@@ -33,7 +33,7 @@ def test_the_public_api_in_plain_python():
     check(".ci/plain")
 
 
-def test_replicated_objects_on_the_newest_python():
+def test_the_newest_python():
     check(".ci/newest")
 
 
