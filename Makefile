@@ -1,6 +1,7 @@
 # Each target sets up what it needs, inside this folder. CONTRIBUTING.md describes them.
 #
-#   make demo     place keys, kill a datacenter, and check that nothing was lost
+#   make demo     place keys, kill a datacenter, and check that nothing was lost; it compiles
+#                 only the kernels, and `make build` or `make test` adds the rest
 #   make test     run the daily tests
 #   make soak     run the long tests that have not passed yet, as a release needs
 #   make search   run all tests with many new seeds, random examples and long runs
@@ -46,11 +47,13 @@ BENCH_PYTHON ?= $(shell for p in python3.13 $(wildcard $(HOME)/.pyenv/versions/3
 # Python that is compiled as it stands: `COMPILED` in kernels.py.
 KERNELS := python/ringleader/kernels.py
 CORES   := $(subst .,/,$(shell sed -n '/^COMPILED = /,/^$$/s/.*"\(.*\)",.*/\1/p' $(KERNELS)))
-SOURCES := setup.py $(KERNELS) $(CORES:%=python/%.py) \
-	$(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) $(shell find pyx python -name '*.pxd') \
-	$(wildcard python/ringleader/pure.txt)
+KERNEL_SOURCES := setup.py $(wildcard csrc/*.[ch] pyx/*.pyx pyx/*.h) \
+	$(shell find pyx python -name '*.pxd') $(wildcard python/ringleader/pure.txt)
+SOURCES := $(KERNEL_SOURCES) $(KERNELS) $(CORES:%=python/%.py)
 TOOLS   := $(VENV)/.tools
 BUILT   := $(VENV)/.built
+# The demo needs only the kernels. But it keeps a whole build, once there is one.
+DEMO_BUILT := $(or $(wildcard $(BUILT)),$(VENV)/.kernels)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)
 # The results of the soak so far, which outlast this clone. A new version begins without any.
 PROGRESS ?= $(or $(XDG_STATE_HOME),$(HOME)/.local/state)/ringleader-soak/$(VERSION).jsonl
@@ -65,7 +68,7 @@ INSTALL := $(VENV)/bin/python -m pip install --quiet --disable-pip-version-check
 EDITABLE := RINGLEADER_BUILD=skip $(INSTALL) --no-build-isolation --editable
 PYTEST   = $(VENV)/bin/python -m pytest -q -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Packages are downloaded while the extensions compile.
-SET_UP  := $(MAKE) --no-print-directory --silent -j2 $(BUILT)
+SET_UP  := $(MAKE) --no-print-directory --silent -j2
 
 .PHONY: help build demo test soak soak-set-up search model kazoo bench page page-set-up compared docs lint clean
 
@@ -73,10 +76,10 @@ help:
 	@sed -n '/^$$/q; s/^# \{0,1\}//p' Makefile
 
 build: $(TOOLS)
-	@+$(SET_UP) $(VENV)/.test
+	@+$(SET_UP) $(BUILT) $(VENV)/.test
 
 demo: $(TOOLS)
-	@+$(SET_UP) $(VENV)/.demo
+	@+$(SET_UP) $(DEMO_BUILT) $(VENV)/.demo
 	@$(VENV)/bin/python -m ringleader demo $(ARGS)
 
 test: build
@@ -105,7 +108,7 @@ kazoo: build
 
 ifeq ($(ALL_PEERS),)
 bench: $(TOOLS)
-	@+$(SET_UP) $(VENV)/.bench
+	@+$(SET_UP) $(BUILT) $(VENV)/.bench
 	@$(VENV)/bin/python -m bench $(ARGS)
 else
 bench: $(BENCH_READY)
@@ -149,6 +152,11 @@ $(TOOLS): pyproject.toml
 $(BUILT): $(TOOLS) $(SOURCES)
 	@echo "Compiling the extensions. The first time, this takes a few minutes."
 	@RINGLEADER_PURE=0 $(VENV)/bin/python setup.py --quiet build_ext --inplace
+	@touch $@
+
+$(VENV)/.kernels: $(TOOLS) $(KERNEL_SOURCES)
+	@echo "Compiling the kernels. The first time, this takes a minute or two."
+	@RINGLEADER_PURE=cores $(VENV)/bin/python setup.py --quiet build_ext --inplace
 	@touch $@
 
 $(VENV)/.demo: $(TOOLS)

@@ -190,7 +190,9 @@ else:
     c_args += ["-std=c11", "-Wall", "-Wextra", "-Wno-unused-function"]
     c_args += ["-Wno-unused-parameter", "-fvisibility=hidden"]
     c_args += ["-ffp-contract=off"]  # a fused multiply-add rounds differently, and keys would move
-    c_args += ["-O3", "-g0"] if not is_checked else ["-O0", "-g3", "-UNDEBUG"]
+    # CFLAGS replaces the interpreter's own flags, so we pass all that we rely on.
+    c_args += ["-fwrapv"]
+    c_args += ["-O3", "-g0", "-DNDEBUG"] if not is_checked else ["-O0", "-g3", "-UNDEBUG"]
     if not is_checked:
         # Looking for warnings in generated C is slow.  The other variants still do it.
         glue_args += ["-O1", "-Wno-all", "-Wno-extra"]

@@ -46,20 +46,21 @@ class Package:
     def edit(self, name: str, old: str, new: str) -> None:
         (self.folder / name).write_text(SOURCES[name].replace(old, new), encoding="utf-8")
 
-    def python(self, *words: str, status: int = 0) -> str:
+    def python(self, *words: str, status: int = 0, **variables: str) -> str:
         env = CLEAN | {
             "PYTHONPATH": "python",
             "RINGLEADER_BUILD": "unoptimized",
             "RINGLEADER_CACHE": str(self.cache),
             "RINGLEADER_JOBS": "1",
+            **variables,
         }
         command = [sys.executable, *words]
         done = subprocess.run(command, cwd=self.folder, env=env, capture_output=True)
         assert done.returncode == status, done.stderr.decode()
         return (done.stdout + done.stderr).decode()
 
-    def build(self, status: int = 0) -> str:
-        return self.python("setup.py", "build_ext", "--inplace", status=status)
+    def build(self, status: int = 0, **variables: str) -> str:
+        return self.python("setup.py", "build_ext", "--inplace", status=status, **variables)
 
     def number(self) -> int:
         return int(self.python("-c", "from ringleader import core; print(core.NUMBER)"))
@@ -111,6 +112,20 @@ def test_the_cache_drops_only_its_own_unused_entries(package):
     after = {*package.cache.iterdir()}
     assert (len(before - after), len(after - before)) == (2, 2), "the core's C and its object"
     assert package.cache / "notes" in after
+
+
+def test_the_whole_build_adds_to_the_kernels(package):
+    package.build(RINGLEADER_PURE="cores", RINGLEADER_CACHE="")
+    before = package.object_times()
+    package.build(RINGLEADER_CACHE="")
+    assert [stem for stem, _ in package.object_times().items() - before.items()] == ["core"]
+    assert not (package.folder / "python/ringleader/pure.txt").exists()
+
+
+def test_our_flags_stay_if_the_user_sets_some(package):
+    package.edit("csrc/numbers.c", "return 1;", "\n#ifdef NDEBUG\nreturn 5;\n#endif\nreturn 1;")
+    assert "-fwrapv" in package.build(CFLAGS="-pipe", RINGLEADER_CACHE="")
+    assert package.number() == 5
 
 
 def test_an_edit_compiles_only_what_depends_on_it(package):

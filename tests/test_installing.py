@@ -5,6 +5,7 @@ import runpy
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -87,6 +88,33 @@ def test_the_kernels_alone_run_only_if_they_were_installed_so(clone):
     (clone / "python/ringleader/pure.txt").write_text("cores", "ascii")
     assert python("-c", PROGRAM, cwd=clone / "python").stdout == "a False\npy\n"
     assert python("-c", PROGRAM, cwd=clone / "python", RINGLEADER_PURE="1").stdout == "a True\npy\n"
+
+
+def test_a_slower_build_says_how_to_get_the_faster_one(clone):
+    def advice(**variables):
+        program = "from ringleader import kernels; print(kernels.speed_advice())"
+        return python("-W", "ignore", "-c", program, cwd=clone / "python", **variables).stdout
+
+    assert advice() == "None\n"
+    assert "so unset RINGLEADER_PURE" in advice(RINGLEADER_PURE="cores")
+    (clone / "python/ringleader/pure.txt").write_text("cores", "ascii")
+    assert "so run `make build`" in advice()
+    (clone / "setup.py").unlink()
+    assert "so reinstall ringleader without RINGLEADER_PURE" in advice()
+
+
+@pytest.mark.daily
+def test_uv_builds_again_if_any_input_has_changed():
+    keys = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["uv"]["cache-keys"]
+    watched = set()
+    for pattern in (key["file"] for key in keys if "file" in key):
+        stem, _, suffixes = pattern.removesuffix("}").partition("{")
+        watched.update(*(ROOT.glob(stem + suffix) for suffix in suffixes.split(",")))
+    made = {".c", ".so", ".pyd", ".pyc", ".md", ".txt", ".typed"}  # or prose
+    others = [*ROOT.glob("pyx/**/*.*"), *ROOT.glob("python/ringleader/**/*.*")]
+    others = [it for it in others if it.suffix not in made and "__pycache__" not in it.parts]
+    assert {*ROOT.glob("csrc/*"), *others} - watched == set()
+    assert {key.get("env") for key in keys} >= {"RINGLEADER_BUILD", "RINGLEADER_PURE"}
 
 
 @pytest.mark.daily

@@ -74,6 +74,7 @@ __all__ = [
     "skipping",
     "slots",
     "snapshot",
+    "speed_advice",
     "uuids",
     "wire",
     "writer",
@@ -379,10 +380,16 @@ def _newest(paths: Iterable[str]) -> tuple[float, str]:
     return newest[0], os.path.basename(newest[1])
 
 
+def _checkout() -> str | None:
+    """The clone in which the package lies, unless it is installed elsewhere."""
+    folder = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
+    return folder if os.path.exists(os.path.join(folder, "setup.py")) else None
+
+
 def _warn_if_outdated() -> None:
     """Warn if a source was edited after it was compiled: the edit has no effect yet."""
-    checkout = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
-    if PURE or not os.path.exists(os.path.join(checkout, "setup.py")):
+    checkout = _checkout()
+    if PURE or checkout is None:
         return
     import warnings  # only a checkout pays for these imports
     from importlib.machinery import EXTENSION_SUFFIXES
@@ -407,6 +414,20 @@ def _warn_if_outdated() -> None:
 
 
 _warn_if_outdated()
+
+
+def speed_advice() -> str | None:
+    """One sentence on how to make nodes faster, or None if all compiled modules are in use."""
+    if not _RUNS_SOURCE:
+        return None
+    if _INSTALLED_AS == "0":
+        remedy = "unset RINGLEADER_PURE"
+    elif _checkout() is None:
+        remedy = "reinstall ringleader without RINGLEADER_PURE"
+    else:
+        remedy = "run `make build`"
+    slow = "Everything runs" if PURE else "Consensus and the store run"
+    return f"{slow} as plain Python here, so {remedy} to get faster nodes."
 
 
 def require_compiled(*modules: ModuleType) -> None:

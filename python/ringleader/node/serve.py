@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+from ringleader import kernels
 from ringleader._internal.cgroup import read_limits
 from ringleader.node import sizing, systemd
 from ringleader.node.backup.file import Backup
@@ -49,6 +50,8 @@ def run(spec: NodeSpec, fit: Callable[[ClusterConfig], ClusterConfig] = lambda i
         stop, reload = _signals()
         logger = logs.configure(spec.config.log_level, spec.config.log_format, node=spec.name)
         systemd.notify("STATUS=starting: the log says what the node does or waits for")
+        if advice := kernels.speed_advice():
+            logger.info("not all modules are compiled", advice=advice)
         if problem := sandbox.load_problem():
             logger.warning("scripts are not available", advice=problem)
 

@@ -72,6 +72,8 @@ def _show_store(
         out.print(f"The latency of every write is drawn in {picture}.", soft_wrap=True)
     out.print(f"To run a store of your own, with its console at {PAGE}, type:")
     out.print(f"    {_program()} up", soft_wrap=True)
+    if advice := kernels.speed_advice():
+        out.print(advice, style="yellow", markup=False, soft_wrap=True)
     out.print()
     out.print(outcome.verdict, style="bold red" if outcome.lost else "bold green")
     return outcome.figures()

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ringleader import kernels
 from ringleader.cli.as_json import json_option, print_json
 from ringleader.cli.cluster.options import (
     DEFAULT_DIRECTORY,
@@ -344,6 +345,8 @@ def _view(cluster: LocalCluster, seen: dict[str, Any], probes: ReadProbes) -> Re
         lines.append(f"    redis-cli -c -p {first['port']}{secret}")
         lines.append(f"    redis.RedisCluster(host={first['host']!r}, port={first['port']})")
     lines.append(f"    ringleader status --dir {shlex.quote(str(cluster.directory))}")
+    if advice := kernels.speed_advice():
+        lines.append(advice)
     return Group(nodes_table(seen), Text(), _dcs_table(seen, probes), *lines)
 
 
