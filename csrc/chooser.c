@@ -6,14 +6,23 @@ static size_t taken_words(const rl_rule *rule) { return rule->node_count / 64 + 
 
 size_t rl_chooser_bytes(const rl_rule *rule) {
     return taken_words(rule) * sizeof(uint64_t) +
-           (rule->zone_count + rule->dc_count) * sizeof(rl_tally);
+           (rule->zone_count + rule->dc_count) * (sizeof(uint16_t) + sizeof(rl_tally));
 }
 
 rl_chooser rl_chooser_in(void *memory, const rl_rule *rule) {
-    rl_chooser chooser = {rule, memset(memory, 0, rl_chooser_bytes(rule)), NULL, NULL};
-    chooser.zones = (rl_tally *)(chooser.taken + taken_words(rule));
+    const size_t places = rule->zone_count + rule->dc_count;
+    rl_chooser chooser = {.rule = rule, .zones = memory};
     chooser.dcs = chooser.zones + rule->zone_count;
+    chooser.taken = (uint64_t *)(chooser.zones + places);
+    chooser.zone_costs = (uint16_t *)(chooser.taken + taken_words(rule));
+    chooser.dc_costs = chooser.zone_costs + rule->zone_count;
+    memset(chooser.taken, 0, taken_words(rule) * sizeof(uint64_t) + places * sizeof(uint16_t));
     return chooser;
+}
+
+void rl_chooser_clear_tallies(const rl_chooser *chooser) {
+    const rl_rule *rule = chooser->rule;
+    memset(chooser->zones, 0, (rule->zone_count + rule->dc_count) * sizeof(rl_tally));
 }
 
 /* --- the order ------------------------------------------------------------------------------ */
@@ -52,7 +61,7 @@ RL_INLINE cheapest cheapest_of(const rl_chooser *chooser, uint32_t group) {
         for (uint32_t zone = rule->zone_starts[dc]; zone < end; zone++) {
             const rl_tally tally = chooser->zones[zone];
             const uint64_t if_empty = 0 - (uint64_t)(tally.taken == rule->sizes[zone]);
-            const uint64_t cost = chooser->dcs[dc].cost | tally.cost;
+            const uint64_t cost = chooser->dc_costs[dc] | chooser->zone_costs[zone];
             const uint64_t own = cost << 32 | tally.cursor | if_empty;
             where ^= (where ^ ((uint64_t)dc << 32 | zone)) & (0 - (uint64_t)(own < least));
             least = own < least ? own : least;
@@ -65,16 +74,17 @@ RL_INLINE cheapest cheapest_of(const rl_chooser *chooser, uint32_t group) {
 
 RL_INLINE void raise_costs(const rl_chooser *chooser, uint32_t dc, uint32_t zone) {
     const uint32_t dc_cap = chooser->rule->dc_cap << 8, zone_cap = chooser->rule->zone_cap;
-    chooser->dcs[dc].cost += (uint32_t)(chooser->dcs[dc].cost < dc_cap) << 8;
-    chooser->zones[zone].cost += chooser->zones[zone].cost < zone_cap;
+    chooser->dc_costs[dc] += (uint16_t)((chooser->dc_costs[dc] < dc_cap) << 8);
+    chooser->zone_costs[zone] += chooser->zone_costs[zone] < zone_cap;
 }
 
 RL_INLINE void clear_costs(const rl_chooser *chooser, uint32_t position) {
     const rl_place place = chooser->rule->places[position];
-    chooser->dcs[place.dc].cost = chooser->zones[place.zone].cost = 0;
+    chooser->dc_costs[place.dc] = chooser->zone_costs[place.zone] = 0;
 }
 
 void rl_rule_plan(rl_rule *rule, const rl_chooser *chooser) {
+    rl_chooser_clear_tallies(chooser);
     rule->total = 0;
     for (uint32_t group = 0; group < rule->group_count; group++) {
         for (uint32_t turn = 0; turn < rule->wanted[group]; turn++) {
@@ -92,7 +102,7 @@ void rl_rule_plan(rl_rule *rule, const rl_chooser *chooser) {
 /* Whether the node is left, and has the group and the cost of `turn`. */
 RL_INLINE uint32_t fits(const rl_chooser *chooser, uint32_t position, uint32_t turn) {
     const rl_place place = chooser->rule->places[position];
-    const uint32_t cost = chooser->dcs[place.dc].cost | chooser->zones[place.zone].cost;
+    const uint32_t cost = chooser->dc_costs[place.dc] | chooser->zone_costs[place.zone];
     const uint32_t is_taken = chooser->taken[position / 64] >> position % 64 & 1;
     return (((place.group << 16 | cost) ^ turn) | is_taken) == 0;
 }
@@ -202,6 +212,7 @@ RL_INLINE int next_round(const rl_chooser chooser, rl_order *order, uint64_t *ch
 int rl_choose_handoffs(const rl_chooser *chooser, rl_order *order, const uint32_t *row,
                        size_t limit, uint32_t *out, size_t *count) {
     uint64_t chosen[RL_REPLICAS_MAX];
+    rl_chooser_clear_tallies(chooser);
     for (size_t at = 0; at < chooser->rule->total; at++) {
         chooser->taken[row[at] / 64] |= (uint64_t)1 << row[at] % 64;
         chooser->zones[chooser->rule->places[row[at]].zone].taken++;

@@ -59,23 +59,28 @@ typedef struct rl_order {
 
 /* What a datacenter or a zone has given so far. */
 typedef struct rl_tally {
-    uint32_t cost;   /* its part of a cost in this round: bits 0 to 7 for a zone, else 8 to 15 */
     uint32_t taken;  /* its nodes in all rounds */
     uint32_t cursor; /* Invariant: the order has no node of the zone that is left before this step */
 } rl_tally;
 
-/* The working memory of one thread. It is all zero between two keys. */
+/* The working memory of one thread. Its bits and costs are all zero between two keys. */
 typedef struct rl_chooser {
     const rl_rule *rule;
-    uint64_t *taken; /* a bit for every position */
-    rl_tally *zones; /* [zone_count] */
-    rl_tally *dcs;   /* [dc_count] */
+    uint64_t *taken;      /* a bit for every position */
+    uint16_t *zone_costs; /* [zone_count] bits 0 to 7 of a cost in this round */
+    uint16_t *dc_costs;   /* [dc_count] its bits 8 to 15 */
+    rl_tally *zones;      /* [zone_count] */
+    rl_tally *dcs;        /* [dc_count] */
 } rl_chooser;
 
 size_t rl_chooser_bytes(const rl_rule *rule);
 
 /* memory: rl_chooser_bytes(), aligned to 8. It need not be initialised. */
 rl_chooser rl_chooser_in(void *memory, const rl_rule *rule);
+
+/* Call this before using `zones` and `dcs`. The replicas of a key do not need them, and so do not
+ * pay for clearing them in a fleet with thousands of zones. */
+void rl_chooser_clear_tallies(const rl_chooser *chooser);
 
 /* Complete a rule, and use up a chooser of it. */
 void rl_rule_plan(rl_rule *rule, const rl_chooser *chooser);

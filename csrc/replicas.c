@@ -78,6 +78,7 @@ RL_INLINE int build_rows(const rl_successors *s, const rl_chooser *chooser,
     uint32_t row[RL_REPLICAS_MAX];
     rl_order order = {.view = view};
     if (rl_choose_replicas(chooser, &order, row) != 0) return -1;
+    rl_chooser_clear_tallies(chooser);
     for (size_t i = 0; i < total; i++) hold(chooser, row[i], 1);
     for (size_t i = 0; i < stride; i++)
         put(s->rows, ring->count * stride + i, row[i < total ? i : 0], is_wide);
