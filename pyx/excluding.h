@@ -17,15 +17,18 @@ static int rl_has_just(PyObject *exclude, PyObject *names) {
     if (!(PyList_CheckExact(exclude) || PyTuple_CheckExact(exclude)) ||
         PySequence_Size(exclude) != size)
         return 0;
-    PyObject *given = PyFrozenSet_New(exclude);
-    if (given == NULL) { /* Python says what is wrong with an item that has no hash. */
-        if (!PyErr_ExceptionMatches(PyExc_TypeError)) return -1;
-        PyErr_Clear();
-        return 0;
+    /* Most lists of retries differ in their last name, and that is found without making a set. */
+    PyObject *last = size == 0 ? NULL : PySequence_GetItem(exclude, size - 1);
+    int is_equal = size == 0 ? 1 : last == NULL ? -1 : PySet_Contains(names, last);
+    Py_XDECREF(last);
+    if (is_equal == 1 && size > 1) {
+        PyObject *given = PyFrozenSet_New(exclude);
+        is_equal = given == NULL ? -1 : PyObject_RichCompareBool(given, names, Py_EQ);
+        Py_XDECREF(given);
     }
-    const int is_equal = PyObject_RichCompareBool(given, names, Py_EQ);
-    Py_DECREF(given);
-    return is_equal;
+    if (is_equal >= 0 || !PyErr_ExceptionMatches(PyExc_Exception)) return is_equal;
+    PyErr_Clear(); /* Python says what is wrong with an item that has no hash. */
+    return 0;
 }
 
 /* A table's cell `prepared` holds a tuple of pairs: a frozen set of names, and the table without
@@ -49,7 +52,7 @@ static inline PyObject *rl_prepared_table(PyObject *cell, PyObject *exclude, PyO
  * the table has too few nodes for it, and two methods of its kernel. They are found by identity,
  * because a policy hashes in Python, which would cost as much as the lookup. */
 enum { RL_POLICY, RL_IS_SHORT, RL_NAMES, RL_HANDOFFS };
-#define RL_RECENT_POLICIES_MAX 4
+#define RL_RECENT_POLICIES_MAX 8 /* as limits.POLICIES_CACHED_MAX */
 
 /* Put `policy` first among the tuples `all` of the cell, if the dict `policies` has its kernel.
  * Returns a new reference to its tuple, or else to None. */
