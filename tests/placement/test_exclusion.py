@@ -370,6 +370,34 @@ def test_a_set_may_change_between_calls(kind: Kind, form: Any) -> None:
             locator.get_nodes("key", POLICY, exclude=bad)
 
 
+@pytest.mark.parametrize("base", [placement.Rendezvous, placement.TokenRing])
+def test_preparing_does_not_wait_for_a_writer(base: Any) -> None:
+    locator = base(NODES)
+    reader = threading.Thread(target=serve, args=(locator, set(DOWN)))
+    with locator._changing:
+        reader.start()
+        reader.join(30)
+        assert prepared(locator) == [set(DOWN)]
+
+
+@pytest.mark.parametrize("base", [HashRing, placement.Rendezvous, placement.MultiProbe])
+def test_preparing_needs_no_second_instance_of_a_subclass(base: Any) -> None:
+    class Counting(base):
+        def __init__(self) -> None:
+            self.reads = 0
+            super().__init__(NODES)
+
+        @property
+        def table(self) -> Any:
+            self.reads += 1
+            return super().table
+
+    locator = Counting()
+    serve(locator, set(DOWN))
+    assert prepared(locator) == [set(DOWN)]
+    assert answers_of_one(locator, exclude=DOWN) == answers_of_one(base(NODES), exclude=DOWN)
+
+
 def test_retries_build_no_table_and_displace_none() -> None:
     ring = HashRing(map(str, range(100)), vnodes=4)
     serve(ring, {"7"}), serve(ring, {"7"})

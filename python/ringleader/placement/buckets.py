@@ -288,7 +288,7 @@ class BucketLocator(CopyMixin, SampledLocator):
             of[position] = NO_BUCKET
         return Buckets(swapped(now.nodes, node), of, count, removed)
 
-    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
+    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
         now = self._now
         now = now._replace(nodes=drained(now.nodes, positions), of=now.of.copy())
         for position in sorted(positions):

@@ -185,7 +185,7 @@ def table_without(
         kept.of_exclusions[names] = derived
     if derived.prepared is None and is_due and (is_exclusion or kept.prepared_max > 0):
         source = locator
-        if derived.positions and _ours(locator, "_drain"):
+        if derived.positions and not locator._skips_excluded:
             source = _ours(locator, "copy")(locator)
             if source.table is not table:  # the locator has changed meanwhile
                 return table_without(source, source.table, names, calls)
@@ -202,11 +202,11 @@ def table_without(
 def _derive(
     locator: typing.Any, kept: _Kept, positions: frozenset[int], *, prepares: bool
 ) -> typing.Any:
-    """The table without the nodes at `positions`. To drain them changes `locator`."""
+    """The table without the nodes at `positions`. To drain them may change `locator`."""
     if not positions:
         return kept.table
     if prepares and (drain := _ours(locator, "_drain")):
-        derived = drain(locator, positions)
+        derived = drain(locator, kept.table, positions)
     else:
         derived = _skipping(kept.inner, positions, locator._rehashes, prepares)
     if derived.live_count == 0:

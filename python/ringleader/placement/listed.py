@@ -203,7 +203,7 @@ class ListedRing(PointRing):
         with self._changing:
             self._swap(self.node(name).with_weight(weight))
 
-    def _drain(self, positions: frozenset[int]) -> Any:
+    def _drain(self, table: Any, positions: frozenset[int]) -> Any:
         by_name = {node.name: node for node in drained(self.nodes, positions)}
         self._settle([by_name[name] for name in self._servers])
         return self.table

@@ -106,8 +106,9 @@ class Located(TableLocator):
     _skips_excluded = True
     #: Whether that order is the one of `rl_placer_rehash_replicas`.
     _rehashes = False
-    #: None, or a method for a copy that nobody else sees. It takes a frozenset of positions, and
-    #: returns the table in which these nodes have the weight 0.
+    #: None, or a method that takes a table and a frozenset of positions, and returns the table in
+    #: which these nodes have the weight 0. Unless `_skips_excluded`, it may change the locator, and
+    #: is called on a copy that has this table.
     _drain: typing.Any = None
     _tables_without: typing.Any = None
 

@@ -145,9 +145,9 @@ class MemberPlacer(CopyMixin, PlacerLocator):
     def _swap(self, node: Node) -> None:
         self._rebuild(swapped(self.nodes, node))
 
-    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
-        self._rebuild(drained(self.nodes, positions))
-        return self.table
+    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
+        nodes = drained(table.nodes, positions)
+        return kernels.placer.Placer(self._state_of(nodes), nodes)
 
     def _relabel(self, node: Node) -> None:
         self._publish(kernels.placer.Placer(self.table.state, swapped(self.nodes, node)))

@@ -119,8 +119,8 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
     def _table_replaced(self) -> None:
         self._tables_without = None  # they would keep the old table alive
 
-    def _drain(self, positions: frozenset[int]) -> kernels.ring.Table:
-        return self.table.without(positions)
+    def _drain(self, table: kernels.ring.Table, positions: frozenset[int]) -> kernels.ring.Table:
+        return table.without(positions)
 
     def _walks(self, table: typing.Any, n: int, keys: columns.KeyColumn) -> columns.Kernel:
         # Walking the ring is fast, because neighbours mostly have different nodes. A table of

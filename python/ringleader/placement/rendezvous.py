@@ -202,6 +202,13 @@ class Rendezvous(CopyMixin, SampledLocator):
 
     def _adopt(self, nodes: tuple[Node, ...], salts: NDArray[np.uint64]) -> None:
         """Build a state for these nodes and publish it. The caller holds the lock."""
+        placer = self._placer_of(nodes, salts)
+        self._salts = salts
+        self._publish(placer)
+
+    def _placer_of(
+        self, nodes: tuple[Node, ...], salts: NDArray[np.uint64]
+    ) -> kernels.placer.Placer:
         weights = np.array([node.weight for node in nodes], dtype=np.float64)
         live = np.flatnonzero(weights > 0).astype(np.uint32)
         state: Any = None
@@ -218,18 +225,17 @@ class Rendezvous(CopyMixin, SampledLocator):
                 tables.starts,
                 tables.leaf_start,
             )
-        placer = kernels.placer.Placer(state, nodes)
-        self._salts = salts
-        self._publish(placer)
+        return kernels.placer.Placer(state, nodes)
 
     @property
     def _skips_excluded(self) -> bool:  # type: ignore[override]
         # The weights of a skeleton's groups depend on their nodes, and pymemcache has no hashes.
         return self._settings.clusters == 1 and self._settings.flavor == "ringleader"
 
-    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
-        self._adopt(drained(self.nodes, positions), self._salts)
-        return self.table
+    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
+        # `_salts` may already be those of a newer table.
+        salts = self._salts_of([node.name.encode() for node in table.nodes])
+        return self._placer_of(drained(table.nodes, positions), salts)
 
     def _tables(
         self, salts: NDArray[np.uint64], weights: NDArray[np.float64], live: NDArray[np.uint32]

@@ -70,9 +70,9 @@ class Subset(PlacerLocator):
 
     def __init__(self, nodes: tuple[Node, ...], hasher: tuple[int, int, int], mask: int) -> None:
         self._arguments = (nodes, hasher, mask)
-        self._publish(self._drain(frozenset()))
+        self._publish(self._drain(None, frozenset()))
 
-    def _drain(self, positions: frozenset[int]) -> kernels.placer.Placer:
+    def _drain(self, table: Any, positions: frozenset[int]) -> kernels.placer.Placer:
         nodes, hasher, mask = self._arguments
         live = [at for at in range(len(nodes)) if at not in positions]
         state = None
