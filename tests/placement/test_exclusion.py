@@ -335,14 +335,14 @@ def prepared(locator: Any) -> list[set[str]]:
 def serve(locator: Any, down: Any, **options: Any) -> None:
     """Look up enough keys for a prepared table."""
     keys = 2 if kernels.PURE else 2000
-    for _ in range(2000 // keys // 20 + 1):
+    for _ in range(2000 // keys // 20 + 2):
         locator.lookup_replicas(np.arange(keys), POLICY, exclude=down, **options)
 
 
 def test_equal_sets_earn_one_prepared_table_together() -> None:
     ring = HashRing(NODES, vnodes=20)
     forms = [set, frozenset, list, tuple, Exclusion] * 2
-    for form in forms[: len(NODES)]:
+    for form in forms[: len(NODES) + 1]:
         assert prepared(ring) == []
         ring.get_nodes("key", POLICY, exclude=form(DOWN))
     ((_, table),) = ring.table.prepared[0]
@@ -406,6 +406,22 @@ def test_retries_build_no_table_and_displace_none() -> None:
         ring.lookup(iter(KEYS[:2]), exclude={name, "1"})
         ring.snapshot(exclude={name, "2"})
     assert prepared(ring) == [{"7"}]
+
+
+def test_one_long_column_builds_no_table_for_a_plain_set() -> None:
+    ring, keys = HashRing(NODES, vnodes=4), np.arange(400)
+    ring.lookup_replicas(keys, 2, exclude=set(DOWN))
+    assert prepared(ring) == []
+    ring.lookup_replicas(keys, 2, exclude=set(DOWN))
+    assert prepared(ring) == [set(DOWN)]
+
+
+def test_a_few_lookups_do_not_pay_for_listing_all_partitions() -> None:
+    table = placement.Partitions(10, 1, NAMES)
+    for count, tables in (20, []), (20, [set(DOWN)]):
+        for key in range(count):
+            table.get_nodes(key, 2, exclude=set(DOWN))
+        assert prepared(table) == tables
 
 
 def test_the_memory_of_prepared_tables_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -73,9 +73,10 @@ class Exclusion(frozenset[str]):
 
 _COLLECTIONS = frozenset({set, frozenset, list, tuple})
 # A prepared table saves a lookup of one key about as much time as so many owners of a column, and
-# as building so many bytes of a table takes.
+# as building so many bytes of a table, or listing the nodes of so many partitions, takes.
 _KEYS_PER_CALL = 512
 _BYTES_PER_CALL = 4096
+_PARTITIONS_PER_CALL = 32
 
 
 def names_in(nodes: typing.Any) -> frozenset[str]:
@@ -124,7 +125,10 @@ class _Kept:
         self.calls_due, self.prepared_max = 0, limits.EXCLUSIONS_CACHED_MAX
         if skips:
             nbytes = max(1, table.nbytes)
-            self.calls_due = max(len(table.nodes), nbytes // _BYTES_PER_CALL)
+            partitions = 2 ** _shape_of(table)[0]
+            self.calls_due = max(
+                len(table.nodes), nbytes // _BYTES_PER_CALL, partitions // _PARTITIONS_PER_CALL
+            )
             self.prepared_max = min(self.prepared_max, limits.EXCLUSIONS_BYTES_MAX // nbytes)
 
     def keep_unprepared(self, names: frozenset[typing.Any], derived: _Derived) -> None:
@@ -178,10 +182,12 @@ def table_without(
         derived = kept.of_exclusions.get(names, derived)
     if derived is None:
         derived = _Derived(positions_of(locator, table, names_in(names)))
+    # A plain set may never come again, so this call does not count for it yet.
+    is_due = derived.calls >= kept.calls_due
     # Finding a large set in a cache costs as much as several lookups.
     derived.calls += (calls or 1) + len(names) // 100
-    is_due = derived.calls >= kept.calls_due or (calls is None and is_exclusion)
     if is_exclusion:
+        is_due = calls is None or derived.calls >= kept.calls_due
         kept.of_exclusions[names] = derived
     if derived.prepared is None and is_due and (is_exclusion or kept.prepared_max > 0):
         source = locator
@@ -236,10 +242,14 @@ def positions_of(locator: typing.Any, table: typing.Any, names: Iterable[str]) -
 def _skipping(
     table: typing.Any, positions: frozenset[int], rehashes: bool, is_prepared: bool
 ) -> typing.Any:
-    # Only a table of partitions has a shape.
-    shape = getattr(getattr(table, "state", None), "shape", ()) if is_prepared else ()
+    shape = _shape_of(table) if is_prepared else ()
     state = kernels.skipping.State(table, positions, rehashes, *shape)
     return kernels.placer.Placer(state if state.live_count else None, table.nodes, _names_of(table))
+
+
+def _shape_of(table: typing.Any) -> tuple[int, int]:
+    """The power and the rows of a table of partitions. Other tables have zeros."""
+    return getattr(getattr(table, "state", None), "shape", (0, 0))
 
 
 def _names_of(table: typing.Any) -> tuple[str, ...] | None:
