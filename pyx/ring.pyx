@@ -1009,8 +1009,11 @@ cdef class RingBase:
         return self._nodes_among(<Table>pinned, key, n, exclude, allow_fewer)
 
 
-def direct_handoffs(general):
-    """Give `handoffs` a direct path for a policy and a limit. `general` takes all other calls."""
+def direct_handoffs(general, module, qualified_name):
+    """Give `handoffs` a direct path for a policy and a limit. `general` takes all other calls.
+
+    The other two arguments say where pickle finds the result.
+    """
 
     def handoffs(RingBase self not None, key, n, limit=None):
         cdef Table table = self._table()
@@ -1020,7 +1023,7 @@ def direct_handoffs(general):
                 return method(table, key, limit)
         return general(self, key, n, limit)
 
-    for name in ("__module__", "__qualname__", "__doc__", "__annotations__"):
-        setattr(handoffs, name, getattr(general, name))  # `functools` is slow to import
+    handoffs.__module__, handoffs.__qualname__ = module, qualified_name
+    handoffs.__doc__, handoffs.__annotations__ = general.__doc__, general.__annotations__
     handoffs.__wrapped__ = general
     return handoffs

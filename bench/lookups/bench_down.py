@@ -54,13 +54,13 @@ def case(
     return Case(title, unit, contestants, [Within(goal, HEALTHY)], in_cpu_time=True, rounds=9)
 
 
-def healthy_lap(on: HashRing, keys: list[str]) -> Callable[[], Any]:
-    def lap() -> Any:
+def healthy_loop(on: HashRing, keys: list[str]) -> Callable[[], Any]:
+    def loop() -> Any:
         for key in keys:
             answer = on.get_nodes(key, POLICY)
         return answer
 
-    return lap
+    return loop
 
 
 def by_definition(on: HashRing, key: str, down: Any) -> list[str]:
@@ -71,14 +71,14 @@ def by_definition(on: HashRing, key: str, down: Any) -> list[str]:
 def test_node(compare: Compare, size: int) -> None:
     (on, down), keys = one_name(size), user_keys(CALLS)
 
-    def lap() -> Any:
+    def loop() -> Any:
         for key in keys:
             answer = on.get_nodes(key, POLICY, exclude=down)
         return answer
 
-    assert lap() == by_definition(on, keys[-1], down)
+    assert loop() == by_definition(on, keys[-1], down)
     title = f"Find 5 replicas of one key while a node is down, {len(on):,} nodes"
-    compare(case(title, "call", CALLS, 2, lap, healthy_lap(on, keys)))
+    compare(case(title, "call", CALLS, 2, loop, healthy_loop(on, keys)))
 
 
 def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant | Absent:
@@ -87,28 +87,28 @@ def driver_without(on: HashRing, keys: list[str], down: Exclusion) -> Contestant
         return Absent(Driver.NAME, reason)
     get, coded = Driver(on, POLICY).get, [key.encode() for key in keys]
 
-    def lap() -> Any:
+    def loop() -> Any:
         for key in coded:
             answer = [host.name for host in get(key) if host.name not in down]
         return answer
 
-    assert len(lap()) == 4
-    return Contestant(Driver.NAME, lap, len(keys))
+    assert len(loop()) == 4
+    return Contestant(Driver.NAME, loop, len(keys))
 
 
 def test_datacenter(compare: Compare, size: int) -> None:
     down = Exclusion(node for node in fleet(size).nodes if node.dc == "ap")
     on, keys = served(size, exclude=down, allow_fewer=True), user_keys(CALLS)
 
-    def lap() -> Any:
+    def loop() -> Any:
         for key in keys:
             answer = on.get_nodes(key, POLICY, exclude=down, allow_fewer=True)
         return answer
 
-    assert lap() == by_definition(on, keys[-1], down)
+    assert loop() == by_definition(on, keys[-1], down)
     title = f"Find the replicas of one key while a datacenter is down, {len(on):,} nodes"
     peer = driver_without(on, keys, down)
-    compare(case(title, "call", CALLS, 2, lap, healthy_lap(on, keys), peer))
+    compare(case(title, "call", CALLS, 2, loop, healthy_loop(on, keys), peer))
 
 
 def test_column(compare: Compare, size: int) -> None:
@@ -127,24 +127,24 @@ def test_group_keys(compare: Compare, size: int) -> None:
     (on, down), keys = one_name(size), user_keys(CALLS)
     requests = [keys[at : at + 10] for at in range(0, CALLS, 10)]
 
-    def lap(exclude: set[str] | None) -> Any:
+    def loop(exclude: set[str] | None) -> Any:
         for request in requests:
             answer = on.group_keys(request, exclude=exclude)
         return list(answer)
 
     assert down.isdisjoint(on.group_keys(keys, exclude=down))
     title = f"Group ten keys by their owners while a node is down, {len(on):,} nodes"
-    compare(case(title, "call", len(requests), 2, lambda: lap(down), lambda: lap(None)))
+    compare(case(title, "call", len(requests), 2, lambda: loop(down), lambda: loop(None)))
 
 
 def test_handoffs(compare: Compare, size: int) -> None:
     on, keys = served(size), user_keys(CALLS)
 
-    def lap() -> Any:
+    def loop() -> Any:
         for key in keys:
             answer = on.handoffs(key, POLICY, limit=3)
         return answer
 
-    assert lap() == by_definition(on, keys[-1], on.get_nodes(keys[-1], POLICY))[:3]
+    assert loop() == by_definition(on, keys[-1], on.get_nodes(keys[-1], POLICY))[:3]
     title = f"Find 3 handoffs of one key, {len(on):,} nodes"
-    compare(case(title, "call", CALLS, 4, lap, healthy_lap(on, keys)))
+    compare(case(title, "call", CALLS, 4, loop, healthy_loop(on, keys)))

@@ -222,6 +222,13 @@ def test_a_subclass_may_have_its_own_copy(base: Any, copy: Any, form: Any) -> No
     assert answers_of_one(locator) == answers_of_one(base(NAMES))
 
 
+@pytest.mark.parametrize("base", [HashRing, placement.JumpHash, placement.Maglev])
+def test_a_subclass_may_have_an_attribute_named_node(base: Any) -> None:
+    locator = type("Own", (base,), {"node": "me"})(NODES)
+    assert locator.local_first(NAMES, "us") == base(NODES).local_first(NAMES, "us") != NAMES
+    assert pickle.loads(pickle.dumps(base.handoffs)) is base.handoffs
+
+
 def answers_of_one(locator: Any, **options: Any) -> list[str]:
     return [locator.get_node(key, **options) for key in KEYS]
 

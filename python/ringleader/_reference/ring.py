@@ -318,6 +318,8 @@ class RingBase:
         return [table.nodes[position].name for position in table.walk(data, n)]
 
 
-def direct_handoffs(general: Callable[..., list[str]]) -> Callable[..., list[str]]:
+def direct_handoffs(
+    general: Callable[..., list[str]], module: str, qualified_name: str
+) -> Callable[..., list[str]]:
     """The reference of the direct path of `handoffs` is the method itself."""
     return general

@@ -59,6 +59,7 @@ POLICIES_CACHED_MAX: Final = 8
 EXCLUSIONS_CACHED_MAX: Final = 8
 #: The prepared tables of plain sets, unless the algorithm needs them for its answers. Each counts
 #: as much as the locator's own table, so a larger locator prepares tables only for an `Exclusion`.
+#: Their tables of successors come on top of that.
 EXCLUSIONS_BYTES_MAX: Final = 2**27
 #: Subsets of tenants that a `ShuffleShards` caches.
 SUBSETS_CACHED_MAX: Final = 4096

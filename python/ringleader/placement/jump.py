@@ -282,6 +282,8 @@ class JumpHash(CopyMixin, PlacerLocator):
         buckets = self._buckets
         return buckets[_found(buckets, name)]
 
+    _node = node
+
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, JumpHash):
             return NotImplemented

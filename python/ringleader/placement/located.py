@@ -159,6 +159,8 @@ class Located(TableLocator):
         found = _search(table, name) if isinstance(name, str) else None
         return table.nodes[found_position(table.nodes, name)] if found is None else found
 
+    _node = _node_named  # `node` for our own methods, because a subclass may use that name
+
     def set_nodes(self, nodes: Iterable[str | Node] | Mapping[str, float]) -> None:
         """Replace all nodes in one step. A reader sees either the old nodes or the new ones.
 
@@ -615,7 +617,7 @@ class Located(TableLocator):
         local: list[str] = []
         far: list[str] = []
         for name in replicas:
-            node = self.node(name)
+            node = self._node(name)
             (far if node.dc != dc else near if node.zone == zone else local).append(name)
         return near + local + far
 

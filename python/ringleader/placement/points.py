@@ -68,8 +68,9 @@ class PointRing(CopyMixin, Located, kernels.ring.RingBase):
             """Save the ring."""
 
     if not TYPE_CHECKING:  # `Located` comes first, but these are compiled
-        node, __contains__ = kernels.ring.RingBase.node, kernels.ring.RingBase.__contains__
-        handoffs = kernels.ring.direct_handoffs(Located.handoffs)
+        node = _node = kernels.ring.RingBase.node
+        __contains__ = kernels.ring.RingBase.__contains__
+        handoffs = kernels.ring.direct_handoffs(Located.handoffs, __name__, "PointRing.handoffs")
 
     @property
     def point_count(self) -> int:
