@@ -61,6 +61,8 @@ os.environ["no_proxy"] = "*"  # all servers of the tests are on this machine
 signal.signal(signal.SIGINT, signal.default_int_handler)
 # NumPy's idle threads would cost each process that a test starts a tenth of a second.
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
+# Fewer collections save the simulators a tenth of their time, and the collection of tests more.
+gc.set_threshold(50_000)
 
 
 @pytest.fixture(params=kernels.SIMD_LEVELS)
@@ -121,7 +123,6 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     scale_examples(items)
     gc.freeze()  # or each collection in a test walks through 11,000 tests: half a second
-    gc.set_threshold(50_000)  # fewer collections save the simulators a tenth of their time
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
