@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.append(str(ROOT))
 
 from bench.page import __main__ as command  # noqa: E402
-from bench.page import blocks, cells, contents, markers  # noqa: E402
+from bench.page import blocks, cells, chart, contents, markers  # noqa: E402
 from bench.page.comparisons import Comparison, Entry  # noqa: E402
 from bench.page.run import Refused, joined, of_newest_commit  # noqa: E402
 from bench.page.summary import Summary  # noqa: E402
@@ -315,7 +315,20 @@ def assert_the_readme_repeats_the_page(root: Path) -> None:
 
 def test_the_readme_has_the_figures_of_the_page() -> None:
     assert_the_readme_repeats_the_page(ROOT)
-    assert len(rows((ROOT / contents.README).read_text("utf-8"))) >= 6
+    readme, page = ((ROOT / it).read_text("utf-8") for it in (contents.README, contents.PAGE))
+    assert len(rows(readme)) == len(contents.PATHS_IN_README)
+    by_hand = readme.partition("## How it compares")[2].partition("<!--")[0]
+    figures = re.findall(r"[\d.]+x (?:faster|slower|higher)", " ".join(by_hand.split()))
+    assert len(figures) >= 10
+    assert [figure for figure in figures if f" {figure} (" not in page] == []
+
+
+def test_the_chart_has_the_best_peer_and_the_known_libraries() -> None:
+    peers = {"uhashring, as it comes": [90], "uhashring with xxhash": [50], "NumPy": [30]}
+    case = paired("Look up", ringleader=[2], numba=[8], loop=[1], **peers)
+    run = joined([results({"lookup/array[1000]": {"paired": case}})])
+    (row,) = (it for it in blocks.rows_of(run, contents.HOT_PATHS) if it.title == "Look up")
+    assert [it.name for it in chart.shown(row)] == ["ringleader", "numba", "uhashring with xxhash"]
 
 
 def test_the_page_names_every_loss_once() -> None:
@@ -351,23 +364,13 @@ def test_the_page_names_every_loss_once() -> None:
     assert "| ringleader with Raft | 1,300 | 1 |" in page["Jobs"]
     assert "".join(page.values()).count(COMMIT) == 1
 
-    table, sentences = readme.split("\n\n")
-    assert table.splitlines()[2:] == [
-        "| `SET`, 32 clients | 7/s | Valkey, syncing each write and waiting for a replica "
-        "| 2.00x slower |",
-        "| `SET`, 32 clients | 7/s | etcd, syncing on a majority | 7.00x faster |",
-        "| `GET`, 32 clients | 6/s | Valkey, not linearizable | too noisy to tell (1.50x slower) |",
-        "| `GET`, 32 clients | 6/s | etcd, asking a majority, where we use a lease | within 5% |",
-        "| Lua: CPU time for a job of BullMQ's `addBulk`, one node | 6.00 µs "
-        "| Redis, syncing each write | 6.00x slower |",
-    ]
     for words in (
         "ringleader lost 1 of 1,300 acknowledged jobs, and Redis with `min-replicas-to-write 1` "
         "lost 5 of 50.",
         "redis-py paused 2.5 to 3.0 s (with Redis Sentinel: 2.0 s, or until the fault ended)",
         "Celery 6.0 s (6.2 s).",
     ):
-        assert words in " ".join(sentences.split())
+        assert words in " ".join(readme.split())
 
 
 def test_the_headlines_have_what_programs_use() -> None:
@@ -383,10 +386,6 @@ def test_the_headlines_have_what_programs_use() -> None:
     assert "| Raft, with `Driver` | 9/s" in page["Headlines"]
     assert "| Raft |" not in page["Headlines"]
     assert "Lock, with kazoo, to ZooKeeper." in page["Losses"]
-    assert summary.of_readme()["Figures"].splitlines()[2:] == [
-        "| Lock and unlock, 32 clients | 8/s | ZooKeeper, both with our library | 2.00x faster |",
-        "| Lock and unlock, 32 clients | 2/s | ZooKeeper, both with kazoo | 1.50x slower |",
-    ]
 
 
 @pytest.fixture
@@ -429,8 +428,10 @@ def test_the_hot_paths_are_written_alone_until_a_whole_run_replaces_them(
     run = results({"lookup/array[1000]": {"paired": case}}, commit="ba9876543210")
     before, options = generated(), ["--root", str(copy), "--hot-paths"]
     assert command.main([saved(copy, only(run, "lookup")), *options]) == 1
-    assert command.main([saved(copy, only(run, "lookup", "vnodes", "log", "down")), *options]) == 0
+    suites = map(contents.suite_of, contents.HOT_PATHS.cases)
+    assert command.main([saved(copy, only(run, *suites)), *options]) == 0
     assert written(copy)[3] == written(ROOT)[3]
+    assert b"8.00 ns per key" in (copy / contents.CHART).read_bytes()
     for old, new in zip(before, generated(), strict=True):
         assert [name for name in old if old[name] != new[name]] == ["Hot paths"]
         assert "commit ba987654" in new["Hot paths"]

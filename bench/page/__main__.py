@@ -1,4 +1,4 @@
-"""Write docs/performance.md, bench/RESULTS.md, its plot and the README's figures from one run.
+"""Write docs/performance.md, bench/RESULTS.md, its plot, and the README's figures and chart.
 
 The run is all that was measured at the newest commit in build/bench/, unless files are named.
 Nothing is written if that commit had changes. `make page` measures, and then runs this.
@@ -11,8 +11,8 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench.page import blocks, markers, paths, plot
-from bench.page.contents import HOT_PATHS, NEEDED, PAGE, PLOT, PLOT_SUITE, README, TABLES
+from bench.page import blocks, chart, markers, paths, plot
+from bench.page.contents import CHART, HOT_PATHS, NEEDED, PAGE, PLOT, PLOT_SUITE, README, TABLES
 from bench.page.run import Refused, joined, of_newest_commit
 from bench.page.summary import Summary
 from bench.support.report import ROOT, load, results
@@ -28,6 +28,7 @@ def write(named: Sequence[Path], root: Path, is_partial: bool, only_hot_paths: b
         raise Refused("A small run measures nothing, so it is not published.")
     run = joined(files, is_partial=is_partial, needed=HOT_PATHS.cases if only_hot_paths else NEEDED)
     contents = {PLOT: plot.drawn(run)} if run.cases(PLOT_SUITE) else {}
+    contents[CHART] = chart.drawn(blocks.rows_of(run, HOT_PATHS))
     texts = {name: (root / name).read_text("utf-8") for name in (PAGE, TABLES, README)}
     if only_hot_paths:
         others = {name: markers.read(text) for name, text in texts.items()}

@@ -98,16 +98,6 @@ def beside(row: Comparison, other: Entry | None, versions: Versions) -> list[str
     return [*own, name, cells.value(row, other), cells.verdict(row, other)]
 
 
-def readme_head(run: Run) -> list[str]:
-    return [f"Work, at commit {run.commit[:8]}", "ringleader", "Peer", "ringleader is"]
-
-
-def at_a_glance(work: str, row: Comparison, other: Entry, terms: str = "") -> list[str]:
-    """Return a row of the README. `terms` says what the peer does for that work."""
-    name = other.name.partition(",")[0] + f", {terms}" * bool(terms)
-    return [work, cells.amount(row, row.ours), name, cells.glance(row, other)]
-
-
 def the_rest(row: Comparison) -> str:
     return "<br>".join(
         f"{each.name}{' (baseline)' * (each.kind == 'floor')}: "

@@ -9,11 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 #: The files that are written from a run.
-WRITTEN = PAGE, TABLES, README, PLOT = (
+WRITTEN = PAGE, TABLES, README, PLOT, CHART = (
     "docs/performance.md",
     "bench/RESULTS.md",
     "README.md",
     "bench/lookups.svg",
+    "docs/hot-paths.svg",
 )
 PLOT_SUITE = "curve"
 #: What the performance page shows in tables of their own.
@@ -43,6 +44,7 @@ class Section:
 HOT_PATHS = Section(
     "Hot paths",
     (
+        "scalar/subscript[arriving]",
         "lookup/array",
         "vnodes/build",
         "vnodes/load[10000]",
@@ -73,6 +75,16 @@ PATHS_IN_README = {
     "log/append_array[rows]": "Raft log: append an array",
     "log/try_append[bytes-1024]": "Check, match and append a received block",
 }
+#: The titles of the panels of the README's chart, and the libraries that it shows in each.
+PATHS_IN_CHART = {
+    "scalar/subscript[arriving]": "Look up one key",
+    "lookup/array[1000]": "Look up an array of keys",
+    "vnodes/build[1000]": "Place the virtual nodes of 1,000 nodes",
+    "down/datacenter[100]": "Find replicas while a datacenter is down",
+    "log/append_array[rows]": "Append to the Raft log",
+    "log/try_append[bytes-1024]": "Check, match and append a received block",
+}
+KNOWN_LIBRARIES = ("fastring", "uhashring", "cassandra-driver")
 
 #: The performance page shows all of this section.
 RESERVATIONS = Section("Reservations and batches", ("inventory",))
@@ -81,7 +93,6 @@ SECTIONS = (
     Section(
         "Lookups",
         (
-            "scalar/subscript[arriving]",
             "bulk_u64/bulk_u64",
             "bulk_u64/small_column[10]",
             "strings/arrow_strings",
@@ -209,92 +220,34 @@ ONLY_PEER = {WITH_KAZOO: "ZooKeeper"}
 
 
 @dataclass(frozen=True)
-class ReadmeRow:
-    """The README's words for a comparison with one peer.
-
-    Attributes:
-        peer: how the peer's name begins. "" is any peer.
-        terms: what the peer does for that work. They follow its name and a comma.
-    """
-
-    work: str
-    peer: str
-    terms: str
-
-
-@dataclass(frozen=True)
 class Headline:
-    """A row of docs/performance.md, which has the best peer and those of `readme`.
+    """A row of docs/performance.md, which has the best peer and those of `peers`.
 
     Attributes:
         key: that of one of the case's results, or one of its `VARIANTS`.
+        peers: how the names of further peers begin.
         is_close: whether this load on a cluster needs many rounds for a verdict.
     """
 
     case: str
     key: str
-    readme: tuple[ReadmeRow, ...] = ()
+    peers: tuple[str, ...] = ()
     is_close: bool = False
 
 
-_MAJORITY = "syncing on a majority"
 HEADLINE_ROWS = (
-    Headline("scalar/subscript[arriving]", "paired"),
     Headline("strings/arrow_strings", "paired"),
     Headline("raft/propose_to_applied[3-1024]", WITH_DRIVER),
     Headline("cluster/load[set-1]", "load"),
-    Headline(
-        "cluster/load[set-32]",
-        "load",
-        (
-            ReadmeRow(
-                "`SET`, 32 clients", "Valkey", "syncing each write and waiting for a replica"
-            ),
-            ReadmeRow("`SET`, 32 clients", "etcd", _MAJORITY),
-        ),
-        is_close=True,
-    ),
+    Headline("cluster/load[set-32]", "load", ("Valkey", "etcd"), is_close=True),
     Headline("cluster/load[set-pipelined]", "load"),
-    Headline(
-        "cluster/load[get-32]",
-        "load",
-        (
-            ReadmeRow("`GET`, 32 clients", "Valkey", "not linearizable"),
-            ReadmeRow("`GET`, 32 clients", "etcd", "asking a majority, where we use a lease"),
-        ),
-    ),
-    Headline(
-        "production/bullmq",
-        "times",
-        (
-            ReadmeRow(
-                "Lua: CPU time for a job of BullMQ's `addBulk`, one node",
-                "Redis",
-                "syncing each write",
-            ),
-        ),
-    ),
-    Headline(
-        "locks/set_data[1]", "load", (ReadmeRow("`setData`, 1 client", "ZooKeeper", _MAJORITY),)
-    ),
+    Headline("cluster/load[get-32]", "load", ("Valkey", "etcd")),
+    Headline("production/bullmq", "times"),
+    Headline("locks/set_data[1]", "load", ("ZooKeeper",)),
     Headline("locks/set_data[32]", "load"),
-    Headline(
-        "locks/lock[32]",
-        "load",
-        (ReadmeRow("Lock and unlock, 32 clients", "ZooKeeper, with our", "both with our library"),),
-        is_close=True,
-    ),
-    Headline(
-        "locks/lock[32]",
-        WITH_KAZOO,
-        (ReadmeRow("Lock and unlock, 32 clients", "ZooKeeper", "both with kazoo"),),
-        is_close=True,
-    ),
-    Headline(
-        "objects/counter",
-        "times of serial",
-        (ReadmeRow("A replicated object's command", "", "without syncing or TLS"),),
-    ),
+    Headline("locks/lock[32]", "load", ("ZooKeeper, with our",), is_close=True),
+    Headline("locks/lock[32]", WITH_KAZOO, is_close=True),
+    Headline("objects/counter", "times of serial"),
 )
 
 #: All that a run for the page has to measure.

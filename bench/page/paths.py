@@ -54,11 +54,14 @@ def _baseline(row: Comparison) -> str:
 
 
 def _of_readme(run: Run, rows: list[Comparison]) -> str:
+    by_case = {row.case: row for row in rows}
     lines = [
-        blocks.at_a_glance(PATHS_IN_README[row.case], row, row.best_peer)
-        for row in rows
-        if row.case in PATHS_IN_README and row.best_peer
+        [work, cells.amount(row, row.ours), peer.name.partition(",")[0], cells.glance(row, peer)]
+        for case, work in PATHS_IN_README.items()
+        if (row := by_case.get(case)) and (peer := row.best_peer)
     ]
-    head = blocks.readme_head(run)
-    head[0] += ", on busy cores" * (_share_of_others(run) > QUIET_SHARE_MAX)
-    return table(head, lines)
+    machine = run.machine
+    cores = "busy cores" if _share_of_others(run) > QUIET_SHARE_MAX else "cores"
+    cpu = machine["cpu"].replace("(R)", "").partition(" (")[0]
+    origin = f"Measured at commit {run.commit[:8]}, on {machine['cpus']} {cores} ({cpu})."
+    return paragraphs(table(("Work", "ringleader", "Best peer", "ringleader is"), lines), origin)

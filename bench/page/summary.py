@@ -11,11 +11,9 @@ from bench.page import faults
 from bench.page.blocks import (
     NOT_MEASURED,
     PEER_HEAD,
-    at_a_glance,
     beside,
     left_out,
     origin,
-    readme_head,
     rows_of,
     tables,
 )
@@ -30,7 +28,6 @@ from bench.page.contents import (
     RESERVATIONS,
     SECTIONS,
     TUNED_BROKER,
-    Headline,
     suite_of,
 )
 from bench.page.markdown import paragraphs, table
@@ -64,17 +61,13 @@ class Summary:
         self._cells = [*self._pauses.judged(), *self._jobs.judged()]
         self._headlines = list(self._find_headlines())
 
-    def _find_headlines(self) -> Iterator[tuple[Headline, Comparison, list[Comparison]]]:
-        """Yield each headline with its row, and with the rows of its further peers."""
+    def _find_headlines(self) -> Iterator[tuple[Comparison, list[Comparison]]]:
+        """Yield each headline's row, with the rows of its further peers."""
         by_name = {(row.case, row.key): row for _, row in self._rows}
         for headline in HEADLINE_ROWS:
             if row := by_name.get((headline.case, headline.key)):
-                named = (_against(row, it.peer) for it in headline.readme)
-                yield (
-                    headline,
-                    row,
-                    [it for it in named if it.best_peer not in (None, row.best_peer)],
-                )
+                named = (_against(row, peer) for peer in headline.peers)
+                yield (row, [it for it in named if it.best_peer not in (None, row.best_peer)])
             elif self._run.cases(headline.case):
                 raise Refused(
                     f"HEADLINE_ROWS names {headline.key!r} of {headline.case}, which is no row of "
@@ -84,7 +77,7 @@ class Summary:
     def of_page(self) -> dict[str, str]:
         """Return the blocks of docs/performance.md, by the names in their markers."""
         run, lines = self._run, []
-        for _, row, more in self._headlines:
+        for row, more in self._headlines:
             lines.append(beside(row, row.best_peer, self._versions))
             lines += [["", "", *beside(it, it.best_peer, self._versions)[2:]] for it in more]
         lacking = [name for name in run.lacking if suite_of(name) not in ONLY_IN_TABLES]
@@ -100,7 +93,7 @@ class Summary:
 
     def _losses(self) -> str:
         """Name the losses whose figures stand elsewhere on the page, and show all others."""
-        shown = [it for _, row, more in self._headlines for it in (row, *more)]
+        shown = [it for row, more in self._headlines for it in (row, *more)]
         places = {
             "Among the headline figures": [
                 f"{row.title}, to {row.best_peer.name.partition(',')[0]}"
@@ -132,11 +125,6 @@ class Summary:
         return table(("Command", *(f"In `{dc}`" for dc in DCS)), rows)
 
     def of_readme(self) -> dict[str, str]:
-        lines = []
-        for headline, row, _ in self._headlines:
-            for words in headline.readme:
-                if other := (own := _against(row, words.peer)).best_peer:
-                    lines.append(at_a_glance(words.work, own, other, words.terms))
         said = []
         brokers = RAFT_BROKER, TUNED_BROKER
         if set(brokers) <= self._jobs.counts.keys():
@@ -156,4 +144,4 @@ class Summary:
                 "Sentinel: {}), and Celery {} ({}).".format(*spans)
             )
         text = textwrap.fill(" ".join(said), 100, break_on_hyphens=False)
-        return {"Figures": paragraphs(table(readme_head(self._run), lines), text)}
+        return {"Figures": text}
