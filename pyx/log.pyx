@@ -1616,22 +1616,32 @@ cdef class Log:
 
 def replay_blocks(
     Log log not None, data, size_t at, uint32_t word, uint32_t tag, uint64_t sequence,
-    uint64_t sequence_max
+    uint64_t sequence_max, bytes state not None
 ):
     """Append the blocks of the records from byte `at` on, as long as they continue the log.
 
     The records must be intact, have this `word` (kind and group) and `tag`, and count on from
-    `sequence`, up to `sequence_max`. Returns the offset after them, the last sequence, and the
-    offset of the last record that began a batch, or None. It may stop early if the log needs a
-    new arena, as for its first entry.
+    `sequence`, up to `sequence_max`. Hard states of the group may stand among them, if they differ
+    from the payload `state` only in their commit index.
+
+    Returns the offset after the records, the last sequence, the offset of the last record that
+    began a batch or None, and the payload of the last hard state. It may stop early if the log
+    needs a new arena, as for its first entry.
     """
     cdef Py_buffer buffer
     cdef rl_replay replay
     replay.kind_and_group, replay.tag, replay.sequence_max = word, tag, sequence_max
     replay.at, replay.sequence = at, sequence
     replay.batch_at, replay.written_from = SIZE_MAX, log.written
+    replay.state, replay.state_bytes = <const uint8_t *>PyBytes_AS_STRING(state), <size_t>len(state)
+    replay.last_state = NULL
     PyObject_GetBuffer(data, &buffer, PyBUF_SIMPLE)
-    rl_replay_blocks(&log.c, <const uint8_t *>buffer.buf, <size_t>buffer.len, &replay)
-    PyBuffer_Release(&buffer)
-    log.written = replay.written_from
-    return replay.at, replay.sequence, None if replay.batch_at == SIZE_MAX else replay.batch_at
+    try:
+        rl_replay_blocks(&log.c, <const uint8_t *>buffer.buf, <size_t>buffer.len, &replay)
+        log.written = replay.written_from
+        if replay.last_state != NULL:
+            state = (<const char *>replay.last_state)[:len(state)]
+    finally:
+        PyBuffer_Release(&buffer)
+    batch_at = None if replay.batch_at == SIZE_MAX else replay.batch_at
+    return replay.at, replay.sequence, batch_at, state

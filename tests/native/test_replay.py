@@ -12,11 +12,12 @@ from ringleader._reference import log as reference
 from ringleader.consensus import Block, HardState, Ready
 from ringleader.consensus.log import replica_log
 from ringleader.errors import RingleaderError
-from ringleader.storage import record, recovery
+from ringleader.storage import layout, record, recovery
 from ringleader.storage.memory import MemoryDisk
 from ringleader.storage.wal import Wal
 
 WORD, TAG, NO_LIMIT = record.BLOCK | 5 << 8, 77, 2**64 - 1
+STATE = layout.pack_hard_state(HardState(2, "n1", 1))
 IDENTITY = record.LogIdentity("c", 1)
 KERNELS = pytest.mark.parametrize("kernel", [native, reference], ids=["native", "reference"])
 
@@ -24,6 +25,10 @@ KERNELS = pytest.mark.parametrize("kernel", [native, reference], ids=["native", 
 def sealed(first=2, term=2, word=WORD, tag=TAG, sequence=11, durable=10, block=None):
     block = bytes(Block.pack(first, term, [b"abc", b""])) if block is None else block
     return records.seal(word, block, tag, sequence, durable)
+
+
+def committed(state, word=record.HARD_STATE | 5 << 8, **fields):
+    return sealed(word=word, block=layout.pack_hard_state(state), **fields)
 
 
 def begun(kernel):
@@ -49,13 +54,30 @@ def test_a_run_is_appended_up_to_its_limit(kernel):
     data, size = bytes(8) + b"".join(parts), len(parts[0])
     for count, batch_at in enumerate([None, 8, 8 + size, 8 + size]):
         log = begun(kernel)
-        found = kernel.replay_blocks(log, data, 8, WORD, TAG, 10, 10 + count)
-        assert found == (8 + count * size, 10 + count, batch_at)
+        found = kernel.replay_blocks(log, data, 8, WORD, TAG, 10, 10 + count, STATE)
+        assert found == (8 + count * size, 10 + count, batch_at, STATE)
         assert [payload for _, payload in log] == [b"first", *[b"abc", b""] * count]
     assert (log.last_term, log.written_from) == (3, 6)
 
 
+@KERNELS
+def test_a_run_steps_over_commit_indices(kernel):
+    last = HardState(2, "n1", 2)
+    data = sealed() + committed(HardState(2, "n1", 3), sequence=12) + sealed(4, sequence=13)
+    log, batch_at = begun(kernel), len(data)
+    data += committed(last, sequence=14, durable=13)
+    found = kernel.replay_blocks(log, data, 0, WORD, TAG, 10, NO_LIMIT, STATE)
+    assert (*found, log.last) == (len(data), 14, batch_at, layout.pack_hard_state(last), 5)
+    empty = sealed(word=record.HARD_STATE | 5 << 8, block=b"")
+    assert kernel.replay_blocks(log, empty, 0, WORD, TAG, 10, NO_LIMIT, b"") == (0, 10, None, b"")
+
+
 STOPS = {
+    "a new term": committed(HardState(3, "n1", 1)),
+    "another vote": committed(HardState(2, "n2", 1)),
+    "a longer vote": committed(HardState(2, "n11", 1)),
+    "another group's commit": committed(HardState(2, "n1", 2), record.HARD_STATE),
+    "a commit out of sequence": committed(HardState(2, "n1", 2), sequence=12),
     "another kind": sealed(word=WORD + 1),
     "another group": sealed(word=WORD + 256),
     "another tag": sealed(tag=TAG + 1),
@@ -76,7 +98,12 @@ STOPS = {
 @pytest.mark.parametrize("why", STOPS)
 def test_a_run_stops_before_anything_unusual(kernel, why):
     log = begun(kernel)
-    assert kernel.replay_blocks(log, STOPS[why], 0, WORD, TAG, 10, NO_LIMIT) == (0, 10, None)
+    assert kernel.replay_blocks(log, STOPS[why], 0, WORD, TAG, 10, NO_LIMIT, STATE) == (
+        0,
+        10,
+        None,
+        STATE,
+    )
     assert content(log) == content(begun(kernel))
 
 
@@ -86,7 +113,12 @@ def test_nothing_is_read_beyond_the_end(kernel):
     for size in range(len(data)):
         exact = np.frombuffer(data, np.uint8)[:size].copy()  # a sanitizer knows its end
         for at in 0, size, size + 1, 2**40:
-            assert kernel.replay_blocks(log, exact, at, WORD, TAG, 10, NO_LIMIT) == (at, 10, None)
+            assert kernel.replay_blocks(log, exact, at, WORD, TAG, 10, NO_LIMIT, STATE) == (
+                at,
+                10,
+                None,
+                STATE,
+            )
 
 
 def test_a_view_does_not_change():
@@ -94,7 +126,12 @@ def test_a_view_does_not_change():
     log.append(2, [b"seen", b"too"])
     seen = log.entries(1, 4)
     log.truncate(2)
-    assert native.replay_blocks(log, sealed(), 0, WORD, TAG, 10, NO_LIMIT) == (0, 10, None)
+    assert native.replay_blocks(log, sealed(), 0, WORD, TAG, 10, NO_LIMIT, STATE) == (
+        0,
+        10,
+        None,
+        STATE,
+    )
     assert seen.commands() == [b"first", b"seen", b"too"]
 
 
@@ -105,7 +142,7 @@ def test_a_log_becomes_large_in_a_run():
     log.append(1, rows)
     for number in range(1, 40):
         data = sealed(block=bytes(Block.pack(log.last + 1, 1, rows)), sequence=number, durable=0)
-        assert native.replay_blocks(log, data, 0, WORD, TAG, number - 1, NO_LIMIT)[1] == number
+        assert native.replay_blocks(log, data, 0, WORD, TAG, number - 1, NO_LIMIT, b"")[1] == number
     assert (log.rows().reshape(40, 1000, 1000) == rows).all()
 
 
@@ -154,10 +191,14 @@ def test_the_kernel_and_its_reference_stop_at_the_same_record(seed):
             term += random.randrange(2)
             block = Block.pack(first, term, payloads(random), control=random.random() < 0.2)
             durable = random.randrange(9, sequence)
+            if random.random() < 0.3:
+                state = HardState(2, "n1", first - 1)
+                parts.append(committed(state, sequence=sequence, durable=durable))
+                continue
             parts.append(sealed(block=bytes(block), sequence=sequence, durable=durable))
             first = block.last + 1
         data = np.frombuffer(damaged(b"".join(parts), random), np.uint8).copy()
-        arguments = data, 0, WORD, TAG, 10, random.choice([13, NO_LIMIT, NO_LIMIT])
+        arguments = data, 0, WORD, TAG, 10, random.choice([13, NO_LIMIT, NO_LIMIT]), STATE
         ours, plain = begun(native), begun(reference)
         found = native.replay_blocks(ours, *arguments)
         assert found == reference.replay_blocks(plain, *arguments)
@@ -180,6 +221,8 @@ def written(random, shared):
             term += 1
             ready.hard_state = HardState(term)
             lasts[group] = max(0, lasts[group] - random.randrange(4))
+        elif random.random() < 0.5:
+            ready.hard_state = HardState(term, None, lasts[group])
         ready.block = Block.pack(lasts[group] + 1, term, payloads(random))
         lasts[group] = ready.block.last
         wal.group(group).write(ready, lambda _: None)

@@ -19,8 +19,15 @@ def simd_force(level: int) -> None: ...
 def batch_of(payloads: Payloads) -> Sequence[Buffer] | NDArray[np.uint8]: ...
 def exact_payloads(payloads: Payloads) -> tuple[bytes, ...]: ...
 def replay_blocks(
-    log: Log, data: Buffer, at: int, word: int, tag: int, sequence: int, sequence_max: int
-) -> tuple[int, int, int | None]: ...
+    log: Log,
+    data: Buffer,
+    at: int,
+    word: int,
+    tag: int,
+    sequence: int,
+    sequence_max: int,
+    state: bytes,
+) -> tuple[int, int, int | None, bytes]: ...
 
 @final
 class Block:

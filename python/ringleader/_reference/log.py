@@ -56,6 +56,8 @@ if TYPE_CHECKING:
 
 MAGIC = b"RLBK"
 HAS_CONTROL = 1
+#: The kind of a hard state's record. Bytes 8 to 15 of its payload are the commit index.
+HARD_STATE_KIND = 2
 #: Magic, version, flags, first index, count; the CRC; payload bytes.
 FRONT, CRC, BACK = struct.Struct("<4sHHQI"), struct.Struct("<I"), struct.Struct("<Q")
 
@@ -674,20 +676,40 @@ class Log:
 
 
 def replay_blocks(
-    log: Log, data: Buffer, at: int, word: int, tag: int, sequence: int, sequence_max: int
-) -> tuple[int, int, int | None]:
-    """Append the blocks of the records from byte `at` on, as long as they continue the log."""
-    batch_at = None
+    log: Log,
+    data: Buffer,
+    at: int,
+    word: int,
+    tag: int,
+    sequence: int,
+    sequence_max: int,
+    state: bytes,
+) -> tuple[int, int, int | None, bytes]:
+    """Append the blocks of the records from byte `at` on, as long as they continue the log.
+
+    Hard states may stand among them, if they differ from `state` only in their commit index.
+    """
+    batch_at, of_state = None, word & ~0xFF | HARD_STATE_KIND
     while sequence < sequence_max and (found := records.parse(data, at, BLOCK_BYTES_MAX)):
         durable, size = found[3:]
-        if found[:3] != (word, tag, sequence + 1) or durable > sequence:
+        if (
+            found[0] not in (word, of_state)
+            or found[1:3] != (tag, sequence + 1)
+            or durable > sequence
+        ):
             break
         start = at + records.HEADER_BYTES
-        try:
-            log.append_block(memoryview(data)[start : start + size])
-        except (BlockError, VersionError, LogError):
+        payload = bytes(memoryview(data)[start : start + size])
+        if found[0] == word:
+            try:
+                log.append_block(payload)
+            except (BlockError, VersionError, LogError):
+                break
+        elif size == len(state) >= 16 and (payload[:8], payload[16:]) == (state[:8], state[16:]):
+            state = payload
+        else:
             break
         if durable == sequence:
             batch_at = at
         at, sequence = start + size + -size % records.ALIGN_BYTES, sequence + 1
-    return at, sequence, batch_at
+    return at, sequence, batch_at, state

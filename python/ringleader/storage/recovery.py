@@ -11,11 +11,10 @@ of sequence ends its segment. Then:
 
 These rules apply to the whole log, because all groups share one sequence. The contents of the
 records are replayed per group, into a `GroupState`. Most records are blocks that continue their
-group's log. The log's kernel replays runs of those, with the same checks, and never refuses one: it
-stops, and leaves that record to the rules here.
+group's log, or hard states that only move its commit index. The log's kernel replays runs of those,
+with the same checks, and never refuses one: it stops, and leaves that record to the rules here.
 
-A restarted log never appends to an old segment. So a torn tail is never continued, and does no harm
-if it reappears.
+A restarted log appends only after the cut is durable, so a torn tail is never continued.
 
 After a failed sync, data may be readable but not on disk (`storage.files`). This can affect only
 the last batch, because a batch starts only after the previous sync succeeded. So recovery rewrites
@@ -46,6 +45,7 @@ _SEQUENCE_MAX = 2**64 - 1
 class GroupState:
     """The recovered state of one group.
 
+    packed      the payload of the last hard state, or no bytes.
     live        where the group's entries are, see `layout.live_after`.
     aside       the blocks aside, by ascending number.
     next_aside  a number above all of those.
@@ -56,6 +56,7 @@ class GroupState:
         #: The highest segment version so far.
         self.version = version
         self.hard_state = HardState()
+        self.packed = b""
         self.founding: Founding | None = None
         self.log = replica_log()
         self.snapshot: SnapshotRecord | None = None
@@ -103,10 +104,7 @@ class GroupState:
         if kind == record.BLOCK:
             self._replay_block(number, Block(found.payload))
         elif kind == record.HARD_STATE:
-            state = layout.unpack_hard_state(bytes(found.payload))
-            if state.term < self.hard_state.term:
-                raise FormatError(f"term {state.term} goes back from {self.hard_state.term}")
-            self.hard_state = state
+            self.replay_hard_state(bytes(found.payload))
         elif kind == record.MARK:
             self.founding = layout.unpack_founding(bytes(found.payload)) or self.founding
         elif kind == record.SNAPSHOT:
@@ -117,6 +115,12 @@ class GroupState:
             self._replay_aside(*layout.unpack_aside(bytes(found.payload)))
         elif kind == record.FORGET:
             self._replay_forget(layout.unpack_number(bytes(found.payload)))
+
+    def replay_hard_state(self, packed: bytes) -> None:
+        state = layout.unpack_hard_state(packed)
+        if state.term < self.hard_state.term:
+            raise FormatError(f"term {state.term} goes back from {self.hard_state.term}")
+        self.hard_state, self.packed = state, packed
 
     def _replay_block(self, number: int, block: Block) -> None:
         first = block.first
@@ -242,6 +246,8 @@ class Recovery:
 
     segments    the numbers of its segments, ascending and without gaps.
     sequence    the sequence of the last record.
+    end         the byte at which that record ends in the last segment.
+    watermark   the sequence up to which the watermark says that the log is durable, or 0.
     version     the highest segment version.
     groups      the state of each group.
     next_file   a number that no snapshot file has.
@@ -262,6 +268,8 @@ class Recovery:
         self.has_begun = has_begun
         self.segments: list[int] = []
         self.sequence = 0
+        self.end = 0
+        self.watermark = 0
         self.version = layout.VERSION_SHARED if shared else layout.VERSION_PLAIN
         self.groups: dict[int, GroupState] = {}
         self.next_file = 1
@@ -280,7 +288,15 @@ class Recovery:
             StorageError: the log has another identity or a newer format, or cannot be read.
             LogDamagedError: the log has damage that a crash cannot explain.
         """
-        watermark = self._read_watermark()  # first, because an examined log may be growing
+        self.read()
+        for group in self.groups.values():
+            group.open_snapshot(self.disk, self.identity.tag)
+        self._clean_up()
+
+    def read(self) -> None:
+        """Read only the segments, and change nothing. It raises what `run` does, and `groups` then
+        has the state before the damage."""
+        watermark = self.watermark = self._read_watermark()  # first, because the log may be growing
         kinds: dict[str, list[int]] = {"log": [], "snapshot": [], "part": []}
         for name in self.disk.names():
             if (parsed := layout.parse_name(name)) is not None:
@@ -300,8 +316,6 @@ class Recovery:
             )
         for group in self.groups.values():
             group.check_end(self.segments)
-            group.open_snapshot(self.disk, self.identity.tag)
-        self._clean_up()
 
     def _read_watermark(self) -> int:
         """The sequence up to which the watermark says that the log is durable, or 0."""
@@ -358,7 +372,7 @@ class Recovery:
             # The last segment is read once and kept, to rewrite the very bytes that were replayed.
             data = reader.read(0, reader.total_bytes)
             view = memoryview(data)
-            end = self._read_records(number, view, 0, None)
+            end = self.end = self._read_records(number, view, 0, None)
             if end:
                 self._last_batch = name, self._batch_at, view[self._batch_at : end]
             later = numbers[place + 1 :]
@@ -472,7 +486,8 @@ class Recovery:
     def _replay_run(
         self, number: int, view: memoryview, offset: int, at: int, limit: int | None
     ) -> int:
-        """Replay the blocks from `at` on that continue one group's log. Returns where they end.
+        """Replay the blocks from `at` on that continue one group's log, and its commit indices
+        among them. Returns where they end.
 
         They overwrite nothing that a snapshot covers, because a log never ends before its snapshot.
         """
@@ -480,9 +495,12 @@ class Recovery:
         if header is None or (group := self.groups.get(header[1])) is None:
             return at
         first, sequence_max = group.log.last + 1, _SEQUENCE_MAX if limit is None else limit - 1
-        end, self.sequence, batch_at = log_kernel.replay_blocks(
-            group.log, view, at, header[0], self.identity.tag, self.sequence, sequence_max
+        tag = self.identity.tag
+        end, self.sequence, batch_at, packed = log_kernel.replay_blocks(
+            group.log, view, at, header[0], tag, self.sequence, sequence_max, group.packed
         )
+        if packed != group.packed:
+            group.replay_hard_state(packed)
         if end > at:
             layout.live_after(group.live, number, first)
         if batch_at is not None:
