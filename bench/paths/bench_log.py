@@ -10,10 +10,11 @@ from __future__ import annotations
 import mmap
 import operator
 import pickle
+import sqlite3
 import struct
 import zlib
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -375,19 +376,60 @@ def test_recover(compare: Compare, tmp_path: Path, has_segments: bool, size: int
     compare(Case(title, "entry", contestants, [Within(2.5, READING)], in_cpu_time=True))
 
 
+def with_sqlite(stack: ExitStack, path: Path, payloads: list[bytes], calls: int) -> Contestant:
+    base = stack.enter_context(closing(sqlite3.connect(path)))
+    for setting in "journal_mode = wal", "synchronous = full", "fullfsync = on":
+        base.execute(f"pragma {setting}")
+    base.execute("create table log (number integer primary key, payload blob)")
+    rows = [(payload,) for payload in payloads]
+
+    def lap() -> int:
+        before = base.total_changes
+        for _ in range(calls):
+            with base:
+                base.executemany("insert into log (payload) values (?)", rows)
+        return base.total_changes - before
+
+    return Contestant("SQLite", lap, calls * len(rows))
+
+
+def with_lmdb(
+    stack: ExitStack, path: Path, payloads: list[bytes], calls: int
+) -> Contestant | Absent:
+    if reason := missing("LMDB"):
+        return Absent("LMDB", reason)
+    import lmdb
+
+    base = stack.enter_context(lmdb.open(str(path), map_size=2**34, sync=True, metasync=True))
+
+    def lap() -> int:
+        before = last = base.stat()["entries"]
+        for _ in range(calls):
+            keys = np.arange(last, last + len(payloads), dtype=">u8").view("V8").tolist()
+            with base.begin(write=True) as change:
+                last += change.cursor().putmulti(zip(keys, payloads, strict=True), append=True)[1]
+        return last - before
+
+    return Contestant("LMDB", lap, calls * len(payloads))
+
+
 @pytest.mark.parametrize("size", [100, 100_000])
 @pytest.mark.headline("100000")
 def test_append_durably(compare: Compare, tmp_path: Path, size: int) -> None:
     """Each lap appends to a log that keeps growing, and waits for the disk after each array.
 
     The plain file gets the bytes of the arrays. The log adds 16 bytes to each row, computes two
-    checksums, and keeps the rows in memory too.
+    checksums, and keeps the rows in memory too. SQLite and LMDB store each row under its index, in
+    one synced transaction for each array. They get the rows as `bytes` that were made beforehand.
     """
     rows = np.random.default_rng(SEED).integers(0, 256, (scaled(size, 10), COMMAND_BYTES), np.uint8)
     calls = scaled(50 if size == 100 else 2, 2)
     count = calls * len(rows)
+    payloads = [row.tobytes() for row in rows]
 
-    with DurableLog(tmp_path / "log") as log, (tmp_path / "plain").open("wb") as file:
+    with ExitStack() as stack:
+        log = stack.enter_context(DurableLog(tmp_path / "log"))
+        file = stack.enter_context((tmp_path / "plain").open("wb"))
 
         def with_log() -> int:
             before = log.last
@@ -404,6 +446,8 @@ def test_append_durably(compare: Compare, tmp_path: Path, size: int) -> None:
 
         contestants = [
             Contestant("ringleader", with_log, count, "ours"),
+            with_sqlite(stack, tmp_path / "sqlite", payloads, calls),
+            with_lmdb(stack, tmp_path / "lmdb", payloads, calls),
             Contestant("a plain write and sync of the rows", with_file, count, "floor"),
         ]
         compare(Case(f"`DurableLog.append` of rows, {size:,} at a time", "entry", contestants))

@@ -71,6 +71,11 @@ LIBRARIES = {
         "A C program runs the whole group, with its storage and its messages in memory. "
         "Followers learn of a commit with the next entries, which saves messages."
     ),
+    "LMDB": Library(
+        "It commits each batch as one transaction, with `append` and its default of syncing both "
+        "the data and the meta page.",
+        "lmdb",
+    ),
     "mmh3": Library("It replaces a hash function that a peer has written in Python.", "mmh3"),
     "numba": Library(
         "It compiles loops that were written for these benchmarks, before the time is taken. "
