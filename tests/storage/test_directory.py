@@ -11,14 +11,12 @@ import subprocess
 import sys
 import time
 import types
-from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
-from support.needs import NEEDS_ROOT
 
 from ringleader import kernels
 from ringleader.consensus.log import Block
@@ -751,18 +749,6 @@ def test_a_lock_alone(tmp_path: Path) -> None:
         with pytest.raises(StorageError, match="another process"):
             Directory(tmp_path)
     Directory(tmp_path, segment_bytes=SMALL).close()
-
-
-@pytest.fixture
-def tiny(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 1 MiB."""
-    mount = ["mount", "-t", "tmpfs", "-o", "size=1m", "ringleader", str(tmp_path)]
-    try:
-        subprocess.run(mount, check=True, capture_output=True)
-    except (OSError, subprocess.CalledProcessError):
-        pytest.skip(NEEDS_ROOT)
-    yield tmp_path
-    subprocess.run(["umount", "--lazy", str(tmp_path)], check=True)
 
 
 def test_a_snapshot_without_room_fails_only_itself(tiny: Path) -> None:

@@ -76,6 +76,12 @@ def unlock(fd: int) -> None:
             fcntl.flock(fd, fcntl.LOCK_UN)
 
 
+def bypass_cache(fd: int) -> None:
+    """Turn O_DIRECT on for an open file. Its file system must support that."""
+    if sys.platform != "win32":
+        fcntl.fcntl(fd, fcntl.F_SETFL, fcntl.fcntl(fd, fcntl.F_GETFL) | getattr(os, "O_DIRECT", 0))
+
+
 def open_max() -> int:
     """Return how many files and sockets this process may have open."""
     if sys.platform == "win32":

@@ -71,10 +71,23 @@ SNAPSHOT_SYNC_BYTES: Final = 2**18
 #: A deleted file of this size is freed by another thread, in steps of twice this size. A sync of
 #: the log waits for the step in progress.
 FILE_LARGE_BYTES: Final = 2**19
-#: The records of a batch are joined into one buffer only up to this size.
-WAL_JOIN_BYTES_MAX: Final = 2**20
+#: The records of a batch are joined into one buffer only up to this size. The allocator returns
+#: larger copies to the system, so each would pay for new pages.
+WAL_JOIN_BYTES_MAX: Final = 2**18
 #: A `DurableLog` writes and syncs a large append in blocks of this size. An entry may be larger.
 DURABLE_LOG_BLOCK_BYTES: Final = 2**22
+#: Its appends leave this much of a segment's file to truncations and compactions on a full disk.
+DURABLE_LOG_HEADROOM_BYTES: Final = 2**17
+#: For an append below this size, it writes zeros ahead. They would only slow a larger one down.
+DURABLE_LOG_SMALL_BYTES: Final = 2**18
+#: The most zeros by which its segment grows beyond what an append needs.
+DURABLE_LOG_AHEAD_BYTES: Final = 2**20
+#: Obsolete segments that it keeps for reuse, beside the spare.
+DURABLE_LOG_RECYCLED_MAX: Final = 2
+#: It has room for at least this many segments on its disk, because it frees only whole ones.
+DURABLE_LOG_DISK_SEGMENTS_MIN: Final = 8
+#: Attempts to read a folder that another process changes meanwhile.
+DURABLE_LOG_READS_MAX: Final = 20
 #: Time in each turn for all replicas to apply entries, and to send and restore snapshots.
 REPLICAS_TURN_S: Final = 0.005
 #: The least time that deferred work of replicas gets in a turn that has little else to do.

@@ -1,8 +1,8 @@
 """Durable storage for consensus cores, and `DurableLog` for a log without consensus.
 
-`files` is the interface of a disk, and `directory` (with `spares`) a real one. `record` frames
-records. `wal` (with `group_log`) writes the log of a node's groups, and `recovery` reads it at a
-start. `examine` reads a log without changing it. `memory` is storage without a disk.
+`files` is the interface of a disk, and `directory` (with `spares` and `room`) a real one. `record`
+frames records. `wal` (with `group_log`) writes the log of a node's groups, and `recovery` reads it
+at a start. `examine` reads a log without changing it. `memory` is storage without a disk.
 """
 
 from typing import TYPE_CHECKING

@@ -9,6 +9,7 @@ cdef class _File:
     cdef public object fd
     cdef public int64_t end
     cdef public int64_t written
+    cdef public int64_t size
     cdef public bint direct
     cdef public list parts
     cdef public bytes tail
@@ -28,6 +29,7 @@ cdef class Directory:
     cdef public dict _files
     cdef public dict _jobs
     cdef public int64_t _token
+    cdef public int64_t _synced_bytes
     cdef public bint _closed
     cdef public object _writer
     cdef public object _spares
@@ -39,6 +41,8 @@ cdef class Directory:
     cpdef sync(self, name, done)
     @cython.locals(file=_File)
     cpdef write_watermark(self, data, after=*)
+    @cython.locals(file=_File)
+    cpdef make_room(self, name, int64_t count, int64_t headroom)
     @cython.locals(file=_File)
     cdef _deliver(self, token, number, nanoseconds)
     cdef _check_usable(self)

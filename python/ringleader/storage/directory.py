@@ -17,6 +17,10 @@ A sync is fast because it only has to write the bytes:
 So a segment ends with zeros, or with old records that are out of sequence. The worker writes the
 watermark right after a segment's sync, into the page cache.
 
+A node opens its directory once, and prepares whole segments from the start. A *frugal* directory is
+for a log that is opened often, or may fill its disk. Its segments grow through `make_room`, and it
+prepares spares only while the log is busy. See `ringleader.storage.room`.
+
 An open `Directory` locks the file `LOCK`, so only one process can use it. Other users of the
 machine can neither read nor lock its files. A forked child does not inherit the lock, and cannot
 write through its parent's `Directory`.
@@ -31,17 +35,18 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import TracebackType
+from typing import NamedTuple
 
 from ringleader._internal import descriptors
 from ringleader._internal.inheritance import keep_from_children
 from ringleader.errors import MisuseError, StorageError
 from ringleader.kernels import writer
-from ringleader.limits import WAL_FILE_BYTES
-from ringleader.storage import durable, freeing, layout, record
+from ringleader.limits import DURABLE_LOG_AHEAD_BYTES, DURABLE_LOG_SMALL_BYTES, WAL_FILE_BYTES
+from ringleader.storage import durable, freeing, layout, record, room
 from ringleader.storage.files import Bytes, Done
 from ringleader.storage.spares import MAKING_NAME, SPARE_NAME, SPARE_TOKEN, Spares, is_spare
 
-__all__ = ["LOCK_NAME", "SPARE_NAME", "Directory", "FileReader", "failure", "locked"]
+__all__ = ["LOCK_NAME", "SPARE_NAME", "Advice", "Directory", "FileReader", "failure", "locked"]
 
 LOCK_NAME = "LOCK"
 #: The lanes of the worker.
@@ -54,12 +59,12 @@ _DIRECT = getattr(os, "O_DIRECT", 0)
 #: Without `os.pread`, threads that read one file share its position.
 _seeking = threading.Lock()
 
-#: Advice for the operator, by errno.
+#: Advice by errno.
 _ADVICE = {
-    errno.ENOSPC: "free some space there or enlarge the disk, then start the node again",
-    errno.EDQUOT: "raise the quota or free some space there, then start the node again",
-    errno.EFBIG: "raise the file size limit, then start the node again",
-    errno.EIO: "the disk may be failing: check the system log before you start the node again",
+    errno.ENOSPC: "free some space there or enlarge the disk, then {again}",
+    errno.EDQUOT: "raise the quota or free some space there, then {again}",
+    errno.EFBIG: "raise the file size limit, then {again}",
+    errno.EIO: "the disk may be failing: check the system log before you {again}",
     errno.EACCES: "give this user access to it",
     errno.EROFS: "mount it writable",
     errno.EMFILE: "raise the limit on open files (ulimit -n)",
@@ -67,12 +72,27 @@ _ADVICE = {
 }
 
 
-def failure(path: Path, what: str, error: OSError) -> StorageError:
+class Advice(NamedTuple):
+    """The words of storage's errors that depend on who uses it.
+
+    again       how to go on once the cause is removed.
+    own_lock    the message if this process has the directory open already, or None for the same
+                message as for another process.
+    """
+
+    again: str
+    own_lock: str | None = None
+
+
+FOR_NODE = Advice("start the node again")
+
+
+def failure(path: Path, what: str, error: OSError, advice: Advice = FOR_NODE) -> StorageError:
     """A `StorageError` with the file, the failed operation, advice, and the errno of `error`."""
     number = error.errno or 0
     reason = error.strerror or os.strerror(number) or str(error)
-    advice = _ADVICE.get(number)
-    return _numbered(f"{path}: {what}: {reason}" + (f": {advice}" if advice else ""), number)
+    remedy = _ADVICE.get(number, "").format(again=advice.again)
+    return _numbered(f"{path}: {what}: {reason}" + (f": {remedy}" if remedy else ""), number)
 
 
 def _numbered(text: str, number: int) -> StorageError:
@@ -84,10 +104,11 @@ def _numbered(text: str, number: int) -> StorageError:
 class FileReader:
     """An open file: a `storage.files.Reader`."""
 
-    __slots__ = ("_fd", "_path", "total_bytes")
+    __slots__ = ("_advice", "_fd", "_path", "total_bytes")
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, advice: Advice = FOR_NODE) -> None:
         self._fd = -1
+        self._advice = advice
         self._path = path
         try:
             self._fd = descriptors.open_removable(path)
@@ -95,7 +116,7 @@ class FileReader:
         except FileNotFoundError:
             raise StorageError(f"{path}: there is no such file") from None
         except OSError as error:
-            raise failure(path, "it cannot be opened", error) from error
+            raise failure(path, "it cannot be opened", error, advice) from error
 
     def read(self, offset: int, count: int) -> bytes:
         """See `storage.files.Reader`."""
@@ -112,7 +133,8 @@ class FileReader:
                 offset += len(piece)
                 count -= len(piece)
         except OSError as error:
-            raise failure(self._path, f"byte {offset} cannot be read", error) from error
+            what = f"byte {offset} cannot be read"
+            raise failure(self._path, what, error, self._advice) from error
         return pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def __del__(self) -> None:
@@ -125,14 +147,15 @@ class _File:
 
     end         offset of the next append.
     parts       bytes appended since the last sync, which ends at `written`.
+    size        the size of the file, once `make_room` has grown it.
     tail        with O_DIRECT, the bytes from the start of the last block to `written`.
     syncs       number of syncs in progress.
     then        the watermark's descriptor and the bytes to write there after the next sync.
     """
 
     __slots__ = (
-        *("closes", "direct", "end", "fd", "is_log", "parts", "path", "syncs", "tail"),
-        *("then", "wants_spare", "written"),
+        *("closes", "direct", "end", "fd", "is_log", "parts", "path", "size", "syncs"),
+        *("tail", "then", "wants_spare", "written"),
     )
 
     def __init__(self, path: Path, fd: int, end: int, direct: bool, is_log: bool) -> None:
@@ -140,6 +163,7 @@ class _File:
         self.is_log = is_log
         self.fd = fd
         self.end = self.written = end
+        self.size = 0
         self.direct = direct
         self.parts: list[Bytes] = []
         self.tail = b""
@@ -166,6 +190,9 @@ class Directory:
         segment_bytes: size to which segments are preallocated; 0 turns that off.
         direct: bypass the page cache for the log, if possible.
         observe: called by `poll()` for each sync of the log, with its bytes and seconds on disk.
+        frugal: take space only as `make_room` asks for it, and keep at most a few spare segments.
+            The log's snapshots must be tiny.
+        advice: what errors tell the user to do.
 
     Attributes:
         failed: the error that stopped all writes, or None. A failed sync leaves the files in an
@@ -184,11 +211,21 @@ class Directory:
         segment_bytes: int = WAL_FILE_BYTES,
         direct: bool = True,
         observe: Callable[[int, float], None] | None = None,
+        frugal: bool = False,
+        advice: Advice = FOR_NODE,
     ) -> None:
         self.path = Path(path).absolute()  # the program may change its working directory
         self.failed: StorageError | None = None
         self.observe = observe
-        self._segment_bytes = -(-segment_bytes // _BLOCK_BYTES) * _BLOCK_BYTES
+        self._advice = advice
+        self._segment_bytes = _whole_blocks(segment_bytes)
+        self._is_frugal = frugal
+        self._reserve = room.Reserve(self.path)
+        #: Where the segments end that a frugal directory has wiped instead of truncating them.
+        self._ends: dict[str, int] = {}
+        #: The bytes synced since the start, and the last segment for which that asked for a spare.
+        self._synced_bytes = 0
+        self._spared: str | None = None
         self._files: dict[str, _File] = {}
         #: Syncs in progress, by token.
         self._jobs: dict[int, _Job] = {}
@@ -196,33 +233,33 @@ class Directory:
         #: The watermark's file, from its first write on.
         self._watermark: _File | None = None
         self._closed = False
+        self._directory_fd = -1
         descriptors.reserve_standard()
         try:
             durable.make_directory(self.path)
         except OSError as error:
-            raise failure(self.path, "the directory cannot be created", error) from error
-        self._lock = _Lock(self.path / LOCK_NAME)
-        self._directory_fd = -1
+            raise self._failure(self.path, "the directory cannot be created", error) from error
+        self._lock = _Lock(self.path / LOCK_NAME, advice)
         try:
-            durable.tighten(self.path / name for name in os.listdir(self.path) if _is_ours(name))
+            durable.tighten(self.path / name for name in os.listdir(self.path) if is_ours(name))
             if hasattr(os, "O_DIRECTORY"):
                 self._directory_fd = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
             self._direct = _DIRECT if direct and self._takes_direct() else 0
             self._writer = writer.Writer(3)
             self._spares = Spares(
-                self.path, self._directory_fd, self._segment_bytes, self._writer, _BESIDE
+                self.path, self._directory_fd, self._segment_bytes, self._writer, _BESIDE, frugal
             )
             try:
                 self._prepare()
-            except OSError:
+            except BaseException:
                 self._writer.close()
                 self._spares.close()
                 raise
-        except OSError as error:
+        except BaseException as error:
             self._release()
-            if isinstance(error, StorageError):
+            if isinstance(error, StorageError) or not isinstance(error, OSError):
                 raise
-            raise failure(self.path, "the directory cannot be used", error) from error
+            raise self._failure(self.path, "the directory cannot be used", error) from error
 
     # --- the interface of storage ------------------------------------------------------------
 
@@ -232,7 +269,7 @@ class Directory:
             with os.scandir(self.path) as entries:
                 found = [entry.name for entry in entries if entry.is_file(follow_symlinks=False)]
         except OSError as error:
-            raise failure(self.path, "the directory cannot be read", error) from error
+            raise self._failure(self.path, "the directory cannot be read", error) from error
         return sorted(name for name in found if not _is_own(name))
 
     def create(self, name: str) -> None:
@@ -243,15 +280,20 @@ class Directory:
         is_log = name.endswith(".log")
         is_made = is_log and self._segment_bytes > 0
         try:
-            if is_made and self._spares.is_ready():
+            if is_log and (is_made or self._is_frugal) and self._spares.is_ready():
                 if path.exists():
                     raise FileExistsError
                 os.rename(self.path / SPARE_NAME, path)
                 fd = os.open(path, os.O_RDWR | _BINARY | self._direct)
+            elif self._is_frugal and not is_log:
+                if path.exists():
+                    raise FileExistsError
+                self._reserve.take(path)
+                fd = os.open(path, os.O_RDWR | _BINARY)
             else:
                 flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | _BINARY
                 fd = os.open(path, flags | (self._direct if is_made else 0), durable.FILE_MODE)
-                if is_made:
+                if is_made and not self._is_frugal:
                     _allocate(fd, self._segment_bytes, path)
         except FileExistsError:
             raise StorageError(f"{path}: there is a file of this name") from None
@@ -263,7 +305,7 @@ class Directory:
         if is_log:
             self._close_logs()
         file = self._files[name] = _File(path, fd, 0, is_made and bool(self._direct), is_log)
-        file.wants_spare = is_made
+        file.wants_spare = is_made and not self._is_frugal
         self._spares.recycles = self._spares.recycles or is_made
 
     def append(self, name: str, data: Bytes) -> None:
@@ -285,6 +327,7 @@ class Directory:
         if file is None:
             file = self._open_again(name)
         count = file.end - file.written
+        self._synced_bytes += count
         parts, file.parts = file.parts, []
         then, file.then = file.then, None
         file.syncs += 1
@@ -334,7 +377,7 @@ class Directory:
         except OSError as error:
             if isinstance(error, StorageError):
                 raise
-            raise self._fail(failure(path, "it cannot be made durable", error)) from error
+            raise self._fail(self._failure(path, "it cannot be made durable", error)) from error
 
     def rewrite(self, name: str, offset: int, data: Bytes) -> None:
         """See `storage.files.Disk`."""
@@ -347,14 +390,14 @@ class Directory:
             finally:
                 os.close(fd)
         except OSError as error:
-            raise self._fail(failure(path, "it cannot be rewritten", error)) from error
+            raise self._fail(self._failure(path, "it cannot be rewritten", error)) from error
 
     def open(self, name: str) -> FileReader:
         """See `storage.files.Disk`."""
         file = self._files.get(name)
         if file is not None and file.parts:
             self._write_out(file)
-        return FileReader(self.path / name)
+        return FileReader(self.path / name, self._advice)
 
     def truncate(self, name: str, total_bytes: int) -> None:
         """See `storage.files.Disk`."""
@@ -362,9 +405,13 @@ class Directory:
         path = self.path / name
         self._forget(name)
         try:
-            os.truncate(path, total_bytes)
+            if self._is_frugal and name.endswith(".log"):
+                room.wipe(path, total_bytes)
+                self._ends[name] = total_bytes
+            else:
+                os.truncate(path, total_bytes)
         except OSError as error:
-            raise self._fail(failure(path, "it cannot be truncated", error)) from error
+            raise self._fail(self._failure(path, "it cannot be truncated", error)) from error
 
     def rename(self, old: str, new: str) -> None:
         """See `storage.files.Disk`."""
@@ -375,23 +422,32 @@ class Directory:
         except FileNotFoundError:
             raise StorageError(f"{self.path / old}: there is no such file") from None
         except OSError as error:
-            raise self._fail(failure(self.path / old, "it cannot be renamed", error)) from error
+            raise self._fail(
+                self._failure(self.path / old, "it cannot be renamed", error)
+            ) from error
 
     def delete(self, name: str) -> None:
         """See `storage.files.Disk`."""
         self._check_usable()
         self._forget(name)
+        path, is_log = self.path / name, name.endswith(".log")
         try:
-            if not (name.endswith(".log") and self._spares.recycle(self.path / name)):
-                freeing.unlink(self.path / name)
+            if is_log and self._spares.recycle(path):
+                return
+            if not self._is_frugal or os.name == "nt":
+                freeing.unlink(path)
+            elif is_log or not self._reserve.recycle(path):
+                os.unlink(path)  # the next append may need the space
         except FileNotFoundError:
             raise StorageError(f"{self.path / name}: there is no such file") from None
         except OSError as error:
-            raise self._fail(failure(self.path / name, "it cannot be deleted", error)) from error
+            raise self._fail(
+                self._failure(self.path / name, "it cannot be deleted", error)
+            ) from error
 
     def read_watermark(self) -> bytes:
         """See `storage.files.WatermarkDisk`."""
-        return read_watermark(self.path)
+        return read_watermark(self.path, self._advice)
 
     def write_watermark(self, data: bytes, after: str | None = None) -> None:
         """See `storage.files.WatermarkDisk`."""
@@ -408,7 +464,7 @@ class Directory:
                 file.then = (self._watermark.fd, data)
         except OSError as error:
             path = self.path / layout.WATERMARK_NAME
-            raise self._fail(failure(path, "it cannot be written", error)) from error
+            raise self._fail(self._failure(path, "it cannot be written", error)) from error
 
     def sync_watermark(self) -> None:
         """See `storage.files.WatermarkDisk`. If the sync fails, so does the next write."""
@@ -421,6 +477,61 @@ class Directory:
     def free_spares(self) -> None:
         """Delete the segments that are kept for reuse, as far as the disk lacks the room."""
         self._spares.keep_what_fits()
+
+    # --- room in a frugal directory ----------------------------------------------------------
+
+    def make_room(self, name: str | None, count: int, headroom: int) -> OSError | None:
+        """Take the space for `count` more bytes of a segment, and `headroom` bytes after them.
+
+        Returns the error if there is no room. The directory then still works.
+
+        Args:
+            name: the segment, or None for the next one that is created.
+        """
+        self._check_usable()
+        is_small = count < DURABLE_LOG_SMALL_BYTES
+        if name is None:
+            self._await_spare()
+            return self._grow(None, count + headroom, is_small)
+        file = self._files.get(name)
+        if file is None:
+            file = self._open_again(name)
+        is_busy = min(file.end, self._synced_bytes) > self._segment_bytes // _SPARE_AT
+        if is_small and is_busy and name != self._spared:
+            self._spared = name
+            self._spares.want()
+        needed = file.end + count + headroom
+        return None if needed <= file.size else self._grow(file, needed, is_small)
+
+    def make_room_for_snapshot(self) -> OSError | None:
+        """Take the space for the next snapshot's file. Returns the error if there is no room."""
+        try:
+            self._reserve.require()
+        except OSError as error:
+            return error
+        return None
+
+    def _grow(self, file: _File | None, needed: int, is_small: bool) -> OSError | None:
+        """Grow a segment, or the spare. The more the log has written, the larger are the steps."""
+        path = self.path / SPARE_NAME if file is None else file.path
+        ahead = min(self._synced_bytes, DURABLE_LOG_AHEAD_BYTES) if is_small else 0
+        self._reserve.fill()
+        try:
+            try:
+                size = room.grow(path, _whole_blocks(needed + ahead), with_zeros=is_small)
+            except OSError:
+                self._await_spare()
+                self._spares.discard()
+                size = room.grow(path, _whole_blocks(needed), with_zeros=is_small)
+        except OSError as error:
+            return error
+        if file is not None:
+            file.size = size - size % _BLOCK_BYTES  # a direct write fills its last block
+        return None
+
+    def _await_spare(self) -> None:
+        while self._spares.busy:
+            self.wait()
 
     # --- completions -------------------------------------------------------------------------
 
@@ -460,13 +571,18 @@ class Directory:
     def close(self) -> None:
         """Wait for syncs in progress, skip their callbacks, sync the watermark, and unlock the
         directory. Bytes that were appended but not synced are dropped."""
-        if not self._closed:
+        if self._closed:
+            return
+        try:
             self._closed = True
             self._writer.close()
             self._spares.close()
-            if self._watermark is not None and self.failed is None:
-                with contextlib.suppress(OSError):  # the log itself is durable
-                    descriptors.sync(self._watermark.fd, data_only=True)
+            if self._lock.is_held():  # a forked child leaves the files to its parent
+                self._spares.discard()
+                if self._watermark is not None and self.failed is None:
+                    with contextlib.suppress(OSError):  # the log itself is durable
+                        descriptors.sync(self._watermark.fd, data_only=True)
+        finally:
             self._release()
 
     def __enter__(self) -> Directory:
@@ -484,7 +600,7 @@ class Directory:
         """Handle a completed job for the spare. Only a failed sync of the directory is fatal."""
         if number and self._spares.unwiped:
             error = OSError(number, os.strerror(number))
-            self._fail(failure(self.path, "its names cannot be made durable", error))
+            self._fail(self._failure(self.path, "its names cannot be made durable", error))
         self._spares.made(number)
 
     def _deliver(self, token: int, number: int, nanoseconds: int) -> None:
@@ -515,6 +631,9 @@ class Directory:
             self._check_open()
             raise StorageError(str(self.failed))
 
+    def _failure(self, path: Path, what: str, error: OSError) -> StorageError:
+        return failure(path, what, error, self._advice)
+
     def _fail(self, error: StorageError) -> StorageError:
         if self.failed is None:
             self.failed = error
@@ -525,10 +644,11 @@ class Directory:
         snapshot, which its writer can delete."""
         if path.suffix == ".part" and layout.parse_name(path.name) is not None:
             return _numbered(f"{path}: {what}: {error.strerror}", error.errno or 0)
-        return self._fail(failure(path, what, error))
+        return self._fail(self._failure(path, what, error))
 
     def _release(self) -> None:
-        """Close all descriptors."""
+        """Close all descriptors. The lock's is first, so that no exception can leave it open."""
+        self._lock.close()
         under_way = [file for file, _, _ in self._jobs.values()]
         for file in {*self._files.values(), *under_way, self._watermark}:
             if file is not None:
@@ -539,7 +659,6 @@ class Directory:
         if self._directory_fd >= 0:
             os.close(self._directory_fd)
             self._directory_fd = -1
-        self._lock.close()
 
     def _submit(
         self,
@@ -562,16 +681,19 @@ class Directory:
                 path = file.path
                 file.syncs -= 1
             reason = error if isinstance(error, OSError) else OSError(errno.ENOMEM, "")
-            raise self._fail(failure(path, "it cannot be made durable", reason)) from error
+            raise self._fail(self._failure(path, "it cannot be made durable", reason)) from error
         self._jobs[self._token] = job
 
     def _open_again(self, name: str) -> _File:
         """Open an existing file for appending."""
-        path = self.path / name
+        path, is_log = self.path / name, name.endswith(".log")
+        is_direct = is_log and self._is_frugal and bool(self._direct)
         fd = self._open_removable(path)
-        file = self._files[name] = _File(
-            path, fd, os.fstat(fd).st_size, False, name.endswith(".log")
-        )
+        end = self._ends.pop(name, os.fstat(fd).st_size)
+        file = self._files[name] = _File(path, fd, end, is_direct, is_log)
+        if is_direct:
+            file.tail = self.open(name).read(end - end % _BLOCK_BYTES, end % _BLOCK_BYTES)
+            descriptors.bypass_cache(fd)
         return file
 
     def _open_removable(self, path: Path) -> int:
@@ -581,7 +703,7 @@ class Directory:
         except FileNotFoundError:
             raise StorageError(f"{path}: there is no such file") from None
         except OSError as error:
-            raise self._fail(failure(path, "it cannot be opened", error)) from error
+            raise self._fail(self._failure(path, "it cannot be opened", error)) from error
 
     def _forget(self, name: str) -> None:
         """Close a file as soon as it has no sync in progress."""
@@ -616,12 +738,12 @@ class Directory:
             finally:
                 os.close(fd)
         except OSError as error:
-            raise self._fail(failure(file.path, "it cannot be written", error)) from error
+            raise self._fail(self._failure(file.path, "it cannot be written", error)) from error
 
     # --- startup -----------------------------------------------------------------------------
 
     def _prepare(self) -> None:
-        """Delete old spares, and wait for a new one."""
+        """Delete old spares, and wait for a new one. A frugal directory only fills its reserve."""
         # An old spare may have been in use as a segment, if a crash undid its rename. Its records
         # are useless, and have sequences that the log has yet to use.
         for name in os.listdir(self.path):
@@ -631,10 +753,12 @@ class Directory:
                 except OSError as error:
                     if freeing.is_deleted(name):  # a reader still has it open
                         continue
-                    raise failure(self.path / name, "it cannot be deleted", error) from error
-        self._spares.want()
-        while self._spares.busy:
-            self.wait()
+                    raise self._failure(self.path / name, "it cannot be deleted", error) from error
+        if self._is_frugal:
+            self._reserve.fill()
+        else:
+            self._spares.want()
+            self._await_spare()
 
     def _takes_direct(self) -> bool:
         """Whether the log can be written with O_DIRECT here.
@@ -650,7 +774,7 @@ class Directory:
         try:
             fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | _DIRECT, durable.FILE_MODE)
         except OSError as error:
-            if error.errno == errno.EINVAL:
+            if error.errno in (errno.EINVAL, errno.ENOSPC, errno.EDQUOT):
                 return False
             raise
         try:
@@ -667,20 +791,25 @@ class Directory:
         return not number
 
 
-def read_watermark(directory: Path) -> bytes:
+def read_watermark(directory: Path, advice: Advice = FOR_NODE) -> bytes:
     """The watermark of the log in a directory, or no bytes if there is none."""
     path = directory / layout.WATERMARK_NAME
-    return FileReader(path).read(0, record.HEADER_BYTES) if os.path.exists(path) else b""
+    return FileReader(path, advice).read(0, record.HEADER_BYTES) if os.path.exists(path) else b""
 
 
 def _is_own(name: str) -> bool:
     """Whether `names()` hides a file: the lock, the watermark, a spare, or a deleted file."""
-    return name in (LOCK_NAME, layout.WATERMARK_NAME) or is_spare(name) or freeing.is_deleted(name)
+    fixed = (LOCK_NAME, layout.WATERMARK_NAME, *room.RESERVE_NAMES)
+    return name in fixed or is_spare(name) or freeing.is_deleted(name)
 
 
-def _is_ours(name: str) -> bool:
+def is_ours(name: str) -> bool:
     """Whether storage creates files of this name. The directory may also hold a user's files."""
     return _is_own(name) or layout.parse_name(name) is not None
+
+
+def _whole_blocks(count: int) -> int:
+    return count + -count % _BLOCK_BYTES
 
 
 def _last(parts: list[Bytes], count: int) -> bytes:
@@ -733,42 +862,59 @@ def locked(path: Path) -> Iterator[None]:
     Raises:
         StorageError: another process holds the lock.
     """
-    with contextlib.closing(_Lock(path / LOCK_NAME)):
+    with contextlib.closing(_Lock(path / LOCK_NAME, FOR_NODE)):
         yield
 
 
 class _Lock:
     """Locks a file until `close`, or until this process ends, whatever its children do."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, advice: Advice) -> None:
         self._pid = os.getpid()
+        self._fd = -1
         try:
-            self._fd = fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
+            self._fd = os.open(path, os.O_RDWR | os.O_CREAT | _BINARY, durable.FILE_MODE)
         except OSError as error:
-            raise failure(path, "it cannot be opened", error) from error
-        keep_from_children(self)
+            raise failure(path, "it cannot be opened", error, advice) from error
         try:
-            descriptors.try_lock(fd)
-        except OSError as error:
-            owner = _read_at(fd, 20, 0).decode("ascii", "replace").strip()
+            keep_from_children(self)
+            self._take(path, advice)
+        except BaseException:
             self.close()
+            raise
+
+    def _take(self, path: Path, advice: Advice) -> None:
+        try:
+            descriptors.try_lock(self._fd)
+        except OSError as error:
             if error.errno not in (errno.EACCES, errno.EAGAIN, errno.EDEADLK):
-                raise failure(path, "it cannot be locked", error) from error
+                raise failure(path, "it cannot be locked", error, advice) from error
+            owner = _read_at(self._fd, 20, 0).decode("ascii", "replace").strip()
             by = f" (process {owner})" if owner else ""
-            raise _numbered(
-                f"{path}: another process{by} is using this directory: stop it first",
-                errno.EAGAIN,
-            ) from None
+            text = f"another process{by} is using this directory: stop it first"
+            if advice.own_lock is not None and owner == str(self._pid):
+                text = advice.own_lock
+            raise _numbered(f"{path}: {text}", errno.EAGAIN) from None
         with contextlib.suppress(OSError):  # the disk may be full; the pid is only for messages
-            os.truncate(fd, 0)
-            _write_at(fd, b"%d\n" % self._pid, 0)
+            os.truncate(self._fd, 0)
+            _write_at(self._fd, b"%d\n" % self._pid, 0)
 
     def fileno(self) -> int:
         return self._fd
 
+    def is_held(self) -> bool:
+        """Whether this is the process that took the lock, and not a forked child."""
+        return os.getpid() == self._pid
+
     def close(self) -> None:
         fd, self._fd = self._fd, -1
         if fd >= 0:
-            if os.getpid() == self._pid:
-                descriptors.unlock(fd)
-            os.close(fd)
+            try:
+                if self.is_held():
+                    descriptors.unlock(fd)
+            finally:
+                os.close(fd)
+
+    def __del__(self) -> None:
+        """Unlock, because an exception may come before a new `Directory` has an owner."""
+        self.close()

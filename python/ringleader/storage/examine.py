@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 from ringleader.consensus.log import Block
 from ringleader.errors import FormatError, StorageError
 from ringleader.storage import layout, record
-from ringleader.storage.directory import FileReader, failure, read_watermark
+from ringleader.storage.directory import FOR_NODE, Advice, FileReader, failure, read_watermark
 from ringleader.storage.files import Bytes, Done
 from ringleader.storage.layout import ChunkRecord, SegmentRecord, SnapshotRecord
 from ringleader.storage.record import LogIdentity, Record
@@ -44,8 +44,9 @@ class ExaminedDisk:
     deletes     files that recovery would delete.
     """
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
+    def __init__(self, path: str | os.PathLike[str], advice: Advice = FOR_NODE) -> None:
         self.path = Path(path)
+        self._advice = advice
         self.cuts: dict[str, int] = {}
         self.deletes: set[str] = set()
 
@@ -53,14 +54,14 @@ class ExaminedDisk:
         try:
             found = [entry.name for entry in self.path.iterdir() if entry.is_file()]
         except OSError as error:
-            raise failure(self.path, "the directory cannot be read", error) from error
+            raise failure(self.path, "the directory cannot be read", error, self._advice) from error
         return sorted(found)
 
     def open(self, name: str) -> FileReader:
-        return FileReader(self.path / name)
+        return FileReader(self.path / name, self._advice)
 
     def read_watermark(self) -> bytes:
-        return read_watermark(self.path)
+        return read_watermark(self.path, self._advice)
 
     def truncate(self, name: str, total_bytes: int) -> None:
         self.cuts[name] = total_bytes

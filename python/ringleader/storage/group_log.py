@@ -193,9 +193,26 @@ class GroupLog:
             raise StorageError("there is no snapshot yet")
         return self._snapshot_file
 
+    def close_snapshot(self) -> None:
+        """Close the snapshot's file, if nothing will read it. Otherwise it stays open until the
+        garbage collector finds this log."""
+        self._snapshot_file = None
+
     def mark(self) -> None:
         """Record in the log that all writes so far are durable; see `Wal.mark`."""
         self.wal.mark()
+
+    def frees_segment(self, keep_from: int) -> bool:
+        """Whether a segment becomes obsolete if the entries below `keep_from` are dropped."""
+        left = self._live[:2]
+        layout.live_from(left, keep_from)
+        return left != self._live[:2]
+
+    def unpin(self) -> None:
+        """Keep only the segment of the last block. That block must begin right after the snapshot,
+        which then gives recovery the term before it."""
+        del self._live[:-1]
+        self.wal._untidy = True
 
     @property
     def idle(self) -> bool:

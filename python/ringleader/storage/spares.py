@@ -5,6 +5,8 @@ segment with its first block wiped, or else a new file of zeros. Deleted segment
 as files `kept.N`, because zeros would double what the log writes. They take a small part of the
 free space at most, and none of a nearly full disk. They are deleted at each start and stop. The
 spare is called `spare.part` until it is complete, and is made again at each start.
+
+A frugal directory keeps only a few segments, and none of these files if its disk is nearly full.
 """
 
 from __future__ import annotations
@@ -16,8 +18,13 @@ from collections import deque
 from pathlib import Path
 
 from ringleader.kernels import writer
-from ringleader.limits import WAL_RECYCLE_FREE_SEGMENTS, WAL_RECYCLED_FREE_PART, WAL_RECYCLED_MAX
-from ringleader.storage import durable, freeing
+from ringleader.limits import (
+    DURABLE_LOG_RECYCLED_MAX,
+    WAL_RECYCLE_FREE_SEGMENTS,
+    WAL_RECYCLED_FREE_PART,
+    WAL_RECYCLED_MAX,
+)
+from ringleader.storage import durable, freeing, room
 from ringleader.storage.files import Bytes
 
 SPARE_NAME = "spare"
@@ -43,13 +50,20 @@ class Spares:
     """
 
     def __init__(
-        self, path: Path, directory_fd: int, segment_bytes: int, worker: writer.Writer, lane: int
+        self,
+        path: Path,
+        directory_fd: int,
+        segment_bytes: int,
+        worker: writer.Writer,
+        lane: int,
+        is_frugal: bool,
     ) -> None:
         self.path = path
         self._directory_fd = directory_fd
         self._segment_bytes = segment_bytes
         self._writer = worker
         self._lane = lane
+        self._is_frugal = is_frugal
         #: Descriptor of the unfinished spare, and the number of its jobs in progress.
         self._making: int | None = None
         self._missing = 0
@@ -73,18 +87,25 @@ class Spares:
         return not self.busy and (self.path / SPARE_NAME).exists()
 
     def close(self) -> None:
-        """Delete the kept segments and close the unfinished spare. Close the worker first."""
+        """Close the unfinished spare. The worker must have no job for it."""
+        fd, self._making = self._making, None
+        if fd is not None:
+            os.close(fd)
+
+    def discard(self) -> None:
+        """Delete the kept segments, and a frugal directory's spare. It must not be `busy`."""
         while self._kept:
             self._drop(self._kept.pop())
-        if self._making is not None:
-            os.close(self._making)
-            self._making = None
+        if self._is_frugal:
+            self._drop(self.path / SPARE_NAME)
+            self._drop(self.path / MAKING_NAME)
 
     def recycle(self, path: Path) -> bool:
         """Keep an obsolete segment for reuse. If this returns False, the caller must delete it."""
-        if not self.recycles or self._directory_fd < 0:
+        if not self.recycles or self._directory_fd < 0 or self._saves_room():
             return False
-        if os.stat(path).st_size != self._segment_bytes:
+        slack = self._segment_bytes // 2 if self._is_frugal else 0  # its segments grow as needed
+        if abs(os.stat(path).st_size - self._segment_bytes) > slack:
             return False
         self._kept_count += 1
         kept = self.path / f"kept.{self._kept_count}"
@@ -107,6 +128,8 @@ class Spares:
         except OSError:
             free = 0
         most = max(WAL_RECYCLED_MAX, int(free * WAL_RECYCLED_FREE_PART))
+        if self._is_frugal:
+            most = DURABLE_LOG_RECYCLED_MAX
         most = min(most, len(self._kept) + free - WAL_RECYCLE_FREE_SEGMENTS)
         while self._kept and len(self._kept) > most:
             if free < WAL_RECYCLE_FREE_SEGMENTS:
@@ -114,6 +137,11 @@ class Spares:
             else:
                 with contextlib.suppress(OSError):
                     freeing.unlink(self._kept.pop())
+
+    def _saves_room(self) -> bool:
+        """Whether the directory is frugal, and its disk nearly full."""
+        least = WAL_RECYCLE_FREE_SEGMENTS * self._segment_bytes
+        return self._is_frugal and room.disk_bytes(self.path)[1] < least
 
     def _drop(self, path: Path) -> None:
         """Delete an obsolete file. If that fails, the next start deletes it."""
@@ -139,7 +167,7 @@ class Spares:
     def want(self) -> None:
         """Prepare a spare in the background. A failure is harmless: the segment is then created
         when it is needed."""
-        if not self._segment_bytes or self.busy or self.is_ready():
+        if not self._segment_bytes or self.busy or self.is_ready() or self._saves_room():
             return
         while self._kept:
             if self._reuse(self._kept.popleft()):
@@ -194,16 +222,13 @@ class Spares:
             # Wipe the first record, so that the file no longer reads as a segment.
             self._make([(self._making, 0, [bytes(writer.BLOCK_BYTES)], writer.FILE)])
         else:
-            os.close(self._making)
-            self._making = None
+            self.close()
             with contextlib.suppress(OSError):
                 os.rename(self.path / MAKING_NAME, self.path / SPARE_NAME)
 
     def _give_up(self) -> None:
         """Close and delete the unfinished spare."""
-        assert self._making is not None
-        os.close(self._making)
-        self._making = None
+        self.close()
         self.unwiped = self._failed = False
         with contextlib.suppress(OSError):
             os.unlink(self.path / MAKING_NAME)

@@ -22,6 +22,8 @@ cdef class Wal:
     cdef public bint _shared
     cdef public bint _has_begun
     cdef public bint _manual
+    cdef public bint _resumes
+    cdef public bint _owes_checkpoint
     cdef public object _segment_bytes_max
     cdef public object segments_max
     cdef public bint _loaded

@@ -73,6 +73,8 @@ class Wal:
             and only while fewer than `limits.SNAPSHOTS_SAVED_MAX` snapshots are being saved.
         shared: if false, the log has only group 0 (`GroupStorage`).
         has_begun: if true, a log without records was lost, and `load()` refuses it.
+        resumes: if true, `load()` goes on in the last segment, and a full one is continued until
+            `roll()`. So the caller knows which file each batch goes to. The log must not be shared.
 
     Call `load()` first, once; then `group(number)` for each group.
     """
@@ -89,9 +91,12 @@ class Wal:
         on_pressure: Callable[[int], None] | None = None,
         shared: bool = True,
         has_begun: bool = False,
+        resumes: bool = False,
     ) -> None:
         if shared and identity.group:
             raise MisuseError("a shared log belongs to no group: omit `group` from its identity")
+        if shared and resumes:
+            raise MisuseError("a shared log begins a segment at each start: omit `resumes`")
         self.disk = disk
         self.identity = identity
         self.failed: StorageError | None = None
@@ -103,6 +108,7 @@ class Wal:
         self._shared = shared
         self._has_begun = has_begun
         self._manual = manual
+        self._resumes = resumes
         self._segment_bytes_max = segment_bytes
         self.segments_max = segments_max
         self._loaded = False
@@ -120,6 +126,8 @@ class Wal:
         self._segments: list[int] = []
         #: Segment -> last sequence of its checkpoint, for segments created since the start.
         self._checkpoints: dict[int, int] = {}
+        #: Whether a crash may have cut off the checkpoint of the segment that was resumed.
+        self._owes_checkpoint = False
         #: The segment that is written to.
         self._segment_name = ""
         self._segment_bytes = 0
@@ -154,9 +162,9 @@ class Wal:
     # --- public interface --------------------------------------------------------------------
 
     def load(self) -> None:
-        """Recover the log from the disk, and start a new segment. On return, all recovered data is
-        durable. Whatever is cut off is reported to the logger `ringleader.storage`. See
-        `ringleader.storage.recovery`.
+        """Recover the log from the disk, and start a new segment unless it `resumes`. On return,
+        all recovered data is durable. Whatever is cut off is reported to the logger
+        `ringleader.storage`. See `ringleader.storage.recovery`.
 
         Raises:
             StorageError: the log has another identity or a newer format, or the disk fails.
@@ -177,13 +185,25 @@ class Wal:
         self._next_file = recovery.next_file
         for number, state in recovery.groups.items():
             self._group(number)._adopt(state)
-        parts: list[Bytes] = []
-        self._begin_segment(parts, self._version)
-        self._append(parts)
-        self.disk.settle()
-        self._durable = self._sequence
-        self._unmarked = False
+        if self._resumes and self._segments:
+            self._resume(recovery.end)
+        else:
+            parts: list[Bytes] = []
+            self._begin_segment(parts, self._version)
+            self._append(parts)
+            self.disk.settle()
+            self._durable = self._sequence
+            self._unmarked = False
         self._loaded = True
+
+    def _resume(self, end: int) -> None:
+        """Go on at byte `end` of the last segment. A block in it shows that its checkpoint is
+        whole. Otherwise the next batch repeats that."""
+        last, live = self._segments[-1], self._group(0)._live
+        self._segment_name = layout.log_name(last)
+        self._segment_bytes = end
+        self._owes_checkpoint = not live or live[-1][0] != last
+        self._unmarked = True
 
     @property
     def groups(self) -> list[int]:
@@ -272,6 +292,20 @@ class Wal:
     def segment_count(self) -> int:
         """The number of segment files that the log has."""
         return len(self._segments)
+
+    @property
+    def segment_name(self) -> str:
+        """The file that is written to."""
+        return self._segment_name
+
+    @property
+    def is_segment_full(self) -> bool:
+        """Whether that file has reached the size at which the next segment should begin."""
+        return self._segment_bytes >= self._segment_bytes_full
+
+    def roll(self) -> None:
+        """Begin a new segment with the next batch."""
+        self._segment_bytes = 0
 
     def pinned_segments(self, number: int) -> int:
         """Return how many segments a group's entries keep from being deleted."""
@@ -490,7 +524,12 @@ class Wal:
         """Begin a segment with a checkpoint, unless one of this version is open and has room."""
         if self._version < version:
             self._version = version
-        elif 0 < self._segment_bytes < self._segment_bytes_full:
+        elif self._segment_bytes and (
+            self._segment_bytes < self._segment_bytes_full or self._resumes
+        ):
+            if self._owes_checkpoint:
+                self._group(0)._encode_all(parts)
+                self._end_checkpoint()
             return False
         assert self._sequence == self._durable, "earlier segments must be durable"
         number = self._segments[-1] + 1 if self._segments else 1
@@ -515,9 +554,13 @@ class Wal:
             group._encode_all(parts)
             standing = sum(block.nbytes for block in group._aside.values())
         self._segment_bytes_full = max(self._segment_bytes_max, 2 * standing)
-        self._checkpoints[number] = self._sequence
-        self._untidy = True
+        self._end_checkpoint()
         return True
+
+    def _end_checkpoint(self) -> None:
+        self._checkpoints[self._segments[-1]] = self._sequence
+        self._owes_checkpoint = False
+        self._untidy = True
 
     def _append(self, parts: list[Bytes]) -> None:
         size = 0
