@@ -85,7 +85,8 @@ class Group:
         storage = node.wal.group(number)
         storage.may_snapshot = lambda: node.policy.may_begin(number)
         storage.on_discard = lambda error: node.policy.on_discard(number, error)
-        self.core = Raft(1, [1], log=storage.load().log)
+        found = storage.load()
+        self.core = Raft(1, [1], log=found.log, hard_state=found.hard_state)
         self.driver = Driver(self.core, storage, Mock(), self, stopwatch_s=lambda: node.now_s)
         self.take_snapshot = self.driver.take_snapshot
         self.core.campaign()
@@ -105,8 +106,8 @@ class Group:
 
 
 class Node:
-    def __init__(self, *sizes):
-        self.now_s, self.disk, self.logger = 0.0, Disk(), Mock()
+    def __init__(self, *sizes, disk=None):
+        self.now_s, self.disk, self.logger = 0.0, disk or Disk(), Mock()
         host = SimpleNamespace(monotonic_s=lambda: self.now_s, sizes=LogSizes(segment_bytes=1000))
         self.wal = Wal(self.disk, LogIdentity("c", "n"), segment_bytes=1000)
         self.wal.load()
@@ -182,6 +183,15 @@ def test_the_log_shrinks_with_the_room_and_without_any_write(free, segments):
     node.poll()
     assert node.wal.segment_count <= segments
     assert node.wal.segment_count == 30 or segments < 30
+
+
+def test_a_node_that_restarts_in_a_loop_does_not_collect_segments():
+    node = Node(10)
+    for starts in range(2, 2 * limits.WAL_SEGMENTS_MAX + 1):
+        node = Node(10, disk=node.disk)
+        assert (node.poll(), node.wal.segment_count) == ([], starts)
+    node = Node(10, disk=node.disk)
+    assert (node.poll(), node.wal.segment_count) == ([0], 1)
 
 
 def test_a_log_that_cannot_shrink_writes_nothing_until_it_can():

@@ -256,13 +256,20 @@ class SnapshotPolicy:
         the snapshots of states that have shrunk."""
         is_tight = self._disk.is_tight
         self._wal.segments_max = 1 if is_tight else WAL_SEGMENTS_MAX
-        if not _is_ample(self._sizes, self._disk.usage):
+        if not _is_ample(self._sizes, self._disk.usage) or self._has_segments_of_starts():
             self._wal.shrink()
         for number in self._sizes.keys() & (self._sizes if is_tight else changed):
             replica = self._running[number]
             least = max(self._host.sizes.segment_bytes, 2 * replica.machine.snapshot_size)
             if replica.saved_bytes > least:
                 replica.take_snapshot()
+
+    def _has_segments_of_starts(self) -> bool:
+        """Return whether the log is long, and has filled no segment since the start. Each start
+        begins a segment, but the log asks for snapshots only when it has filled one."""
+        wal = self._wal
+        is_long = wal.segment_count > 2 * WAL_SEGMENTS_MAX
+        return is_long and wal.written_bytes < self._host.sizes.segment_bytes
 
     def _follow_requests(self) -> None:
         """Go on with the requested snapshots, unless none has been able to begin for long."""
