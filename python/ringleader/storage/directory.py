@@ -280,7 +280,7 @@ class Directory:
         is_log = name.endswith(".log")
         is_made = is_log and self._segment_bytes > 0
         try:
-            if is_log and (is_made or self._is_frugal) and self._spares.is_ready():
+            if is_log and self._spares.is_ready():
                 if path.exists():
                     raise FileExistsError
                 os.rename(self.path / SPARE_NAME, path)
@@ -422,9 +422,8 @@ class Directory:
         except FileNotFoundError:
             raise StorageError(f"{self.path / old}: there is no such file") from None
         except OSError as error:
-            raise self._fail(
-                self._failure(self.path / old, "it cannot be renamed", error)
-            ) from error
+            path = self.path / old
+            raise self._fail(self._failure(path, "it cannot be renamed", error)) from error
 
     def delete(self, name: str) -> None:
         """See `storage.files.Disk`."""
@@ -439,11 +438,9 @@ class Directory:
             elif is_log or not self._reserve.recycle(path):
                 os.unlink(path)  # the next append may need the space
         except FileNotFoundError:
-            raise StorageError(f"{self.path / name}: there is no such file") from None
+            raise StorageError(f"{path}: there is no such file") from None
         except OSError as error:
-            raise self._fail(
-                self._failure(self.path / name, "it cannot be deleted", error)
-            ) from error
+            raise self._fail(self._failure(path, "it cannot be deleted", error)) from error
 
     def read_watermark(self) -> bytes:
         """See `storage.files.WatermarkDisk`."""

@@ -39,10 +39,14 @@ def grow(path: Path, total_bytes: int, *, with_zeros: bool) -> int:
     Raises:
         OSError: there is no room. The file has its old size.
     """
-    with open(path, "ab", buffering=0, opener=durable.private) as file:
+    with open(path, "r+b", buffering=0, opener=_creating) as file:
         before = size = file.seek(0, os.SEEK_END)
         try:
-            if size < total_bytes and not with_zeros and _allocate(path, size, total_bytes):
+            if (
+                size < total_bytes
+                and not with_zeros
+                and _allocate(file.fileno(), size, total_bytes)
+            ):
                 size = total_bytes
             while size < total_bytes:
                 size += file.write(bytes(min(total_bytes - size, DURABLE_LOG_AHEAD_BYTES)))
@@ -52,17 +56,20 @@ def grow(path: Path, total_bytes: int, *, with_zeros: bool) -> int:
     return size
 
 
-def _allocate(path: Path, start: int, end: int) -> bool:
+def _creating(path: str, flags: int) -> int:
+    return durable.private(path, flags | os.O_CREAT)
+
+
+def _allocate(fd: int, start: int, end: int) -> bool:
     """Give a file blocks without writing them. Returns False if the system cannot do that."""
     if not hasattr(os, "posix_fallocate"):
         return False
-    with open(path, "r+b", buffering=0) as file:  # glibc's emulation refuses the mode "a"
-        try:
-            os.posix_fallocate(file.fileno(), start, end - start)
-        except OSError as error:
-            if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP, errno.ENOSYS):
-                raise
-            return False
+    try:
+        os.posix_fallocate(fd, start, end - start)
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.EOPNOTSUPP, errno.ENOSYS):
+            raise
+        return False
     return True
 
 
