@@ -569,6 +569,7 @@ class Directory:
         """Wait for syncs in progress, skip their callbacks, sync the watermark, and unlock the
         directory. Bytes that were appended but not synced are dropped."""
         if self._closed:
+            self._lock.close()  # an exception may have ended the first call
             return
         try:
             self._closed = True
