@@ -399,6 +399,14 @@ def test_the_runtime_leaves_messages_and_metrics_about_protocols_to_the_services
         assert not found or any(it in path.as_posix() for it in exceptions), (path, found)
 
 
+def test_only_the_timers_and_the_cores_setters_assign_deadlines_and_slack() -> None:
+    field = r"\b(?:core|raft|timers)\.(?:deadline|heard|quorum_due|\w*slack_ticks) [-+]?= "
+    for path in PACKAGE.rglob("*.py"):
+        found = re.findall(field, path.read_text("utf-8"))
+        is_core = path == PACKAGE / "consensus" / "core.py"
+        assert found == ["timers.deadline = ", "timers.heard = "] * is_core, path
+
+
 @pytest.mark.parametrize("path", sorted((ROOT / "csrc").iterdir()), ids=lambda path: path.name)
 def test_c_knows_nothing_of_python(path: Path) -> None:
     assert not C_MAY_KNOW_PYTHON.search(path.read_text("utf-8"))

@@ -278,6 +278,7 @@ COMPILED = (
     "ringleader.consensus.progress",
     "ringleader.consensus.pointers",
     "ringleader.consensus.read_only",
+    "ringleader.consensus.timers",
     "ringleader.consensus.transfer",
     "ringleader.consensus.incoming",
     "ringleader.consensus.tickets",

@@ -28,7 +28,7 @@ from ringleader._internal.cgroup import CgroupLimits
 from ringleader.cli.cluster.histogram import Histogram, upper_us
 from ringleader.cli.cluster.load import BenchPlan, LoadGenerator, owners_of
 from ringleader.cli.cluster.resp import RespError
-from ringleader.cli.cluster.status import locks_lines, memory_warning, state_of
+from ringleader.cli.cluster.status import locks_lines, memory_warning, slack_lines, state_of
 from ringleader.cli.tables import console
 from ringleader.errors import LocalClusterError
 from ringleader.node import local
@@ -135,6 +135,23 @@ def test_new_nodes_share_half_of_the_memory(
     assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max == 200_000_000
     monkeypatch.setattr(local, "read_limits", CgroupLimits)
     assert local.plan_config(tmp_path, local.Options()).limits.memory_bytes_max > 0
+
+
+def test_status_shows_each_slack_and_the_nodes_that_do_not_report_it(tmp_path: Path) -> None:
+    config = local.plan_config(tmp_path, local.Options(dcs=["eu"], nodes_per_dc=5))
+    a, b, c, old, dead = (node.name for node in config.nodes)
+    answers = {
+        a: {"name": a, "slack_s": {"busy_disk": 1.0, "stall": 30.0}},
+        b: {"name": b, "slack_s": {"busy_disk": 1.0}},
+        c: {"name": c, "slack_s": {}},
+        old: {"name": old},
+        dead: "connection refused",
+    }
+    assert slack_lines(merge_statuses(config, answers)) == [
+        f"timeout slack of {a}, {b}: 1 s (busy_disk)",
+        f"timeout slack of {a}: 30 s (stall)",
+        f"timeout slack of {old}: unknown before release 0.10.0",
+    ]
 
 
 def test_status_names_the_nodes_without_a_memory_limit() -> None:

@@ -24,7 +24,7 @@ from ringleader.cli.app import app
 
 VECTORS = Path(__file__).parents[1] / "vectors" / "output-names.json"
 #: The keys of these objects depend on what has happened.
-VARYING = ("refused", "closed", "replica_states", "faults")
+VARYING = ("refused", "closed", "replica_states", "faults", "slack_s")
 #: The console's paths, with their arguments.
 CONSOLE = {"now": "-", "plan": "dc=eu", "access": "-", "key": "key=a", "locks": "part="}
 

@@ -22,7 +22,7 @@ from support.injection import changes_in, patched
 from ringleader.consensus import paxos, raft
 from ringleader.errors import CoreInvariantError
 
-HEARD = "self.heard = self.now"
+HEARD = "self.timers.hear_leader(self.now)"
 #: For a part of each error: the algorithm, the method, and its old and new texts.
 BUGS = {
     "lower the commit index": (

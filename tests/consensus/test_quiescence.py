@@ -378,7 +378,7 @@ def _mutant(right: str, wrong: str, finds: Any) -> Mutant:
 
 MUTANTS = {
     "heard is not advanced": _mutant(
-        "core.heard = link.proven + group.offset", "pass", under_faults
+        "heard = link.proven + group.offset", "heard = group.core.heard", under_faults
     ),
     "a lease counts from now": _mutant(
         "asked[member] = link.proven +", "asked[member] = self.now +", under_faults

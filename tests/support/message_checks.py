@@ -55,6 +55,7 @@ def dump(core: Any, *names: str) -> dict[str, Any]:
         state = {name: repr(value) for name, value in vars(core).items()} | state
         for name in ("rejected", "_advanced", "_ready_number"):
             del state[name]
+        state["timers"] = {name: repr(getattr(core.timers, name)) for name in core.timers.__slots__}
         for peer in core.progress.values():
             slots = [name for kind in type(peer).__mro__ for name in getattr(kind, "__slots__", ())]
             state[f"peer {peer.id}"] = {name: getattr(peer, name) for name in slots}

@@ -14,6 +14,7 @@ from ringleader.consensus.message cimport (
 from ringleader.consensus.progress cimport CoreProgress
 from ringleader.consensus.pointers cimport LogPointers
 from ringleader.consensus.read_only cimport Lease, ReadOnly
+from ringleader.consensus.timers cimport Timers
 from ringleader.consensus.transfer cimport LeaderTransfer
 from ringleader.consensus.incoming cimport IncomingSnapshot
 from ringleader.consensus.tickets cimport AnsweredTickets
@@ -40,7 +41,6 @@ cdef class CoreBase:
     cdef IncomingSnapshot _incoming
     cdef AnsweredTickets _answered_tickets
     cdef OwnRepair _repair
-    cdef readonly int role_number
     cdef readonly object leader
     cdef readonly object snapshot
     cdef readonly list memberships
@@ -49,25 +49,12 @@ cdef class CoreBase:
     cdef readonly dict progress
     cdef list _peers
     cdef readonly int64_t now
-    cdef public int64_t deadline
-    cdef public int64_t heard
-    cdef readonly int64_t quorum_due
-    cdef int64_t _quorum_extended_for
+    cdef readonly Timers timers
     cdef int64_t _random
-    cdef public int64_t slack_ticks
-    cdef public int64_t disk_slack_ticks
     cdef public object retention_bytes_max
-    cdef int64_t _jitter
-    cdef int64_t _timeout_multiple
     cdef int64_t _last
-    cdef bint _voter
-    cdef bint _witness
-    cdef bint _plain
     cdef int64_t _no_votes_until
     cdef readonly int64_t term_start
-    cdef bint _send_wanted
-    cdef int64_t _election_ticks
-    cdef bint _eager_commit
     cdef int64_t _max_block_bytes
     cdef int64_t _max_inflight_entries
     cdef int64_t _max_inflight_bytes
@@ -83,10 +70,8 @@ cdef class CoreBase:
     cdef kernel.Block _block
     cdef int64_t _block_first
     cdef int64_t _block_last
-    cdef bint _block_fits
     cdef HardState _shown
     cdef readonly object founding
-    cdef bint _founding_dirty
     cdef object _founders
     cdef int64_t _commit_to_persist
     cdef int64_t _ready_number
@@ -96,19 +81,26 @@ cdef class CoreBase:
     cdef int64_t _disk_since
     cdef readonly dict rejected
     cdef readonly dict losses
+    cdef dict _abstentions
+    # The fields of four bytes stand together, so that they need no padding.
+    cdef readonly int role_number
+    cdef bint _voter
+    cdef bint _witness
+    cdef bint _plain
+    cdef bint _send_wanted
+    cdef bint _eager_commit
+    cdef bint _block_fits
+    cdef bint _founding_dirty
     cdef public bint announces_loss
     cdef bint _repairs_peers
-    cdef dict _abstentions
 
     @cython.locals(ticks=int64_t)
     cdef bint _disk_hangs(self)
-    @cython.locals(ticks=int64_t)
-    cdef int64_t _timeout(self) except -1
     @cython.locals(payloads=int64_t)
     cdef int64_t _bytes_between(self, int64_t after, int64_t last) except? -1
     cpdef tick(self, int64_t count=*)
     cdef _on_deadline(self)
-    @cython.locals(peer=CoreProgress, late=int64_t, timeout=int64_t, since=int64_t)
+    @cython.locals(peer=CoreProgress, since=int64_t)
     cdef _on_leader_deadline(self)
     cdef _set_election_deadline(self)
     cdef int64_t _draw(self)

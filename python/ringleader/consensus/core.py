@@ -9,6 +9,7 @@ These parts own the rest of the state. Each opens with its rules, and none calls
 
     pointers.py     LogPointers         what is committed, applied, stable and handed over
     read_only.py    ReadOnly, Lease     pending reads, rounds of heartbeats, and the lease
+    timers.py       Timers              the deadlines of elections, heartbeats and the quorum check
     transfer.py     LeaderTransfer      the transfer of leadership, and the backoff of priorities
     incoming.py     IncomingSnapshot    the snapshot that is being received
     tickets.py      AnsweredTickets     the forwarded proposals that a leader has answered
@@ -85,6 +86,7 @@ from ringleader.consensus.repair import (
     RepairRequest,
 )
 from ringleader.consensus.tickets import SEQUENCE_BITS, AnsweredTickets
+from ringleader.consensus.timers import BUSY_DISK, ROUND_TRIPS, Timers
 from ringleader.consensus.transfer import LeaderTransfer
 from ringleader.errors import (
     FormatError,
@@ -119,9 +121,7 @@ class CoreBase:
     log             Invariant: never changes at or below `commit`. `_last` is its last index,
                     `_base` the index before its first.
     leader          the leader of `term`, if known.
-    slack_ticks     added to `Config.election_ticks` for elections and the quorum check, to allow
-                    for slow round trips. May change at any time and differ between nodes: leader
-                    stickiness and leases do not use it.
+    timers          the deadlines, and the slack that lengthens them; see `consensus.timers`.
     retention_bytes_max
                     lowers the size of the log that is kept for lagging members, unless it is None.
     progress        on the leader, the replication state of each other member.
@@ -130,8 +130,8 @@ class CoreBase:
                     transport and the storage can handle what `consensus.repair` defines. Until
                     then, a member is repaired with the other messages alone, and goes on voting.
 
-    The disk hangs (`disk_hangs`) if writes are pending and none has finished for an election
-    timeout plus `disk_slack_ticks`, which also delays the quorum check. The node then
+    The disk hangs (`disk_hangs`) if writes are pending and none has finished for as long as a
+    leader waits for its quorum. The node then
 
      1. gives up leadership, if the others can elect a leader and commit without it;
      2. does not campaign, because its own vote would not become durable;
@@ -155,7 +155,6 @@ class CoreBase:
         self._transitions = transitions
         self.config = config
         # Copied for the hot path.
-        self._election_ticks = config.election_ticks
         self._eager_commit = config.eager_commit
         self._max_block_bytes = config.max_block_bytes
         self._max_inflight_entries = config.max_inflight_entries
@@ -204,18 +203,12 @@ class CoreBase:
 
         # Time, in ticks since this object was made.
         self.now = 0
-        self.deadline = self.quorum_due = NEVER
-        self.heard = -NEVER
-        #: The last contact with a quorum for which the quorum check was extended after a pause.
-        self._quorum_extended_for = -1
-        self.slack_ticks = self.disk_slack_ticks = 0
+        self.timers = Timers(config.election_ticks, config.heartbeat_ticks)
         self.retention_bytes_max: int | None = None
         self.seed = seed
         # Mix in the id, so that nodes with the same seed do not campaign in lockstep.
         mixed = hashing.crc32c(f"{id!r} {seed} {self.term}".encode())
         self._random = mixed % (RANDOM_MODULUS - 1) + 1
-        # The two parts of the randomized election timeout; see `_timeout`.
-        self._jitter, self._timeout_multiple = 0, 1
         # A lease granted before a restart may still be valid (D§6.4.1).
         self._no_votes_until = config.election_ticks if config.lease and self.term > 0 else 0
 
@@ -330,6 +323,52 @@ class CoreBase:
         )
 
     @property
+    def deadline(self) -> int:
+        """The tick of a leader's next heartbeat, or of any other node's next election."""
+        return self.timers.deadline
+
+    @deadline.setter
+    def deadline(self, tick: int) -> None:
+        self.timers.deadline = tick
+
+    @property
+    def heard(self) -> int:
+        """The tick at which this node last heard a leader."""
+        return self.timers.heard
+
+    @heard.setter
+    def heard(self, tick: int) -> None:
+        self.timers.heard = tick
+
+    @property
+    def quorum_due(self) -> int:
+        """The tick from which a leader next checks that it hears a quorum."""
+        return self.timers.quorum_due
+
+    @property
+    def slack_ticks(self) -> int:
+        """The ticks that are added to `Config.election_ticks` for elections.
+
+        Set it to allow for slow round trips, which also delays the quorum check. It may change at
+        any time and differ between nodes, because leases do not use it.
+        """
+        return self.timers.election_timeout - self.timers.election_ticks
+
+    @slack_ticks.setter
+    def slack_ticks(self, ticks: int) -> None:
+        self.timers.set_slack(ROUND_TRIPS, ticks)
+
+    @property
+    def disk_slack_ticks(self) -> int:
+        """The further ticks that pass before the disk counts as hung, or a leader without a quorum
+        steps down. Set it while the disk is busy."""
+        return self.timers.slack().get(BUSY_DISK.name, 0)
+
+    @disk_slack_ticks.setter
+    def disk_slack_ticks(self, ticks: int) -> None:
+        self.timers.set_slack(BUSY_DISK, ticks)
+
+    @property
     def disk_silent_ticks(self) -> int:
         """Ticks for which pending writes have made no progress; 0 if none is pending."""
         return self.now - self._disk_since if self._outstanding else 0
@@ -340,7 +379,7 @@ class CoreBase:
         return self._disk_hangs()
 
     def _disk_hangs(self) -> bool:
-        ticks = self._election_ticks + self.slack_ticks + self.disk_slack_ticks
+        ticks = self.timers.quorum_timeout
         return bool(self._outstanding and self.now - self._disk_since >= ticks)
 
     def _status(self) -> dict[str, Any]:
@@ -367,6 +406,7 @@ class CoreBase:
             "ticks": self.now,
             "rejected": dict(self.rejected),
             "repairing": self._repair.is_active,
+            "slack": self.timers.slack(),
         }
 
     # --- time --------------------------------------------------------------------------------
@@ -380,12 +420,12 @@ class CoreBase:
         if not 0 <= count <= TICKS_MAX:
             raise MisuseError(f"tick({count}): the count must be in 0 ... {TICKS_MAX}")
         self.now += count
-        if self.now < self.deadline:
+        if self.now < self.timers.deadline:
             return
         if self._pointers.failure is None:
             self._on_deadline()
         else:
-            self.deadline = NEVER
+            self.timers.stop()
 
     def _on_deadline(self) -> None:
         if self._repair.is_active:  # it does not campaign
@@ -393,7 +433,7 @@ class CoreBase:
             self._set_election_deadline()
             return
         # A late timer means that the process was paused. Do not blame the disk for that time.
-        self._disk_since += self.now - self.deadline
+        self._disk_since += self.now - self.timers.deadline
         if self.role_number == LEADER:
             self._on_leader_deadline()
         elif self._disk_hangs():
@@ -405,23 +445,16 @@ class CoreBase:
 
     def _on_leader_deadline(self) -> None:
         config = self.config
-        if self.now >= self.quorum_due:
+        if self.now >= self.timers.quorum_due:
             # D§6.2: a leader that reaches no quorum steps down.
-            timeout = config.election_ticks + self.slack_ticks
             heard = {peer.id: peer.heard for peer in self._peers}
             heard[self.id] = self.now
             since = self._quorum_round(heard) if config.check_quorum else self.now
-            self.quorum_due = since + timeout + self.disk_slack_ticks  # replies wait for disks
-            if self.quorum_due <= self.now:
-                late = self.now - self.deadline
-                if late == 0 or since == self._quorum_extended_for:
-                    self._become_follower(self.term, None)
-                    return
-                # The process was paused and could not receive. Extend the deadline once.
-                self._quorum_extended_for = since
-                self.quorum_due = self.now + min(late, timeout)
+            if not self.timers.check_quorum(self.now, since):
+                self._become_follower(self.term, None)
+                return
             for peer in self._peers:
-                peer.active = self.now - peer.heard < timeout
+                peer.active = self.now - peer.heard < self.timers.reply_timeout
         failed = self._transfer.is_overdue(self.now)
         if self._transfer.transferee is not None and config.is_up is not None:
             failed = failed or not config.is_up(self._transfer.transferee)
@@ -434,22 +467,16 @@ class CoreBase:
                 return
             self.transfer(successor.id)
         self._prefer_leader()
-        self.deadline = self.now + config.heartbeat_ticks
+        self.timers.schedule_heartbeat(self.now)
         self._reads.request_round()
         if self._repairs_peers:
             self._announce_losses()
             self._check_repairs()
 
     def _set_election_deadline(self) -> None:
-        """Draw a new election timeout from [ticks, 2 * ticks)."""
-        self._jitter = self._draw()
+        """Draw a new election timeout. Nodes of higher priority campaign first."""
         defers = self.config.priorities and self.role_number == FOLLOWER and self._outranked()
-        self._timeout_multiple = 2 if defers else 1  # nodes of higher priority campaign first
-        self.deadline = self.now + self._timeout()
-
-    def _timeout(self) -> int:
-        ticks = self._election_ticks + self.slack_ticks
-        return self._timeout_multiple * ticks + self._jitter % ticks
+        self.timers.restart_election(self.now, self._draw(), bool(defers))
 
     def _draw(self) -> int:
         """Return 31 random bits from Lehmer's generator (Park and Miller 1988)."""
@@ -650,7 +677,7 @@ class CoreBase:
         if self.role_number == LEADER or self.now < self._no_votes_until:
             return True
         # Go by time alone: a lease may depend on it, even if term or leader have changed since.
-        return self.now - self.heard < self.config.election_ticks
+        return self.now - self.timers.heard < self.config.election_ticks
 
     def _system_of(self, voters: tuple[NodeId, ...]) -> QuorumSystem:
         """Build the quorum system of `voters`.
@@ -935,7 +962,7 @@ class CoreBase:
                 raise MembershipError(f"{to!r} is a witness and cannot lead")
             raise MembershipError(f"{to!r} is not a voter of this group")
         self._stir()
-        self._transfer.begin(to, self.now + self.config.election_ticks + self.slack_ticks)
+        self._transfer.begin(to, self.now + self.timers.reply_timeout)
         self._try_transfer()
 
     def _on_timeout_now(self, message: TimeoutNow) -> None:

@@ -31,7 +31,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
-from ringleader.consensus.constants import NEVER
 from ringleader.consensus.driver import Driver
 from ringleader.limits import QUIESCE_CHECKS_MAX, QUIESCE_TIMEOUTS
 
@@ -279,7 +278,7 @@ class Quiescer:
 
     def _catch_up(self, group: _Group) -> None:
         """Give the core the ticks that it missed, and fire no timer."""
-        group.core.deadline = NEVER
+        group.core.timers.stop()
         group.core.tick(self.now + group.offset - group.core.now)
 
     def _wake(self, group: _Group) -> None:
@@ -365,7 +364,7 @@ class Quiescer:
         """
         self._catch_up(group)
         core = group.core
-        core.deadline = core.now + 1
+        core.timers.hasten(core.now + 1)
         # Tick 0 gives no lease: the core is older than an election timeout.
         asked = {core.id: core.now}
         for member, link in group.links.items():
@@ -374,7 +373,7 @@ class Quiescer:
             if link.proven >= group.since:
                 asked[member] = link.proven + group.offset
                 peer.heard = link.heard + group.offset
-            peer.active = core.now + 1 - peer.heard < self._election_ticks + core.slack_ticks
+            peer.active = core.now + 1 - peer.heard < core.timers.reply_timeout
         core.renew_lease(asked)
         self._used[group.number] = group
         if tick := core.quorum.committed(asked):
@@ -399,19 +398,16 @@ class Quiescer:
         core = group.core
         own = QuiesceRequest(group.number, core.leader, core.id, core.term, core.commit)
         if request == own and core.leader != core.id and _is_idle(group):
-            # The deadline may include the allowance for a stall, which must not last.
-            longest = 3 * (core.config.election_ticks + core.slack_ticks)
-            group.timeout = min(core.deadline - core.heard, longest) - core.slack_ticks
+            group.timeout = core.timers.quiesced_timeout()
             group.links = {request.leader: link}
             self._suspend(group, self._wake_follower)
 
     def _wake_follower(self, group: _Group) -> None:
         """Wake a follower, with the election deadline that ordinary heartbeats would have set."""
         self._catch_up(group)
-        core, (link,) = group.core, group.links.values()
-        core.heard = link.proven + group.offset
-        timeout = max(group.timeout, core.config.election_ticks) + core.slack_ticks
-        core.deadline = link.heard + group.offset + timeout
+        (link,) = group.links.values()
+        heard = link.proven + group.offset
+        group.core.timers.wake_follower(heard, link.heard + group.offset, group.timeout)
         self._wake(group)
 
 

@@ -25,7 +25,8 @@ class CorePeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class CoreStatus:
-    """One node. `repairing` means that it has lost entries, and does not vote for now."""
+    """One node. `repairing` means that it has lost entries, and does not vote for now. `slack` has
+    the ticks by which its timeouts are lengthened, by reason."""
 
     id: NodeId
     role: str
@@ -48,3 +49,4 @@ class CoreStatus:
     ticks: int
     rejected: Mapping[str, int]
     repairing: bool = field(default=False, kw_only=True)
+    slack: Mapping[str, int] = field(default_factory=dict, kw_only=True)

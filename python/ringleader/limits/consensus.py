@@ -36,6 +36,8 @@ INCARNATION_MAX: Final = 2**62 - 1
 LEVEL_MAX: Final = 2**31 - 1
 #: Longest timer, in ticks.
 TIMER_TICKS_MAX: Final = 2**15 - 1
+#: Longest slack of a timeout, in ticks. It keeps deadlines far from overflow.
+SLACK_TICKS_MAX: Final = 2**40
 #: Log kept for a member that catches up, or twice the snapshot if that is more. Beyond that, a
 #: newer snapshot is the shorter way.
 CATCH_UP_BYTES: Final = 2**26

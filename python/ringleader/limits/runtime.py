@@ -19,6 +19,8 @@ PEER_FRAME_BYTES: Final = 2**22
 PEER_BULK_BYTES: Final = PEER_FRAME_BYTES + 2**19
 PEER_BULK_BYTES_PER_MS: Final = 2**14
 PEER_BULK_SECONDS: Final = 2.0
+#: That time for the largest frame.
+PEER_BULK_SLACK_S_MAX: Final = PEER_FRAME_BYTES_MAX / PEER_BULK_BYTES_PER_MS / 1000
 #: Bytes of a HELLO frame, and of any frame from a peer that has not sent its HELLO.
 PEER_HELLO_BYTES_MAX: Final = 4096
 #: Bytes of the control part of a frame of consensus messages. It is decoded integer by integer.
@@ -217,8 +219,10 @@ QUIESCE_CHECKS_MAX: Final = 256
 DISK_SILENT_S: Final = 1.0
 #: A disk that gets more than this in `DISK_SILENT_S` is busy: it may be silent that much longer.
 DISK_BUSY_BYTES: Final = 2**20
-#: Period in which a node adapts its election timeouts to the measured round trips.
+#: Period in which a node adapts its election timeouts to the measured round trips, and the most
+#: that it adds to them.
 ROUND_TRIP_PERIOD_S: Final = 2.0
+ROUND_TRIP_SLACK_S_MAX: Final = 15.0
 #: For the console, a node keeps an hour of samples of its figures, and so many events of each kind.
 CONSOLE_SAMPLE_PERIOD_S: Final = 10
 CONSOLE_SAMPLES_MAX: Final = 360

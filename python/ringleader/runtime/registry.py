@@ -252,7 +252,7 @@ class ReplicaRegistry:
         for driver in (*awake, *self._unquiesced.values()):
             core: Any = driver.core
             if core.leader == core.id and core.deadline > core.now + ticks and driver.is_idle:
-                core.deadline = core.now + ticks
+                core.timers.hasten(core.now + ticks)
 
     @property
     def is_busy(self) -> bool:
@@ -272,6 +272,14 @@ class ReplicaRegistry:
             if core.deadline - core.now < most:
                 most = core.deadline - core.now
         return self.quiescence.quiescer.ticks_until_due(most)
+
+    def slack_ticks(self) -> dict[str, int]:
+        """Return the longest slack that any replica's timeouts have, by its reason."""
+        longest: dict[str, int] = {}
+        for replica in self.running.values():
+            for reason, ticks in replica.core.timers.slack().items():
+                longest[reason] = max(ticks, longest.get(reason, 0))
+        return longest
 
     def changed(self) -> dict[int, Replica]:
         """Return the services' replicas that may have changed since the last call.

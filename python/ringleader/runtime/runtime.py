@@ -17,6 +17,7 @@ import msgspec
 
 from ringleader import __version__
 from ringleader._internal import features
+from ringleader.consensus.timers import ROUND_TRIPS
 from ringleader.errors import FormatError, LogDamagedError, RingleaderError, StorageError
 from ringleader.limits import (
     CLAIM_PERIOD_S,
@@ -624,7 +625,8 @@ class Runtime:
         config, peers = self.config, self.peers
         measured = {peer: ms for peer in peers.names if (ms := peers.rtt_ms(peer)) is not None}
         advisable_ms = config.advisable_election_ms(self.name, measured)
-        slack_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
+        lacking_ticks = max(0, advisable_ms - config.election_ms) // config.tick_ms
+        slack_ticks = ROUND_TRIPS.bounded(lacking_ticks, self.clock.tick_s)
         for replica in self.registry.running.values():
             replica.set_election_slack(slack_ticks)
         self._allow_for_large_frame("")
@@ -712,7 +714,11 @@ class Runtime:
 
     def own_status(self) -> LocalNodeStatus:
         """Return the node's status without the list of its shards."""
-        return self._status_with(self._replica_states()) | LocalNodeStatus(lagging=self._lagging())
+        tick_ms, slack = self.config.tick_ms, self.registry.slack_ticks()
+        return self._status_with(self._replica_states()) | LocalNodeStatus(
+            lagging=self._lagging(),
+            slack_s={reason: ticks * tick_ms / 1000 for reason, ticks in slack.items()},
+        )
 
     def _state(self) -> NodeState:
         """Return the node's health for its periodic report to peers, with replicas left out."""

@@ -135,6 +135,8 @@ def show(out: Console, seen: dict[str, Any], contents: str = "keys") -> None:
         out.print()
     if seen["locks"]:
         out.print(locks_lines(seen["locks"]))
+    for line in slack_lines(seen):
+        out.print(line, soft_wrap=True)
     out.print(level_line(seen))
     if warning := replicas_warning(seen):
         out.print(warning, style="yellow", soft_wrap=True)
@@ -189,6 +191,18 @@ def locks_lines(locks: dict[str, Any]) -> str:
         state = "leader {leader}, znodes {znodes:,}, sessions {sessions:,}".format_map(locks)
     troubles = (f"    {name}: {why}" for name, why in locks["troubles"].items())
     return "\n".join([f"lock service at {locks['hosts']}: {state}", *troubles])
+
+
+def slack_lines(seen: dict[str, Any]) -> list[str]:
+    """Return a line on each slack that lengthens timeouts, once for all nodes that have it."""
+    names: dict[str, list[str]] = {}
+    for node in seen["nodes"]:
+        if node["slack_s"] is not None:
+            for reason, seconds in node["slack_s"].items():
+                names.setdefault(f"{seconds:g} s ({reason})", []).append(node["name"])
+        elif node["alive"]:
+            names.setdefault("unknown before release 0.10.0", []).append(node["name"])
+    return [f"timeout slack of {', '.join(each)}: {slack}" for slack, each in names.items()]
 
 
 def level_line(seen: dict[str, Any]) -> str:

@@ -766,8 +766,7 @@ class MultiPaxos(CoreBase):
             for block in kept:
                 self._set_aside(block)
         self._drop_covered()
-        self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
-        self.deadline = self.now + self.config.heartbeat_ticks
+        self.timers.begin_leading(self.now)
         self._reads.request_round()
         self._send_wanted = True
 
@@ -800,13 +799,13 @@ class MultiPaxos(CoreBase):
         """Follow `sender`, the leader of this ballot, and reset the election timer."""
         if self.role_number != FOLLOWER or self.leader is None:
             self._become_follower(self.term, sender)
-        self.deadline = self.now + self._timeout()
-        self.heard = self.now
+        self.timers.hear_leader(self.now)
 
     def _protect_lease(self) -> None:
         """Call before the promise rises without a Prepare. The previous leader may hold a lease, so
         answer no Prepare until that has expired (D§6.4.1)."""
-        self._no_votes_until = max(self._no_votes_until, self.heard + self.config.election_ticks)
+        until = self.timers.heard + self.config.election_ticks
+        self._no_votes_until = max(self._no_votes_until, until)
 
     def _on_accept(self, message: Accept) -> None:
         """Phase 2b."""
@@ -1146,7 +1145,7 @@ class MultiPaxos(CoreBase):
     def _put_off(self) -> None:
         """Postpone the election while catching up: it would be refused."""
         if self.role_number == FOLLOWER:
-            self.deadline = max(self.deadline, self.now + self._timeout())
+            self.timers.postpone_election(self.now + self.timers.randomized_timeout())
 
     def _on_fetch(self, message: Fetch) -> None:
         """Serve chosen entries to any node. A removed one must learn of its removal."""
@@ -1254,7 +1253,7 @@ class MultiPaxos(CoreBase):
     def _unneeded(self, index: int) -> int:
         """Retain the log that fetching nodes need, including the entries after a snapshot in
         transfer. That snapshot is not replaced, so the transfer can finish."""
-        since = self.now - self.config.election_ticks - self.slack_ticks
+        since = self.now - self.timers.reply_timeout
         for node, (asked, after, _, catch_up) in list(self._served.items()):
             if asked < since or (
                 catch_up is not None and not catch_up.goes_on(after, self._pointers.commit)

@@ -241,7 +241,7 @@ class Raft(CoreBase):
 
     def _on_leader_deadline(self) -> None:
         config = self.config
-        timeout = config.election_ticks + self.slack_ticks
+        timeout = self.timers.reply_timeout
         for peer in self._peers:
             peer.keep_step(self._last, self._reads.round + 1, config.heartbeat_ticks, timeout)
             self._watch_snapshot(peer)
@@ -423,11 +423,10 @@ class Raft(CoreBase):
         self._reads.begin_term()
         self._blocks_candidate = False
         self._adopt_progress()
-        self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
         # §8: append a no-op, so that entries of earlier terms can commit (§5.4.2).
         self.term_start = self._last = self.log.append(self.term, [NO_OP], control=True)
         self._expect_steps(voted)
-        self.deadline = self.now + self.config.heartbeat_ticks
+        self.timers.begin_leading(self.now)
         self._reads.request_round()
         self._send_wanted = True
 
@@ -438,7 +437,7 @@ class Raft(CoreBase):
             peer.goal_round = 1
             peer.in_step = True
             if peer.id == self._followed and peer.id not in voted:
-                peer.late = self.now - self.heard
+                peer.late = self.now - self.timers.heard
                 peer.in_step = peer.late < self.config.election_ticks
         self._followed = None
 
@@ -573,8 +572,7 @@ class Raft(CoreBase):
         self._followed = sender
         self._blocks_candidate = False
         self.quiesced = False
-        self.deadline = self.now + self._timeout()
-        self.heard = self.now
+        self.timers.hear_leader(self.now)
 
     def _on_append_entries(self, message: AppendEntries) -> None:
         """Figure 2, "AppendEntries RPC, receiver implementation"."""
@@ -701,8 +699,7 @@ class Raft(CoreBase):
             or self._pointers.failure is not None
         ):
             return False
-        self.deadline = self.now + self._timeout()
-        self.heard = self.now
+        self.timers.hear_leader(self.now)
         return True
 
     def beat_answered(self, sender: NodeId, term: int, match: int, round: int) -> bool:
@@ -1130,7 +1127,7 @@ class Raft(CoreBase):
         """Leader: replicate to removed nodes until they know that `goal` is committed. Otherwise
         they would request votes forever. They count toward no quorum. A silent or slow one is
         dropped until it requests a vote again."""
-        timeout = self.config.election_ticks + self.slack_ticks
+        timeout = self.timers.reply_timeout
         if not self._has_witnesses:
             self._for_witnesses = self._pointers.commit
         for peer in list(self._strangers.values()):
@@ -1280,7 +1277,7 @@ class Raft(CoreBase):
 
     def _rest(self) -> None:
         self.quiesced = True
-        self.deadline = NEVER
+        self.timers.stop()
 
     def wake(self) -> None:
         """Undo `quiesce()`. A follower restarts its election timer."""
@@ -1288,8 +1285,7 @@ class Raft(CoreBase):
             return
         self.quiesced = False
         if self.role_number == LEADER:
-            self.deadline = self.now + self.config.heartbeat_ticks
-            self.quorum_due = self.now + self.config.election_ticks + self.slack_ticks
+            self.timers.begin_leading(self.now)
             self._reads.request_round()
             for peer in self._peers:
                 peer.active = True
@@ -1304,7 +1300,7 @@ class Raft(CoreBase):
     def _on_quiesce(self, message: Quiesce) -> None:
         if self.role_number != FOLLOWER or message.sender != self.leader:
             return
-        self.heard = self.now
+        self.timers.hear_leader(self.now)
         if self._last == message.index == self._pointers.commit and not self._repair.is_active:
             self._rest()
         else:

@@ -567,9 +567,9 @@ class RaftGroups:
             if raft.quiesced:
                 self._wake(slot)
                 return
-        if now < raft.deadline:
+        if now < raft.timers.deadline:
             # The deadline was postponed since the row was armed, or the group is quiesced.
-            if raft.deadline < NEVER:
+            if raft.timers.deadline < NEVER:
                 self._arm(slot)
             return
         if raft.role_number == LEADER and self._comes_to_rest(slot, now):
@@ -609,7 +609,7 @@ class RaftGroups:
     def _arm(self, slot: _Slot) -> None:
         """Arm the row for the core's deadline."""
         now = self.now - slot.origin
-        ticks = min(max(slot.raft.deadline - now, 1), TIMER_TICKS_MAX)
+        ticks = min(max(slot.raft.timers.deadline - now, 1), TIMER_TICKS_MAX)
         self._timers.set(slot.row, ticks)
         slot.armed = now + ticks
 
@@ -623,7 +623,7 @@ class RaftGroups:
     def _settle(self, slot: _Slot) -> None:
         """Update the slot from the core's deadline, quiescence and membership."""
         raft = slot.raft
-        if raft.deadline < slot.armed:
+        if raft.timers.deadline < slot.armed:
             self._arm(slot)
         if raft.quiesced != slot.resting:
             slot.resting = raft.quiesced

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import final
 
+from ringleader.consensus.timers import BUSY_DISK
 from ringleader.limits import DISK_BUSY_BYTES, DISK_SILENT_S
 from ringleader.runtime.groups.replica import Replica
 from ringleader.storage.wal import Wal
@@ -53,7 +54,7 @@ class ElectionGrace:
                 replica.allow_for_stall(count, self._tick_s)
             is_awake = replica.driver.on_wake is None  # `Quiescer` does the same for quiesced ones
             if is_awake and not replica.leads:
-                core.deadline += count - core.config.heartbeat_ticks
+                core.timers.delay_election(count - core.config.heartbeat_ticks)
                 # The core would learn of the stall from a late timer, and excuse its disk.
                 if count > core.config.election_ticks and core.deadline > core.now + count:
                     replica.stall = range(core.now, core.now + count)
@@ -76,4 +77,4 @@ class ElectionGrace:
         if is_busy != self._is_busy or len(self._groups) != self._groups_count:
             self._is_busy, self._groups_count = is_busy, len(self._groups)
             for replica in self._groups.values():
-                replica.core.disk_slack_ticks = self._period_ticks if self._is_busy else 0
+                replica.core.timers.set_slack(BUSY_DISK, self._period_ticks if is_busy else 0)

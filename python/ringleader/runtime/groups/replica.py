@@ -52,6 +52,7 @@ from typing import Any, TypeAlias, cast
 from ringleader.consensus.constants import LEADER, NEVER
 from ringleader.consensus.driver import Driver, Outcome
 from ringleader.consensus.membership import NodeId
+from ringleader.consensus.timers import LARGE_FRAME, ROUND_TRIPS
 from ringleader.errors import MisuseError
 from ringleader.limits import (
     BATCH_BYTES,
@@ -1084,8 +1085,15 @@ class Replica:
             self.driver.read(lambda outcome: call() if outcome.kind == "applied" else None)
 
     def set_election_slack(self, ticks: int) -> None:
-        """Lengthen the election timeout by `ticks`, to allow for a slow network."""
-        self.core.slack_ticks = ticks
+        """Lengthen the election timeout by `ticks` for a slow network, and end expired slack.
+
+        The node calls this periodically. It then renews the slack of a large frame that is recent.
+        """
+        timers = self.core.timers
+        timers.set_slack(ROUND_TRIPS, ticks)
+        timers.set_slack(LARGE_FRAME, 0)
+        if timers.expire_slack(self.clock.now_s()):
+            self.driver.wake()  # a quiesced follower has noted its longer timeout
 
     def allow_for_stall(self, ticks: int, tick_s: float) -> None:
         """Learn that the process has just stood still for much of an election timeout, or longer.
@@ -1101,12 +1109,12 @@ class Replica:
         """
         core = self.core
         if self.leads:
-            core.slack_ticks = max(core.slack_ticks, ticks)
+            core.timers.add_slack(LARGE_FRAME, ticks)
             return
         # The leader will also be slow with its next large entry, before it sends any byte of it.
-        core.slack_ticks = max(core.slack_ticks, min(ticks, 2 * core.config.election_ticks))
+        core.timers.add_slack(LARGE_FRAME, min(ticks, 2 * core.config.election_ticks))
         if self.leader == sender:
-            core.deadline = max(core.deadline, core.now + ticks)
+            core.timers.postpone_election(core.now + ticks)
 
     def allow_for_backlog(self, peer: str) -> None:
         """Count the node `peer` as heard, because a long message of this group is getting through.
@@ -1122,9 +1130,7 @@ class Replica:
             # If the leader dies, its followers must not all campaign at the same tick.
             members, ticks = core.membership.members, core.config.election_ticks
             rank = sum(str(it) < str(core.id) for it in members)
-            core.deadline = max(
-                core.deadline, core.now + ticks + ticks * rank // (len(members) or 1)
-            )
+            core.timers.postpone_election(core.now + ticks + ticks * rank // (len(members) or 1))
 
     # --- disk and log --------------------------------------------------------------------------
 

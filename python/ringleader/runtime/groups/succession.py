@@ -24,6 +24,5 @@ def hasten_election(replica: Replica) -> None:
     rivals = [it for it in core.membership.voters if it not in (core.id, core.leader)]
     if all(config.priorities.get(rival, 0) < own for rival in rivals):
         # Other followers may have heard the leader a little later, and would ignore a candidate.
-        ticks = config.election_ticks + config.heartbeat_ticks
-        due = max(core.heard + ticks + core.slack_ticks, core.now + 1)
-        core.deadline = min(core.deadline, due)
+        ticks = core.timers.election_timeout + config.heartbeat_ticks
+        core.timers.hasten(max(core.heard + ticks, core.now + 1))

@@ -3,7 +3,7 @@
     {"nodes": [{"name", "dc", "zone", "pid", "host", "port", "peer_port", "http_port", "alive",
                 "ready", "failed", "waiting", "started", "version", "level", "knows", "shards",
                 "leads", "peers", "clients", "wal", "disk_warning", "trouble", "cut_off",
-                "problems", "warnings", "memory_bytes_max", "client_host", "unseen"}],
+                "problems", "warnings", "memory_bytes_max", "client_host", "unseen", "slack_s"}],
      "shards": [{"id", "slots", "replicas", "leader", "term", "commit", "applied", "lag", "keys",
                  "bytes", "faults"}],
      "databases": [{"number", "group", "state", "replicas", "dcs", "leader", "keys", "bytes",
@@ -21,6 +21,8 @@ from its leader. If no leader answers, they are those of its most advanced repli
 the unseen node that a replica follows, or None. `lag` is the number of entries that each other
 replica lacks, if that is known. `faults` has a word for each replica that has a problem; see
 `verdict.ClusterHealth`. If a node does not answer, its `version`, `level` and `knows` are None.
+A node's `slack_s` has the seconds by which it lengthens its timeouts, by reason. It is None if the
+node does not answer, or has a release that does not report slack.
 
 A node's `problems` make `ringleader status --check` fail; its `warnings` do not. `leaderless` has
 the numbers of the groups without a leader, those of the map and the lock service included.
@@ -222,6 +224,7 @@ def merge_statuses_in_steps(
                 "wal": status.get("wal", {}),
                 "disk_warning": status.get("disk_warning"),
                 "memory_bytes_max": status.get("memory_bytes_max"),
+                "slack_s": status.get("slack_s"),
                 "trouble": str(answer)
                 if isinstance(answer, str)
                 else status.get("waiting")

@@ -258,6 +258,7 @@ class LocalNodeStatus(TypedDict, total=False):
         timing_warning: a warning of a wrong clock or too short an election timeout, or None.
         disk_warning: a warning if the disk has not answered for too long, or None.
         disk_silent_s: seconds for which the disk has had work and completed none of it.
+        slack_s: the most seconds by which the timeouts of any replica are lengthened, by reason.
     """
 
     name: str
@@ -321,6 +322,7 @@ class LocalNodeStatus(TypedDict, total=False):
     timing_warning: str | None
     disk_warning: str | None
     disk_silent_s: float
+    slack_s: dict[str, float]
 
 
 # It must stay in this module: on Python 3.14, msgspec looks up the types of inherited keys here.

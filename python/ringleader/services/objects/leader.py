@@ -26,6 +26,7 @@ from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from ringleader.consensus.driver import Driver
+from ringleader.consensus.timers import STALL
 from ringleader.errors import VersionError
 from ringleader.limits import (
     OBJECT_LONG_JOB_S,
@@ -33,7 +34,6 @@ from ringleader.limits import (
     OBJECT_STALL_KEPT_FACTOR,
     OBJECT_STALL_KEPT_S_MAX,
     OBJECT_STALL_SLACK_FACTOR,
-    OBJECT_STALL_SLACK_S_MAX,
     SHARD_QUEUE_COMMANDS_MAX,
 )
 from ringleader.runtime.base.callbacks import ignore
@@ -159,25 +159,22 @@ class ObjectReplica(Replica):
         self._running_since_s = 0.0
         self._batch_count = 0
         self._on_stall = on_stall
-        #: The time at which the slack after a stall ends, by its ticks.
-        self._stalls: dict[int, float] = {}
 
     # --- stalls --------------------------------------------------------------------------------
 
     @property
     def expects_stalls(self) -> bool:
         """Whether the election timeout is longer, because a method has stopped this member."""
-        return bool(self._stalls)
+        return STALL.name in self.core.timers.slack()
 
     def allow_for_stall(self, ticks: int, tick_s: float) -> None:
         """Expect the next leaders to stand still as long, if a method may have been the cause."""
         if not (self.leads or self.expects_stalls):
             return
         if method_s := self._on_stall(ticks * tick_s):
-            slack = int(min(OBJECT_STALL_SLACK_FACTOR * ticks, OBJECT_STALL_SLACK_S_MAX / tick_s))
+            slack = STALL.bounded(OBJECT_STALL_SLACK_FACTOR * ticks, tick_s)
             kept_s = min(OBJECT_STALL_KEPT_FACTOR * method_s, OBJECT_STALL_KEPT_S_MAX)
-            self._stalls[slack] = max(self._stalls.get(slack, 0.0), self.clock.now_s() + kept_s)
-            self.core.slack_ticks = max(self.core.slack_ticks, slack)
+            self.core.timers.add_slack(STALL, slack, self.clock.now_s() + kept_s)
             self.core.postpone_yielding()
 
     def keep_leading(self) -> None:
@@ -185,15 +182,6 @@ class ObjectReplica(Replica):
         is_running = self._running is not None
         if is_running and self.clock.now_s() - self._running_since_s > OBJECT_LONG_JOB_S:
             self.core.postpone_yielding()
-
-    def set_election_slack(self, ticks: int) -> None:
-        """Lengthen the election timeout by `ticks`, or by the slack after a stall until it ends."""
-        ended = [slack for slack, until_s in self._stalls.items() if self.clock.now_s() > until_s]
-        for slack in ended:
-            del self._stalls[slack]
-        super().set_election_slack(max([ticks, *self._stalls]))
-        if ended:
-            self.driver.wake()  # a quiesced follower has noted its longer timeout
 
     # --- requests ------------------------------------------------------------------------------
 

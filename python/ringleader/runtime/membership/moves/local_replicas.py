@@ -67,7 +67,7 @@ def skip_lease_wait(driver: Driver) -> None:
     replica of a new shard has granted none.
     """
     core: Any = driver.core
-    core.deadline += core.config.election_ticks
+    core.timers.delay_election(core.config.election_ticks)
     driver.tick(core.config.election_ticks)
 
 
