@@ -44,7 +44,7 @@ def added(timers):
         (ROUND_TRIPS, (7, 7, 7)),
         (LARGE_FRAME, (7, 7, 7)),
         (BUSY_DISK, (0, 0, 7)),
-        (STALL, (7, 7, 7)),
+        (STALL, (7, 0, 0)),
     ],
 )
 def test_what_each_reason_lengthens(timers, reason, expected):
@@ -92,6 +92,16 @@ def test_the_quorum_check_of_a_paused_leader_is_extended_once(timers):
     assert timers.quorum_due == 500 + ELECTION
     timers.schedule_heartbeat(500)
     assert not timers.check_quorum(1000, 0)
+
+
+def test_a_leader_that_expects_stalls_counts_only_the_ticks_for_which_it_has_run(timers):
+    timers.add_slack(STALL, 10_000)
+    timers.begin_leading(0)
+    goes_on = []
+    for now in range(500, 3500, 500):
+        goes_on.append(timers.check_quorum(now, 0))
+        timers.schedule_heartbeat(now)
+    assert goes_on == [True] * (ELECTION // HEARTBEAT) + [False]
 
 
 def test_the_attributes_of_a_core_can_be_written(core):

@@ -29,5 +29,5 @@ cdef class Timers:
     cpdef void begin_leading(self, int64_t now) noexcept
     cpdef void schedule_heartbeat(self, int64_t now) noexcept
     @cython.locals(late=int64_t)
-    cpdef bint check_quorum(self, int64_t now, int64_t since) noexcept
+    cpdef bint check_quorum(self, int64_t now, int64_t since) except -1
     cpdef set_slack(self, reason, int64_t ticks)

@@ -6,7 +6,9 @@
  2. A leader checks its quorum at the first heartbeat from `quorum_due` on (dissertation §6.2).
  3. Slack lengthens timeouts for a delay that is no failure. Each reason has its own slack, which
     lengthens only the timeouts that its row of `REASONS` names.
- 4. Slack may change at any time and differ between nodes, because nothing that is needed for
+ 4. A leader's own stall never delays how soon it notices a lost majority, once it runs again. The
+    time for which it was paused is excused, but its timeout stays the same.
+ 5. Slack may change at any time and differ between nodes, because nothing that is needed for
     safety uses it. Leases, and the promise not to vote while a leader is heard, use
     `election_ticks` and `heard` alone.
 
@@ -56,9 +58,10 @@ ROUND_TRIPS = Reason("round_trips", (ELECTION, REPLY, QUORUM), limits.ROUND_TRIP
 LARGE_FRAME = Reason("large_frame", (ELECTION, REPLY, QUORUM), limits.PEER_BULK_SLACK_S_MAX)
 #: Replies wait for a busy disk. This expires at most two `DISK_SILENT_S` after the heavy writes.
 BUSY_DISK = Reason("busy_disk", (QUORUM,), limits.DISK_SILENT_S, is_added=True)
-#: A method has stalled this process, and will stall the next leader too. This expires at the first
-#: measurement of round trips after the time that `OBJECT_STALL_KEPT_FACTOR` gives.
-STALL = Reason("stall", (ELECTION, REPLY, QUORUM), limits.OBJECT_STALL_SLACK_S_MAX)
+#: A method has stalled this process, so it waits longer for a successor that runs the method too.
+#: This expires at the first measurement of round trips after the time that
+#: `OBJECT_STALL_KEPT_FACTOR` gives.
+STALL = Reason("stall", (ELECTION,), limits.OBJECT_STALL_SLACK_S_MAX)
 REASONS = (ROUND_TRIPS, LARGE_FRAME, BUSY_DISK, STALL)
 
 
@@ -172,16 +175,18 @@ class Timers:
     def check_quorum(self, now: int, since: int) -> bool:
         """Return whether a leader that last heard a quorum at `since` may go on, and schedule the
         next check. Call this when the timer has fired at or after `quorum_due`."""
-        self.quorum_due = since + self.quorum_timeout
-        if self.quorum_due > now:
-            return True
         late = now - self.deadline
-        if late == 0 or since == self._extended_for:
-            return False
-        # The process was paused and could not receive. Extend the deadline once.
-        self._extended_for = since
-        self.quorum_due = now + min(late, self.reply_timeout)
-        return True
+        if since + self.quorum_timeout > now:
+            self.quorum_due = since + self.quorum_timeout
+        elif since != self._extended_for:
+            # A late timer means that the process was paused and could not receive.
+            self._extended_for = since
+            self.quorum_due = now + min(late, self.reply_timeout)
+        elif STALL.name in self.slack():
+            # A method can stall its process again before a reply is read. The ticks up to the
+            # missed heartbeat still count, so a leader that always stalls steps down in the end.
+            self.quorum_due += late
+        return self.quorum_due > now
 
     # --- slack -------------------------------------------------------------------------------
 

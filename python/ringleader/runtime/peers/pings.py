@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, final
 
-from ringleader.limits import CLOCK_SKEW_MS_MAX
+from ringleader.limits import CLOCK_SKEW_MS_MAX, PEER_PING_SECONDS
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.dial import Dialer
 from ringleader.runtime.peers.hello import HelloExchange
@@ -16,6 +16,8 @@ from ringleader.runtime.peers.peer import Peer
 _ALPHA: Final = 0.125
 #: Number of unanswered pings kept for each link.
 _PINGS_MAX: Final = 64
+#: A node that has neither sent a ping nor read a pong for this long was stalled.
+_STALL_S: Final = 2 * PEER_PING_SECONDS
 
 
 @final
@@ -28,9 +30,19 @@ class Pings:
 
     def __init__(self, dialer: Dialer, hello: HelloExchange) -> None:
         self._dialer, self._hello = dialer, hello
-        self._now_s: Callable[[], float] = dialer.host.monotonic_s
+        self._monotonic_s: Callable[[], float] = dialer.host.monotonic_s
+        #: When this node last sent a ping or read a pong, and when its last stall ended.
+        self._ran_s = self._resumed_s = self._monotonic_s()
         self._count = 0
         self.is_draining = False
+
+    def _now_s(self) -> float:
+        """Return the monotonic time, and note whether a stall of this node has just ended."""
+        now_s = self._monotonic_s()
+        if now_s - self._ran_s > _STALL_S:
+            self._resumed_s = now_s
+        self._ran_s = now_s
+        return now_s
 
     def send(self, peer: Peer, link: Link[Peer], *, is_timed: bool = True) -> None:
         """Send a ping. One that is not timed only asks for an acknowledgment."""
@@ -57,8 +69,10 @@ class Pings:
         now_s = self._now_s()
         if (sent_s := link.pings.pop(pong.number, None)) is not None:
             took_s = now_s - sent_s
-            before_s = took_s if link.round_trip_s is None else link.round_trip_s
-            link.round_trip_s, link.answered_s = before_s + _ALPHA * (took_s - before_s), sent_s
+            # A pong that has waited for this node's own stall says nothing of the network.
+            sample_s = took_s if sent_s >= self._resumed_s else link.round_trip_s or 0.0
+            before_s = sample_s if link.round_trip_s is None else link.round_trip_s
+            link.round_trip_s, link.answered_s = before_s + _ALPHA * (sample_s - before_s), sent_s
             if link is peer.out:
                 peer.smoothed_ms, peer.answered_s = 1000 * link.round_trip_s, sent_s
                 self._compare_clocks(peer, pong, 1000 * took_s)

@@ -10,8 +10,9 @@ A batch that has no effect ends the `Draft`, and its requests are routed again. 
 to a caller before its batch has taken effect.
 
 A method that holds the GIL stops its member's heartbeats, and the next leader runs it again. So a
-leader that has stood still during a method gives its successors that long before it campaigns. Once
-each member has had its turn, the method can end. As with any slack, no lease depends on that.
+leader that has stalled during a method gives its successors that long before it campaigns. Once
+each member has had its turn, the method can end. That slack delays elections only, so a leader that
+loses its majority steps down on time. As with any slack, no lease depends on it.
 A leader also keeps its place during a long job, because the preferred member would begin it anew.
 
 Before its first entry, and under replay, this is an ordinary `Replica`.
