@@ -4,6 +4,7 @@ decorators    `@command` and `@query`
 context       `now()`, `random()` and `object_name()` inside a method
 alarms        `set_alarm()`, `get_alarm()` and the like inside a method
 declarations  the fields, methods and versions that a class declares
+hints         the evaluated annotations of a class, and advice if they cannot be evaluated
 constants     the class attributes that no command may change
 signatures    the signatures of methods, and their packed calls
 results       return values and exceptions as bytes

@@ -21,7 +21,8 @@ from ringleader.kernels import hashing
 from ringleader.limits import OBJECT_NAME_BYTES_MAX
 from ringleader.services.objects import constants, results
 from ringleader.services.objects.decorators import Command, Marked
-from ringleader.services.objects.signatures import Signature, hints_of
+from ringleader.services.objects.hints import hints_of
+from ringleader.services.objects.signatures import Signature
 
 
 def fingerprint_of(description: str) -> int:
@@ -198,9 +199,10 @@ def predecessor(cls: type) -> type | None:
     if not inspect.isroutine(upgrade) or isinstance(upgrade, Marked):
         return None
     where = f"{cls.__name__}.upgrade"
+    hints = hints_of(upgrade, cls, where)
     names = list(inspect.signature(upgrade).parameters)
     if inspect.ismethod(upgrade) and len(names) == 1:
-        older = hints_of(upgrade, cls, where).get(names[0])
+        older = hints.get(names[0])
         if isinstance(older, type):
             return older
     raise SchemaError(

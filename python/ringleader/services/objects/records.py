@@ -20,6 +20,7 @@ import msgspec
 
 from ringleader.errors import SchemaError
 from ringleader.services.objects.constants import Attribute, attributes_of
+from ringleader.services.objects.hints import hints_of
 
 MISSING: Final[Any] = object()
 
@@ -267,7 +268,7 @@ def record_of(cls: type, where: str) -> Record | None:
             read = _typed_dict
         else:
             return None
-        record = read(cls, hints := typing.get_type_hints(cls, include_extras=True))
+        record = read(cls, hints := hints_of(cls, cls, f"{cls.__name__} in {where}"))
         record = record._replace(shared=attributes_of(cls, hints))
     check_keys((field.key for field in record.fields), f"{where}, a {record.name},")
     return record._replace(removed=removed_fields(cls, [field.key for field in record.fields]))

@@ -7,7 +7,6 @@
 from __future__ import annotations
 
 import inspect
-import typing
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -21,23 +20,12 @@ from ringleader.errors import (
 from ringleader.limits import OBJECT_ARGUMENTS_BYTES_MAX
 from ringleader.services.objects import results
 from ringleader.services.objects.decorators import Command, Marked
+from ringleader.services.objects.hints import hints_of
 from ringleader.services.objects.values import DECODE_ERRORS, encode
 
 #: Coded values begin with this MessagePack extension wherever others could stand too.
 CODED: Final = b"\xd4\x00\x00"
 _NO_ARGUMENTS: Final = encode(())
-
-
-def hints_of(target: Any, cls: type, where: str) -> dict[str, Any]:
-    """Return the evaluated annotations of a class, or of one of its functions."""
-    names = None if target is cls else {base.__name__: base for base in reversed(cls.__mro__)}
-    try:
-        return typing.get_type_hints(target, localns=names, include_extras=True)
-    except Exception as error:
-        raise SchemaError(
-            f"the annotations of {where} cannot be evaluated ({error}): define the classes that "
-            "they name at the top of a module, and import them outside `TYPE_CHECKING`"
-        ) from None
 
 
 class Signature:
@@ -86,8 +74,8 @@ class Signature:
         self.deadline_s = marked.deadline_s
         self.exceptions = exceptions
         self.where = where = f"{cls.__name__}.{name}"
+        hints = hints_of(self.function, cls, where)  # first, because a signature evaluates them too
         parameters = self._parameters()
-        hints = hints_of(self.function, cls, where)
         self.defaults = {it.name: it.default for it in parameters if it.default is not it.empty}
         if earlier is not None:
             parameters = [it.replace(default=it.empty) for it in parameters if it.name in earlier]
