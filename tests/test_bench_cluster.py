@@ -74,6 +74,7 @@ def test_a_wait_follows_each_pipeline(bench: Bench) -> None:
     )
 
 
+@pytest.mark.ci
 def test_an_endpoint_gets_only_the_keys_of_its_slots(bench: Bench) -> None:
     generator, commands = bench("generator"), []
     with resp_server(commands) as endpoint:
@@ -92,6 +93,7 @@ def test_a_fill_writes_each_key_once_at_its_endpoint(bench: Bench) -> None:
     assert sorted(key for _, key, _ in low + high) == keys
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("operation", "wrong"),
     [

@@ -163,6 +163,7 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
+@pytest.mark.ci
 def test_each_contestant_is_a_benchmark_of_one_operation(saved: Path) -> None:
     (path,) = saved.glob("saved/*/0001_before.json")
     found = {
@@ -296,6 +297,7 @@ def test_two_versions_take_turns(support: Load) -> None:
     assert "1.30x to 1.30x" in versus.as_text([change])
 
 
+@pytest.mark.ci
 @pytest.mark.skipif(shutil.which("git") is None, reason="git is not installed")
 def test_a_commit_is_built_once_and_a_broken_one_is_not_kept(support: Load, tmp_path: Path) -> None:
     builds, repository, cache = support("builds"), tmp_path / "repository", tmp_path / "cache"

@@ -116,6 +116,8 @@ def test_the_architecture_names_every_readme() -> None:
     assert named == {path.relative_to(ROOT / "python/ringleader").as_posix() for path in READMES}
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: path.relative_to(ROOT).as_posix())
 def test_a_page_is_whole(path: Path) -> None:
     """Blocks of code end, begin on lines of their own, and hold no headings; pictures are there,

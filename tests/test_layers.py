@@ -17,6 +17,8 @@ from typing import Any
 
 import pytest
 
+pytestmark = pytest.mark.ci  # it parses all sources
+
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGE = ROOT / "python" / "ringleader"
 

@@ -33,6 +33,7 @@ def reference() -> api.Reference:
     return api.Reference()
 
 
+@pytest.mark.ci
 def test_every_public_name_has_a_docstring(reference: api.Reference) -> None:
     assert [path for path, doc in reference.docs().items() if not doc] == []
 

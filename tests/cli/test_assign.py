@@ -124,6 +124,8 @@ def test_replicas_are_columns(run: Run, target: str) -> None:
     assert [list(names) for names in got] == [RING.get_nodes(key, 3) for key in keys]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("target", ["csv", "parquet", "arrow"])
 @pytest.mark.parametrize(
     "type_", [pa.int8(), pa.uint64(), pa.int64(), pa.binary(), pa.large_string(), pa.string_view()]

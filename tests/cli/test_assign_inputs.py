@@ -97,6 +97,8 @@ SAVED = {
 }
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("args", SAVED)
 def test_one_table_however_it_is_saved(run: Run, args: str) -> None:
     name, _, options = args.partition(" ")
@@ -322,6 +324,7 @@ def test_uuids(run: Run) -> None:
     assert placed(run, "- --nulls skip --key-type bytes", data) == as_bytes
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("write", ["write_parquet", "write_ipc", "write_ndjson"])
 @pytest.mark.parametrize("nulls", ["skip", "keep"])
 def test_a_nested_key_and_the_other_columns(run: Run, write: str, nulls: str) -> None:

@@ -134,6 +134,7 @@ def test_files_must_agree_on_whole_floats(run, refused, monkeypatch, without, su
     assert placed(run, f"{c} {a} --key-type text")[0] == expected("v1.0", "1", "2")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("arrow", [True, False])
 @pytest.mark.parametrize("text", ["2024-01-05", "1-2", "-", "007", "-07"])
 def test_dates_and_padded_ids_are_not_whole_numbers(

@@ -447,6 +447,7 @@ def test_a_low_limit_of_files_lowers_that_of_clients(
     assert serve._with_files(config).limits.clients_max == 1
 
 
+@pytest.mark.ci
 def test_upgrade_tells_who_is_missing(
     cluster: tuple[local.LocalCluster, Path], run: Run, refused: Refused
 ) -> None:
@@ -589,6 +590,7 @@ def test_reads_are_timed_in_each_datacenter(
     asyncio.run(use())
 
 
+@pytest.mark.ci
 def test_another_node_at_the_port_is_told(
     cluster: tuple[local.LocalCluster, Path],
 ) -> None:
@@ -771,6 +773,7 @@ def test_commands_that_are_refused_are_not_done() -> None:
     asyncio.run(main())
 
 
+@pytest.mark.ci
 def test_who_owns_what_is_asked_of_who_answers(
     cluster: tuple[local.LocalCluster, Path], base_port: int
 ) -> None:

@@ -241,6 +241,8 @@ def is_suggested(right: str, message: str) -> bool:
     return repr(right) in message.lower().partition("did you mean")[2]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("path", TREE)
 def test_every_wrong_word_suggests_the_right_one(run: Run, path: str) -> None:
     def said(*words: str) -> str:

@@ -203,6 +203,7 @@ def load(fault: str, path: Path) -> Any:
     return running.tally
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("fault", ["", "silence", "uncertain", "refusals"])
 def test_an_honest_server(tmp_path: Path, fault: str) -> None:
     tally = load(fault, tmp_path)

@@ -33,6 +33,7 @@ def test_each_field_is_one_line_and_a_missing_socket_is_no_error(
         assert manager.recv(100) == b"STATUS=two lines\n"
 
 
+@pytest.mark.ci
 def test_the_watchdog_is_fed_and_is_off_while_the_data_loads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

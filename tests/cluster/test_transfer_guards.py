@@ -290,6 +290,7 @@ def test_a_source_that_is_empty_from_the_start(
     assert target("DBSIZE") == 3
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("change", "url", "words"),
     [
@@ -399,6 +400,7 @@ def test_a_certificate_must_be_for_the_host(
     copy(url, target, *trust, "--source-tls-name", "other.example")
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("changes", "lag"),
     [

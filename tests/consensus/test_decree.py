@@ -1067,6 +1067,7 @@ MISTAKES: dict[str, dict[str, Any]] = {
 }
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_mistakes_are_caught(mistake: str) -> None:
     """The runs that the algorithm survives find each of these."""

@@ -168,6 +168,8 @@ def test_every_field_has_impossible_values_or_none() -> None:
     assert {type(template) for template in templates()} == kinds_of(messages)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("role", CAST)
 @pytest.mark.parametrize("message", impossible(templates(), IMPOSSIBLE))
 def test_impossible_fields(role: str, message: Any) -> None:

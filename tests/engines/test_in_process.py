@@ -291,6 +291,7 @@ def test_an_open_transaction_is_refused(db: Any) -> None:
 VIEW = "CREATE VIEW v AS FROM t WHERE id >= coalesce(getvariable('since'), 0)"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("before", "after"),
     [

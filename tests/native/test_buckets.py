@@ -70,6 +70,8 @@ HISTORIES = [
 ]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize(("removed", "count"), HISTORIES, ids=range(len(HISTORIES)))
 def test_implementations_agree(
     implementations: tuple[ModuleType, ModuleType], removed: list[int], count: int, simd: str

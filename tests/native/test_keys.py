@@ -567,6 +567,8 @@ def test_a_masked_array_without_masked_keys_is_a_column(keys: ModuleType) -> Non
     assert keys.Column(np.ma.array([1, 2])).tolist() == [word(1), word(2)]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("at", [0, 1, 7, 8, 63, 64, 65, 1023, 1024, 1025, 2999])
 @pytest.mark.parametrize("skip", [0, 1, 5, 8])
 def test_nulls_are_named_by_position(keys: ModuleType, at: int, skip: int) -> None:

@@ -316,6 +316,8 @@ HOSTILE: dict[str, bytes] = {
 }
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("name", HOSTILE)
 def test_every_guarantee_is_checked(log: ModuleType, simd: str, name: str) -> None:
     data = HOSTILE[name]
@@ -577,6 +579,8 @@ RULE: dict[str, tuple[list[int], int, int, list[int], Any, list[int], int]] = {
 }
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize(
     ("name", "base"),
     # Behind a snapshot, index 0 is not in the log.

@@ -103,6 +103,8 @@ def test_the_modulus_is_exact(simd: str, slot_count: int) -> None:
     assert owners("_native", placer("_native", state, names), keys) == expected.tolist()
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("slot_count", [7, 1009, 65_537])
 def test_implementations_look_up_alike(simd: str, kind: int, slot_count: int) -> None:

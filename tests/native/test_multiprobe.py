@@ -36,6 +36,7 @@ def compare(counts: list[int], keys: Any, wanted: tuple[int, ...] = (1, 2), **ho
         assert replicas("_native", first, keys, n) == replicas("_reference", second, keys, n)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 def test_implementations(simd: str, kind: int) -> None:
     compare([1, 2, 0, 1, 5], KEYS, (1, 2, 4), kind=kind, seed=3)
@@ -76,6 +77,8 @@ def keys_probing(probes: Any) -> Any:
     return undo(hashes)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("count", [1, 2, 64, 16_000, 300_000])
 @pytest.mark.parametrize("probes", [1, 2, 21])
 def test_arrays_have_the_owners_of_single_keys(simd: str, count: int, probes: int) -> None:

@@ -78,6 +78,8 @@ WEIGHTS = {
 }
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("name", WEIGHTS)
 def test_implementations_agree(name: str, simd: str) -> None:
     weights = WEIGHTS[name]
@@ -132,6 +134,8 @@ def salt_for(value: int, draw: int) -> int:
     return (mixed ^ mixed >> 32) * pow(0xBF58476D1CE4E5B9, -1, 2**64) % 2**64 ^ value
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize(
     ("ratio", "scale"),
     [(1, 1), (1 + 2**-30, 1e190), (3, 1e-190), (1e9, 1), (1e19, 1), (3, 1e-310), (3, 1e307)],
@@ -159,6 +163,8 @@ def test_constructed_ties(simd: str, ratio: float, scale: float) -> None:
     assert len(winners) == 4
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("count", [3, 100, 256, 257, 700])
 @pytest.mark.parametrize("digits", [0, 1, 30])
 def test_arrays_have_the_nodes_of_single_keys(simd: str, count: int, digits: int) -> None:

@@ -92,6 +92,8 @@ def test_implementations_build_the_same_table(kind: int) -> None:
         assert replicas(native, one, KEYS, wanted) == replicas(reference, two, KEYS, wanted)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("kind", [XXH3, XXH64, MURMUR3, SIPHASH13])
 @pytest.mark.parametrize("size", [1, 2, 15, 16, 17, 1023, 1024, 1025, 5000])
 def test_every_instruction_level_gives_the_same_owners(simd: str, kind: int, size: int) -> None:

@@ -126,6 +126,8 @@ def test_any_pieces(
     path.unlink()
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.skipif(not hasattr(os, "O_DIRECT"), reason="no O_DIRECT here")
 @pytest.mark.parametrize("count", [0, 1, 4095, 4096, 4097, 2**20 - 1, 2**20, 2**20 + 5, 3 * 2**20])
 def test_direct_writes(kernel: ModuleType, tmp_path: Path, count: int) -> None:

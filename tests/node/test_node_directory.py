@@ -319,6 +319,7 @@ def killed_at(monkeypatch: pytest.MonkeyPatch, step: int, is_before: bool) -> No
     monkeypatch.setattr(os, "rename", killing(os.rename))
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("step", range(1, 5))
 def test_a_node_that_is_killed_while_it_begins_a_refetch_forgets_nothing(
@@ -341,6 +342,7 @@ def test_a_node_that_is_killed_while_it_begins_a_refetch_forgets_nothing(
     assert last.shards == {}
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("is_before", [True, False], ids=["before", "after"])
 @pytest.mark.parametrize("step", range(1, 7))
 def test_a_node_whose_disk_is_gone_is_killed_while_it_begins_a_refetch(

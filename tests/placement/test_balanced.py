@@ -324,6 +324,7 @@ def chosen(order: list[Node], policy: Replicas) -> list[Node]:
     return taken
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     "policy",
     [

@@ -32,6 +32,8 @@ def test_retries_visit_the_keys_nodes_in_order(kind: Kind) -> None:
         loads.acquire("key", exclude=Exclusion(tried))
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("make", [HashRing, placement.Rendezvous])
 @pytest.mark.parametrize("has_tenants", [False, True])

@@ -44,6 +44,8 @@ def answers(locator: Any, **options: Any) -> list[Any]:
     ]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @forms
 @of_kinds([kind for kind in KINDS if kind.name not in SKIPPING])
 def test_the_answers_are_those_without_the_nodes(kind: Kind, form: Any) -> None:

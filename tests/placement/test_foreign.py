@@ -97,6 +97,7 @@ def test_columns_as_text(implementation: str) -> None:
             column(keys).ints_as_text(1, 3).tolist()
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("vector", json.loads((VECTORS / "ketama.json").read_text("utf-8")))
 def test_ketama_as_the_real_programs(vector: dict[str, Any]) -> None:
     ring = pickle.loads(pickle.dumps(KetamaRing(vector["servers"], **vector["settings"])))

@@ -298,6 +298,8 @@ def resealed(data: bytes) -> bytes:
     return data[:-4] + crc32c(data[:-4]).to_bytes(4, "little")
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("kind", KINDS, ids=lambda kind: kind.name)
 @settings(max_examples=60)
 @given(data=st.data())

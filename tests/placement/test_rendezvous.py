@@ -99,6 +99,8 @@ def test_is_a_pure_function_of_the_set_of_nodes(make: Callable[..., Rendezvous])
 # --- shares -------------------------------------------------------------------------------------
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("count", [2, 3, 10, 100])
 @pytest.mark.parametrize("kind", ["even", "weighted", "wide", "skeleton"])
 def test_shares_are_weights(kind: str, count: int, sized: Callable[[int], int]) -> None:

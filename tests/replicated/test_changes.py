@@ -158,6 +158,7 @@ def test_a_wrong_value_fails_only_its_own_command_in_a_batch(member: Member[Acco
     assert account.show() == account.show.local() == (2, {"a": "a", "c": "c"})
 
 
+@pytest.mark.ci
 def test_a_method_is_stopped_at_its_deadline(member: Member[Account], released: Any) -> None:
     account = member.get("late")
     account.add(1)

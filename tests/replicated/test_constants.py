@@ -46,6 +46,7 @@ def site_with(table: Any, *, is_nested: bool, replays: bool = False) -> tuple[An
     return Site, owner
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("table", "is_nested"),
     [

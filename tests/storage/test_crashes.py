@@ -446,6 +446,8 @@ def test_what_was_acknowledged_survives_every_crash(seed: int) -> None:
     model.check(GroupStorage(disk, IDENTITY).load())
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("seed", range(40 if not kernels.PURE else 2))
 def test_what_failed_is_never_acknowledged(seed: int) -> None:
     disk, model = lives(seed, replace(HARSH, sync_error_rate=0.02), 10)

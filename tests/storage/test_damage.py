@@ -98,6 +98,7 @@ def assert_refused(path: Path, files: dict[str, bytes]) -> None:
     assert files_of(path) == files
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("direct", [True, False], ids=["direct", "cached"])
 @pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
 @pytest.mark.parametrize("last", ["entry", "vote", "first of its segment"])

@@ -124,6 +124,8 @@ def test_all_keys_are_tried_here() -> None:
     assert SETTINGS.keys() - TABLES == VALUES.keys()
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("key", VALUES)
 def test_each_key_arrives(key: str, tmp_path: Path) -> None:
     with_it = parsed(tmp_path, key)

@@ -40,6 +40,8 @@ def test_slack_reaches_a_timeout_that_is_drawn(group: Any) -> None:
         assert (replica.core.deadline - replica.core.now > 100) == bool(ticks)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("slow", ["a", "bc", "abc"])
 @pytest.mark.parametrize("load", ["snapshot", "writes", "past"])
 def test_a_busy_disk_may_be_slow_for_a_second(group: Any, load: str, slow: str) -> None:

@@ -29,6 +29,8 @@ def reader() -> Origin:
     return origin
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("seed", range(12))
 def test_all_is_answered_while_links_break_for_good(consensus: str, seed: int) -> None:
     random = Random(seed)

@@ -288,6 +288,8 @@ def wander(seed):
     assert not cluster.submit(ask.Rebalance()).changes
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("seed", range(40))
 def test_any_requests_come_to_an_end(seed):
     wander(seed)

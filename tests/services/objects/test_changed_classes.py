@@ -132,6 +132,8 @@ def check_change(before: Any, after: Any, count: int, forms: Any, methods: Any =
     stored.do(check)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("count", [10, 100])
 @pytest.mark.parametrize("forms", [(True, True), (False, True), (True, False)], ids=str)
 @pytest.mark.parametrize("change", CHANGES)

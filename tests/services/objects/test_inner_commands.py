@@ -65,6 +65,8 @@ def catch_all(state: State) -> None:
         fail(state, rename)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("name", ["run", "attempt", "look"])
 @pytest.mark.parametrize(
     "step",

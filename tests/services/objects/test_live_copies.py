@@ -684,6 +684,8 @@ def test_what_outlives_a_call_reaches_no_later_one(
     assert (stored.edits, stored.do(text, "look")) == ({}, str(text(plain)))
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("count", [10, 1000])
 @pytest.mark.parametrize(
     "step",
@@ -835,6 +837,8 @@ def large() -> ObjectRows:
     return stored.rows or {}
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize(
     "step",
     [

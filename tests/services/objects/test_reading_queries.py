@@ -225,6 +225,7 @@ def test_such_a_query_compares_nothing(count: int, monkeypatch: pytest.MonkeyPat
         stored.call("tries", -1)
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("level", [6, 7])
 @pytest.mark.parametrize("count", [10, 100])
 def test_it_sees_its_own_rows_whatever_other_calls_have_done(count: int, level: int) -> None:

@@ -198,6 +198,7 @@ def test_the_largest_table_is_the_same_at_any_speed(speed, monkeypatch):
 GARBAGE = "local t = {} for i = 1, 1e5 do t[i] = {} end"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("ending", ["return 1", "error('no')", "return {map = {[{}] = 1}}"])
 def test_a_stop_does_not_interrupt_the_freeing_of_memory(ending, monkeypatch):
     """All pauses lie between the collector's steps after the script's end."""

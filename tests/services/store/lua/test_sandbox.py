@@ -145,6 +145,8 @@ return {string.find('a.b', '.', 1, true), string.gsub('abc', '%w', '%0%0')}
 """.strip().splitlines()
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=11)
 @pytest.mark.parametrize("text", AS_IN_REDIS)
 def test_replies_are_those_of_redis(sandbox: Sandbox, redis: Redis, text: str) -> None:
     text = text.replace("\\n", "\n") if text.startswith("local a") else text
@@ -260,6 +262,8 @@ GREEDY = [
 ]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @pytest.mark.parametrize("text", GREEDY)
 def test_greedy_scripts_are_stopped(sandbox: Sandbox, text: str) -> None:
     with pytest.raises(ScriptLimitError):

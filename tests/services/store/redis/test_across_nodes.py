@@ -91,6 +91,7 @@ def test_clients_are_listed_and_killed_on_all_nodes(net):
     assert [it.session.closing for it in workers] == [False, True, True]
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize("fault", [Net.stop, Net.cut])
 def test_the_restart_of_another_node_closes_no_subscriber(net, fault):
     talk = net.client(EU, "SUBSCRIBE c")

@@ -188,6 +188,7 @@ def test_a_transaction_with_too_large_a_reply_still_writes_but_stops_reading() -
     assert store.data[b"last"] == b"1"
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(("name", "level"), [("a", 5), ("b", 5), ("b", 4), ("b", 2)])
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_long_replies_are_the_same_through_any_node_and_level(

@@ -68,6 +68,8 @@ LIMITS = [
 ]
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @placements
 @pytest.mark.parametrize("text", LIMITS)
 def test_a_limit_of_ours_undoes_a_script_that_catches_errors(real, text, keys):
@@ -115,6 +117,8 @@ def test_a_script_may_probe(probe, keys):
     assert outcome(f"if {probe} then return 7 end", keys) == (7, True)
 
 
+@pytest.mark.ci
+@pytest.mark.daily(every=7)
 @placements
 @pytest.mark.parametrize(
     "text",

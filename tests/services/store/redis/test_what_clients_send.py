@@ -187,6 +187,8 @@ class TestKnownScripts:
 
 
 class TestCursors:
+    @pytest.mark.ci
+    @pytest.mark.daily(every=7)
     @pytest.mark.parametrize("shards", [1, 3, 32, 33, 500])
     @pytest.mark.parametrize("old_calls", [0, 1, 50])
     def test_they_fit_a_double_and_old_ones_go_on(self, shards: int, old_calls: int) -> None:

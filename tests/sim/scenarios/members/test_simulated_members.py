@@ -53,6 +53,7 @@ def test_the_promises_hold_across_datacenters(seed: int) -> None:
     assert sound(chosen).coverage["a command answered"]
 
 
+@pytest.mark.ci
 def test_the_command_line_repeats_a_run() -> None:
     chosen = Settings(3, "lan-3", duration_us=300_000)
     result = CliRunner().invoke(app, [*chosen.command.split()[1:], "--machine", "members"])

@@ -87,6 +87,7 @@ def test_seeds(consensus: str) -> None:
     reach(MUST_REACH, runs(replace(SMALL, consensus=consensus), range(20, 100)), total)
 
 
+@pytest.mark.ci
 def test_many_small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     """Batches of a few commands, of which some are too long and are cut in halves."""
     monkeypatch.setattr(replica, "SHARD_BATCH_COMMANDS_MAX", 5)

@@ -116,6 +116,7 @@ def scenario(finished: TransactionScenario) -> Iterator[TransactionScenario]:
         call.reply = reply
 
 
+@pytest.mark.ci
 @pytest.mark.parametrize(
     ("kind", "lie"),
     [
