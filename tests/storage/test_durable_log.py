@@ -383,7 +383,7 @@ def test_an_empty_log_frees_its_truncated_entries(tiny, base):
 def test_a_refused_append_of_many_blocks_leaves_no_entry(tiny, monkeypatch, is_foreseen):
     monkeypatch.setattr(durable_log, "DURABLE_LOG_BLOCK_BYTES", 100_000)
     if not is_foreseen:  # as with a quota
-        monkeypatch.setattr(DurableLog, "_check_fits", lambda self, count: None)
+        monkeypatch.setattr(DurableLog, "_check_fits", lambda self, log, first: None)
     with DurableLog(tiny) as log:
         log.append(1, [b"kept"])
         before = files_in(tiny)
@@ -394,6 +394,20 @@ def test_a_refused_append_of_many_blocks_leaves_no_entry(tiny, monkeypatch, is_f
         log.truncate(1)
         log.append(1, [b"next"])
     assert reopened(tiny) == (1, 1, [(1, 1, b"next")])
+
+
+@pytest.mark.parametrize("base", [0, 2])
+def test_a_copy_that_found_the_disk_full_can_be_tried_again(tiny, tmp_path_factory, base):
+    (tiny / "other").write_bytes(bytes(700_000))
+    with DurableLog(tmp_path_factory.mktemp("live")) as log:
+        log.append(1, [bytes(50_000)] * 10)
+        log.compact(base)
+        with pytest.raises(StorageError, match=r"the log is unchanged: No space left.*try again"):
+            log.copy_to(tiny / "backup")
+        assert reopened(tiny / "backup", read_only=True) == (1, 0, [])
+        (tiny / "other").unlink()
+        log.copy_to(tiny / "backup")
+        assert reopened(tiny / "backup") == content(log)
 
 
 # --- threads, interrupts and forks --------------------------------------------------------------

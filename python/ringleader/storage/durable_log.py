@@ -239,6 +239,7 @@ class DurableLog:
         if log.last:
             raise StorageError(f"{self._path}: there is a log already; give a copy an empty folder")
         if source.base:
+            self._check_fits(source, source.first)  # the snapshot would count as a log in a retry
             self._make_room(0, DURABLE_LOG_HEADROOM_BYTES)
             ready = Ready(1)
             ready.snapshot = snapshot = _snapshot(source.base, source.base_term)
@@ -257,7 +258,7 @@ class DurableLog:
             ready = Ready(1)
             block = ready.block = log.block(at, end, DURABLE_LOG_BLOCK_BYTES)
             if at == first and block.last < log.last:
-                self._check_fits(log.payload_size(first, end) + ENTRY_BYTES * (end - first))
+                self._check_fits(log, first)
             at = block.last + 1
             self._wait()  # the disk has written the previous block while this one was encoded
             self._make_room(block.nbytes, DURABLE_LOG_HEADROOM_BYTES, self._wal.is_segment_full)
@@ -293,8 +294,10 @@ class DurableLog:
         wal.mark()  # a segment is deleted only once the next one's checkpoint has a witness
         self._wait()
 
-    def _check_fits(self, count: int) -> None:
-        """Refuse many blocks at once. Otherwise the first ones would fill the disk in vain."""
+    def _check_fits(self, log: Log, first: int) -> None:
+        """Refuse the entries from `first` on at once, before a part of the change is written."""
+        end = log.last + 1
+        count = log.payload_size(first, end) + ENTRY_BYTES * (end - first)
         free = room.disk_bytes(self._path)[1]
         headrooms = DURABLE_LOG_HEADROOM_BYTES * (count // DURABLE_LOG_BLOCK_BYTES + 2)
         if count + headrooms > free:
