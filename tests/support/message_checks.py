@@ -17,6 +17,7 @@ from ringleader import kernels
 from ringleader.consensus.log import Block
 from ringleader.consensus.membership import Membership
 from ringleader.consensus.message import Message, SnapshotChunk
+from ringleader.consensus.tickets import AnsweredTickets
 from ringleader.errors import MisuseError, RingleaderError
 from ringleader.limits import INDEX_MAX, TERM_MAX
 from support.core_group import work
@@ -56,6 +57,8 @@ def dump(core: Any, *names: str) -> dict[str, Any]:
         for name in ("rejected", "_advanced", "_ready_number"):
             del state[name]
         state["timers"] = {name: repr(getattr(core.timers, name)) for name in core.timers.__slots__}
+        tickets = core._answered_tickets or AnsweredTickets()  # a leader makes it on first use
+        state["_answered_tickets"] = [repr(getattr(tickets, name)) for name in tickets.__slots__]
         for peer in core.progress.values():
             slots = [name for kind in type(peer).__mro__ for name in getattr(kind, "__slots__", ())]
             state[f"peer {peer.id}"] = {name: getattr(peer, name) for name in slots}
