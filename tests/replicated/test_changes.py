@@ -99,6 +99,12 @@ class Account:
         while True:
             pass
 
+    @query(deadline=0.2)
+    def hurry(self) -> int:
+        while not RELEASED.wait(0.01):
+            pass
+        return self.credits
+
     @query
     def show(self) -> tuple[int, dict[str, str]]:
         return self.credits, self.notes
@@ -173,6 +179,17 @@ def test_a_method_is_stopped_at_its_deadline(member: Member[Account], released: 
     released.set()
     wait_for(lambda: not member.status()["warnings"], "the end of the wait")
     assert (account.add(1), account.show()) == (3, (3, {}))
+
+
+def test_a_watch_runs_a_stopped_query_again(member: Member[Account], released: Any) -> None:
+    watch = member.get("hurried").hurry.watch()
+    for _ in range(3):  # the subscription signals once, and the object never changes
+        with pytest.raises(DeadlineExceeded):
+            watch.next(timeout=TIMEOUT_S)
+    released.set()
+    assert watch.next(timeout=TIMEOUT_S) == 0
+    with pytest.raises(TimeoutError):
+        watch.next(timeout=0.05)
 
 
 def test_a_raised_deadline_raises_the_default_timeout(

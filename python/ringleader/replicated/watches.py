@@ -19,6 +19,7 @@ from ringleader.errors import Unavailable
 from ringleader.limits import OBJECT_TIMEOUT_S_MAX
 from ringleader.replicated.calls import BoundMethod, checked_timeout
 from ringleader.services.objects.context import current
+from ringleader.services.objects.results import was_stopped
 
 
 class _Signal:
@@ -52,7 +53,7 @@ class QueryWatch:
 
     Use it with `for` or `async for`. It ends when it is closed or the member stops. After its first
     result it outlasts any time without a majority. An exception of the query is raised by `next`,
-    and the watch can be read further.
+    and the watch can be read further. After `DeadlineExceeded`, the next read runs the query again.
     """
 
     def __init__(self, query: BoundMethod, arguments: bytes) -> None:
@@ -147,9 +148,10 @@ class QueryWatch:
             return b""
 
     def _is_news(self, reply: bytes) -> bool:
-        """Record a result, and return whether it differs from the one before."""
-        last, self._last, self._must_ask = self._last, reply, False
-        return reply != last and not self._is_closed
+        """Record a result, and return whether the reader gets it."""
+        # A stopped query has told nothing of the object, and no further change may be signalled.
+        last, self._last, self._must_ask = self._last, reply, was_stopped(reply)
+        return (reply != last or self._must_ask) and not self._is_closed
 
     def _outlasts_failure(self) -> bool:
         """Return whether to hide an `Unavailable`: the watch has ended, or it tries again."""

@@ -110,6 +110,11 @@ def was_raised(result: bytes) -> bool:
     return bool(_decode_failure(result[1:])[3])
 
 
+def was_stopped(result: bytes) -> bool:
+    """Return whether a result says that its method was stopped at its deadline."""
+    return result.startswith(FAILED) and isinstance(exception(result, {}), DeadlineExceeded)
+
+
 def message_of(error: BaseException) -> str:
     """Return the message of an exception, even if its `__str__` fails."""
     try:

@@ -53,6 +53,11 @@ def test_the_promises_hold_across_datacenters(seed: int) -> None:
     assert sound(chosen).coverage["a command answered"]
 
 
+@pytest.mark.soak
+def test_a_watch_recovers_if_its_query_of_the_last_change_is_stopped() -> None:
+    sound(Settings(9, "lan-3", duration_us=2_000_000, clients=1))
+
+
 @pytest.mark.ci
 def test_the_command_line_repeats_a_run() -> None:
     chosen = Settings(3, "lan-3", duration_us=300_000)
