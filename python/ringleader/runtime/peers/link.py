@@ -93,7 +93,7 @@ class Link(asyncio.BufferedProtocol, Generic[P]):
         is_refused: whether one end has refused the other, for a reason that no detour may evade.
         is_heard, heard_s: whether bytes have arrived since the last check of `Detours`, and the
             time of the last check that found so.
-        round_trip_s: the smoothed round trip, or None before the first pong.
+        round_trip_s: the smoothed round trip, or None until one is measured.
         answered_s: when the last ping was sent that has been answered, or 0.
         steady_since_s: when the connection was begun, or last had an overdue ping as a spare.
     """

@@ -68,13 +68,14 @@ class Pings:
         """Take the round trip and the acknowledgment that a pong gives."""
         now_s = self._now_s()
         if (sent_s := link.pings.pop(pong.number, None)) is not None:
-            took_s = now_s - sent_s
+            took_s, link.answered_s = now_s - sent_s, sent_s
             # A pong that has waited for this node's own stall says nothing of the network.
-            sample_s = took_s if sent_s >= self._resumed_s else link.round_trip_s or 0.0
-            before_s = sample_s if link.round_trip_s is None else link.round_trip_s
-            link.round_trip_s, link.answered_s = before_s + _ALPHA * (sample_s - before_s), sent_s
+            if sent_s >= self._resumed_s:
+                before_s = took_s if link.round_trip_s is None else link.round_trip_s
+                link.round_trip_s = before_s + _ALPHA * (took_s - before_s)
             if link is peer.out:
-                peer.smoothed_ms, peer.answered_s = 1000 * link.round_trip_s, sent_s
+                peer.answered_s = sent_s
+                peer.smoothed_ms = link.round_trip_s and 1000 * link.round_trip_s
                 self._compare_clocks(peer, pong, 1000 * took_s)
         if link is peer.out:
             peer.outbox.on_pong(pong.number, now_s)

@@ -108,6 +108,24 @@ def test_a_leader_whose_pings_were_answered_during_the_pause(consensus):
     check(script, consensus)
 
 
+def test_a_pause_before_the_first_pong_does_not_make_a_long_link_look_short(consensus):
+    def script(world):
+        node = next(it for it in world.site.running() if it is not world.leader)
+        peer = node.process.runtime.peers.dialer.peers[world.leader.id]
+        world.network.isolate(node.id)
+        world.pass_us(5 * SECOND)  # its connections end
+        world.network.heal()
+        world.network.slow(node.id, 150_000)
+        while not (peer.out and peer.out.pings):
+            world.clock.step()
+        assert peer.out.round_trip_s is None
+        node.host.loop.paused_until_us = world.clock.now_us + SECOND
+        world.pass_us(2 * SECOND)
+        assert peer.smoothed_ms == pytest.approx(300, rel=0.1)
+
+    check(script, consensus)
+
+
 def stall_without_replies(world, count):
     """Stall the leader several times in a row, as a method with several long calls into C does. No
     reply reaches it in between, and the others expect such stalls and do not campaign."""
