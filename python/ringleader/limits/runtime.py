@@ -244,6 +244,8 @@ HOST_PROBE_SECONDS: Final = 2.0
 #: elapsed time. If the difference is at least CLOCK_JUMP_MS, it reports a jump.
 CLOCK_SLEW: Final = 0.05
 CLOCK_JUMP_MS: Final = 500.0
+#: Time that a node gets to stop before it is killed. The files for deployments allow as much.
+STOP_SECONDS_MAX: Final = 30.0
 #: Time in which a stopping node tries to transfer its leaderships.
 DRAIN_SECONDS_MAX: Final = 3.0
 #: Time for which it then answers the peers that have yet to hear of that, and its steps.

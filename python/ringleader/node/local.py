@@ -57,7 +57,7 @@ WAN_MS = {frozenset(("eu", "us")): 80, frozenset(("us", "ap")): 150, frozenset((
 OTHER_WAN_MS = 100
 
 #: Seconds that nodes get to stop after SIGTERM, and then after SIGKILL.
-STOP_SECONDS = 15.0
+STOP_SECONDS = limits.STOP_SECONDS_MAX
 KILL_SECONDS = 5.0
 
 

@@ -96,7 +96,9 @@ def test_a_peer_comes_and_goes(run: Any, fast: None) -> None:
 
 @on_uvloop
 def test_a_removed_peer_is_answered_for_a_while(run: Any, fast: None, monkeypatch: Any) -> None:
-    monkeypatch.setattr(peers, "CLIENT_DRAIN_SECONDS", 1.0)
+    """That includes the time in which it waits only for its last replies."""
+    monkeypatch.setattr(peers, "CLIENT_DRAIN_SECONDS", 0.0)
+    monkeypatch.setattr(peers, "CLIENT_DRAIN_REPLY_SECONDS", 1.0)
 
     async def test() -> None:
         async with cluster("eu-1", "us-1") as made:
@@ -108,8 +110,11 @@ def test_a_removed_peer_is_answered_for_a_while(run: Any, fast: None, monkeypatc
             us.call("eu-1", request(b"x"), outcomes.append)
             us.flush()
             eu.use(only(made.config(), "eu-1"), epoch=2, disks={}, removed={"us-1"})
+            await until(lambda: outcomes)
+            us.call("eu-1", request(b"y"), outcomes.append)
+            us.flush()
             await until(lambda: eu.refused["removed"])
-            assert [each.status for each in outcomes] == ["done"]
+            assert [each.status for each in outcomes] == ["done", "done"]
             assert made.messages["eu-1"] == made.data["eu-1"] == []
             assert not us.connected("eu-1")
 

@@ -26,6 +26,7 @@ from ringleader._internal import features
 from ringleader.consensus.message import Message, SnapshotChunk
 from ringleader.errors import FormatError, NodeNotFound
 from ringleader.limits import (
+    CLIENT_DRAIN_REPLY_SECONDS,
     CLIENT_DRAIN_SECONDS,
     DRAIN_POLL_S,
     DRAIN_REQUESTS_S_MAX,
@@ -309,8 +310,8 @@ class Peers:
         after a restart.
 
         A removed node still answers its clients before it stops, and must forward their commands to
-        do so. So its connection to this node stays open for `CLIENT_DRAIN_SECONDS`. Forwarded
-        commands are served on it, but consensus messages are ignored.
+        do so. So its connection to this node stays open until the time for its last replies is
+        over. Forwarded commands are served on it, but consensus messages are ignored.
 
         Args:
             config: the settings with the map's nodes. If this node is not among them, it has no
@@ -336,7 +337,8 @@ class Peers:
             peer.is_removed = True
             bye = c.Bye(*hello.non_member_refusal(peer.name)) if nodes else c.Bye("drain")
             dialer.drop(peer, bye, but=peer.incoming if bye.reason == "removed" else None)
-            self.loop.call_later(CLIENT_DRAIN_SECONDS, dialer.drop, peer, bye)
+            drain_s = CLIENT_DRAIN_SECONDS + CLIENT_DRAIN_REPLY_SECONDS
+            self.loop.call_later(drain_s, dialer.drop, peer, bye)
         dialer.confined = confined or {}
         for link in [it for it in dialer.links if it.route]:
             before, link.barred = link.barred, dialer.barred(link.route)
