@@ -310,6 +310,7 @@ COMPILED = (
     "ringleader.services.store.redis.stats",
     "ringleader.services.store.redis.turn",
     "ringleader.services.store.redis.waiters",
+    "ringleader.services.store.redis.admission",
     "ringleader.services.store.redis.session",
     "ringleader.services.store.redis.connection",
     "ringleader.sim.comparison.loop",

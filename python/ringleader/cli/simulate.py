@@ -109,6 +109,7 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
             "redelivery",
             "drafts",
             "retries",
+            "backpressure",
             "transactions",
             "members",
         )
@@ -117,7 +118,8 @@ class _Numbers(click.ParamType[tuple[int, ...]]):
     show_default=True,
     help="What is replicated: a small map, a node's store, the lock service's cell, Python "
     "objects with their sessions, a whole cluster that grows, shrinks and splits, or task queues, "
-    "transactions across shards or the members of replicated objects in such a cluster.",
+    "bulk loads, transactions across shards or the members of replicated objects in such a "
+    "cluster.",
 )
 @click.option(
     "--seeds",
@@ -262,6 +264,7 @@ def simulate(
         "redelivery",
         "drafts",
         "retries",
+        "backpressure",
         "transactions",
         "members",
     )
@@ -326,6 +329,10 @@ def _scenario(machine: str) -> Subject | None:
         from ringleader.sim.scenarios.queues.retries import RetryScenario
 
         return RetryScenario
+    if machine == "backpressure":
+        from ringleader.sim.scenarios.backpressure import BackpressureScenario
+
+        return BackpressureScenario
     if machine == "drafts":
         from ringleader.sim.scenarios.queues.scenario import DraftScenario
 

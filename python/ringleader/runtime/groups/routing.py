@@ -178,6 +178,9 @@ class CommandRouter(Protocol):
         """Return whether a shard of a database has no leader, or has lately been overloaded or
         held by a script."""
 
+    def may_be_stalled(self, number: int) -> bool:
+        """Return whether a shard has no leader that answers, or that has just said it is busy."""
+
     def abandon(self, origin: Origin) -> None:
         """Drop the commands of a client that has given up, unless they have begun."""
 

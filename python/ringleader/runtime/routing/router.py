@@ -34,6 +34,7 @@ from typing import Any
 from ringleader._internal import features
 from ringleader.consensus.constants import LEADER
 from ringleader.limits import (
+    HELD_REPORT_S,
     PEER_CALLS_MAX,
     PEER_PIPELINE_COMMANDS_MAX,
     PENDING_COMMANDS_MAX,
@@ -546,6 +547,11 @@ class Router:
         if any(it in self._parked and not self.leaders.reachable_leader(it) for it in numbers):
             return True
         return self.busy_notices.last_s(numbers) > self.clock.now_s() - within_s
+
+    def may_be_stalled(self, number: int) -> bool:
+        """See `CommandRouter.may_be_stalled`."""
+        is_busy = self.busy_s(number) > self.clock.now_s() - HELD_REPORT_S
+        return is_busy or not self.leaders.reachable_leader(number)
 
     def abandon(self, origin: Origin) -> None:
         """See `CommandRouter.abandon`."""

@@ -273,6 +273,10 @@ class Socket(asyncio.Transport):
             self.drop()
             self._send(None)
 
+    def get_protocol(self) -> Any:
+        """Return the protocol that gets the input, or None if this end is closed."""
+        return self._protocol
+
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         """Pass further input to another protocol, unless this end is closed."""
         if self._protocol is not None:

@@ -51,6 +51,10 @@ class Talk:
         self.session = RedisSession(self.state, self.woken.append, "10.0.0.1:1000", "10.0.0.9:6379")
         self.state.sessions[self.session.id] = self.session
 
+    @property
+    def is_at_gate(self) -> bool:
+        return self.session.admission.is_at_gate()
+
     def send(self, *args: bytes | str | int) -> None:
         self.session.receive(encoded(*args))
 

@@ -182,6 +182,8 @@ class FakeRouter:
         self.cut_off: set[int] = set()
         self.unpolled_s = 0.0
         self.is_stalled = False
+        #: The shards that `commit` leaves out, as if a script held them.
+        self.held: set[int] = set()
 
     def busy_s(self, number: int) -> float:
         return float("-inf")
@@ -191,6 +193,9 @@ class FakeRouter:
 
     def has_stalled(self, database: int, within_s: float) -> bool:
         return self.is_stalled
+
+    def may_be_stalled(self, number: int) -> bool:
+        return number in self.held
 
     def abandon(self, origin: Origin) -> None:
         origin.has_given_up = True
@@ -276,7 +281,7 @@ class FakeRouter:
         self.is_dirty = False
         self.databases.answer()
         for number, queue in enumerate(self.queues):
-            if queue:
+            if queue and number not in self.held:
                 self.queues[number] = []
                 replies = self._apply(number, [args for args, _ in queue])
                 for (_, waiter), reply in zip(queue, replies, strict=True):

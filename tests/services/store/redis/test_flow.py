@@ -119,7 +119,7 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
 def test_an_overloaded_gate_lets_the_port_accept_although_newcomers_are_late() -> None:
     server, _ = connected(router := FakeRouter())
     server.waiting.has_room = lambda: False
-    gate = server.state.gates[0, True]
+    gate = server.state.gates[True]
     assert not server._wants_more()
     gate.overloaded_s = router.clock.now_s()
     assert server._wants_more()

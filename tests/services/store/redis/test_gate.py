@@ -21,9 +21,9 @@ def pipeline(key: str, count: int = 20) -> bytes:
 class Node:
     """Clients of one node, whose shard commits and whose time passes only on request."""
 
-    def __init__(self) -> None:
+    def __init__(self, shard_count: int = 1) -> None:
         self.now_s = 1000.0
-        self.router = FakeRouter(deferred=True, shard_count=1)
+        self.router = FakeRouter(deferred=True, shard_count=shard_count)
         self.router.clock.now_s = lambda: self.now_s
         self.state = Talk(self.router, gate_bytes_max=BYTES_MAX, clock_s=lambda: self.now_s).state
         self.talks: list[Talk] = []
@@ -41,7 +41,7 @@ class Node:
         self.now_s += seconds
         if commits:
             self.router.commit()
-        for gate in self.state.gates.values():
+        for gate in self.state.gates:
             gate.poll()
         while woken := [it for it in self.talks if it.woken or it.session.can_resume()]:
             for talk in woken:
@@ -51,11 +51,11 @@ class Node:
     def finish(self) -> None:
         while self.router.is_dirty:
             self.step()
-        assert {gate.flight_bytes for gate in self.state.gates.values()} == {0}
+        assert {gate.node_bytes for gate in self.state.gates} == {0}
 
     @property
     def is_overloaded(self) -> bool:
-        return any(gate.is_overloaded for gate in self.state.gates.values())
+        return any(gate.is_overloaded for gate in self.state.gates)
 
 
 def test_a_bulk_load_is_served_in_order() -> None:
@@ -112,7 +112,7 @@ def test_a_transaction_waits_at_its_first_write_and_counts_whole() -> None:
     node = Node()
     pieces = encoded("MULTI"), pipeline("a"), encoded("EXEC")
     talks = [node.client(*pieces) for _ in range(3)]
-    assert [it.session.is_at_gate for it in talks] == [False, False, True]
+    assert [it.is_at_gate for it in talks] == [False, False, True]
     assert talks[2].read() == [b"OK"]
     node.finish()
     assert talks[2].read() == [*[b"QUEUED"] * 20, [b"OK"] * 20]
@@ -122,7 +122,7 @@ def test_a_transaction_that_is_no_pipeline_waits_only_at_its_end() -> None:
     node = Node()
     node.fill()
     talk = node.client(encoded("MULTI"), *[pipeline("a", 1)] * 20, encoded("EXEC"))
-    assert talk.session.is_at_gate
+    assert talk.is_at_gate
     assert talk.read() == [b"OK", *[b"QUEUED"] * 20]
     node.finish()
     assert talk.read() == [[b"OK"] * 20]
@@ -164,7 +164,7 @@ def test_a_pipeline_that_arrives_in_pieces_moves_to_the_long_ones() -> None:
     talk = node.client(*[pipeline("a", 5)] * 4)
     node.step(commits=False)
     node.talks[2].session.close()
-    assert talk.session.is_at_gate
+    assert talk.is_at_gate
     node.finish()
     assert talk.read() == [b"OK"] * 20
 
@@ -191,18 +191,77 @@ def test_blocked_connections_keep_nobody_out(obstacle: str) -> None:
         assert all(it.session.blocker for it in node.talks)
     for talk in [] if node.talks else node.fill():
         talk.session.close() if obstacle == "closed" else talk.session.set_blocked_output(True)
-    assert not node.client(pipeline("b")).session.is_at_gate
+    if obstacle == "unread replies":
+        node.router.commit()
+    assert not node.client(pipeline("b")).is_at_gate
 
 
-def test_commands_that_get_no_answer_keep_others_out_only_for_a_while() -> None:
-    node = Node()
-    node.fill()
-    talk = node.client(pipeline("a"))
-    node.step(limits.OVERLOAD_REPORT_S - 1, commits=False)
-    assert talk.session.is_at_gate
-    node.step(2, commits=False)
-    assert node.router.begun_count == 60
+#: Writes to the first of two shards, which has the key "b", with the key in different places.
+TO_THE_FIRST = {
+    "SET": encoded("SET", "b", VALUE * 20),
+    "EVAL": encoded("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, "b", VALUE * 20),
+    "XGROUP": encoded("XGROUP", "CREATE", "b", "g" * 1000, "$", "MKSTREAM") * 100,
+    "MULTI": encoded("MULTI") + pipeline("b") + encoded("EXEC"),
+    "mixed case": encoded("Set", "b", VALUE * 20, "EX", 100),
+}
+
+
+@pytest.mark.parametrize("name", TO_THE_FIRST)
+def test_a_held_shard_holds_up_only_the_writes_that_go_to_it(name: str) -> None:
+    node = Node(shard_count=2)
+    node.router.held.add(0)
+    for _ in range(10):
+        node.client(pipeline("b"))
+    waiting, other = node.client(TO_THE_FIRST[name]), node.client(pipeline("a"))
+    for _ in range(10):
+        node.step(1)
+        node.client(pipeline("b"))
+    assert (waiting.is_at_gate, other.read()) == (True, [b"OK"] * 20)
+    assert not node.is_overloaded
+    node.router.held.clear()
+    node.router.make_dirty()
     node.finish()
+    assert not waiting.session.unanswered_count
+
+
+def test_answered_writes_do_not_count_while_their_replies_wait_for_a_held_shard() -> None:
+    node = Node(shard_count=2)
+    node.router.held.add(0)
+    for _ in range(10):
+        talk = node.client(pipeline("b", 1) + pipeline("a"))
+        assert not talk.is_at_gate
+        node.router.commit()
+
+
+def test_a_pipeline_stops_at_its_first_write_to_a_full_shard() -> None:
+    node = Node(shard_count=2)
+    node.client(pipeline("b", 100))
+    talk = node.client(pipeline("a", 15) + pipeline("b", 1) + pipeline("a", 1))
+    assert (talk.is_at_gate, len(node.router.queues[1])) == (True, 15)
+    node.finish()
+    assert talk.read() == [b"OK"] * 17
+
+
+@pytest.mark.parametrize(
+    "first", [encoded("MSET", "a", VALUE, "b", VALUE), pipeline("a", 1) + encoded("WAIT", 1, 0)]
+)
+def test_input_behind_a_command_that_runs_alone_keeps_nobody_out(first: bytes) -> None:
+    node = Node(shard_count=2)
+    node.router.scheduler.add = lambda job: None
+    for _ in range(8):
+        node.client(first + pipeline("a", 200))
+    assert not node.client(pipeline("a")).is_at_gate
+
+
+@pytest.mark.parametrize(
+    "args", [("SET",), ("MSET", "a"), ("EVAL", "x", "y", "z"), ("EVAL", "x", 9, "z"), ("EXEC",)]
+)
+def test_a_wrong_write_in_a_long_pipeline_gets_its_error(args: tuple) -> None:
+    node = Node(shard_count=2)
+    talk = node.client(encoded(*args) + pipeline("a"))
+    node.finish()
+    error, *rest = talk.read()
+    assert (error[:4], rest) == ("ERR ", [b"OK"] * 20)
 
 
 @pytest.mark.parametrize(
@@ -216,7 +275,7 @@ def test_a_sender_that_closes_while_it_waits_loses_its_writes_only_if_it_has_giv
     node.fill()
     pushes = encoded("RPUSH", "events", VALUE) * 20
     talk = node.client(encoded("CLIENT", "REPLY", "OFF") * is_muted + pushes)
-    assert talk.session.is_at_gate
+    assert talk.is_at_gate
     node.now_s, node.state.is_overloaded = node.now_s + 2, is_overloaded
     talk.session.client_left(0)
     talk.session.lose_socket()
@@ -233,15 +292,15 @@ def with_a_growing_queue() -> tuple[Node, list[Talk]]:
         for _ in range(5):
             node.client(pipeline("peak"))
         node.step(0.25)
-    return node, [it for it in node.talks if it.session.is_at_gate]
+    return node, [it for it in node.talks if it.is_at_gate]
 
 
 def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
     """Return the next `count` clients that get a whole admission, in the order of their arrival."""
-    gate, served = node.state.gates[0, True], []
+    gate, served = node.state.gates[True], []
     while len(served) < count:
-        next(it for it in gate._admitted if it not in gate._queue).close()
-        served = [it for it in waiting if it.session not in gate._queue]
+        next(it for it in gate._charges if it not in gate._queue).drop_replies()
+        served = [it for it in waiting if it.session.admission not in gate._queue]
     return served
 
 
@@ -266,5 +325,5 @@ def test_a_client_that_leaves_does_not_end_the_replies_of_those_that_wait() -> N
         talk.read()
     for _ in range(7):
         node.step(0.25)
-    assert any(it.session.is_at_gate for it in waiting)
+    assert any(it.is_at_gate for it in waiting)
     assert all(it.read() for it in waiting)

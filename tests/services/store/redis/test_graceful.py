@@ -130,7 +130,7 @@ def test_a_stop_cuts_no_pipeline_that_ends_within_its_time():
             loads = asyncio.gather(*[load(server) for _ in range(8)])
             sessions = server.state.sessions.values()
             await until(lambda: sum(it.taken_count for it in sessions) == 8 * 14)
-            assert any(it.is_at_gate for it in sessions)
+            assert any(it.admission.is_at_gate() for it in sessions)
             asyncio.get_running_loop().call_later(3.2, resume)
             await server.drain()
         assert await loads == [14] * 8

@@ -470,7 +470,7 @@ class TestLimits:
                         connection
                         for connection in server.connections.values()
                         if connection.session is not None
-                        and connection.session.flow.is_output_blocked
+                        and connection.session.admission.is_output_blocked
                     ]
 
                 await until(lambda: bool(stuck()))
@@ -854,13 +854,13 @@ def test_a_client_that_leaves_a_gate_has_given_up_despite_its_single_replies() -
             wire(server) as second,
             wire(server) as last,
         ):
-            state, gate = server.state, server.state.gates[0, True]
+            state, gate = server.state, server.state.gates[True]
             for count, client in enumerate([first, second, last]):
                 await client.send(encoded("RPUSH", "events", bytes(5000)) * 14)
-                await until(lambda count=count: gate.flight_bytes and len(gate._queue) == count)
+                await until(lambda count=count: gate.node_bytes and len(gate._queue) == count)
             await asyncio.sleep(CLIENT_GIVE_UP_SECONDS + 0.05)
             # The gate stays full, as if further clients took the room that becomes free.
-            gate.count = gate.leave = lambda *args: None
+            gate._admit_queued = lambda: None
             [*gate._queue][-1].admit(is_whole=False)
             await until(lambda: router.begun_count == 15)
             router.commit()

@@ -129,7 +129,7 @@ class TestOrder:
 
     def test_too_many_bytes_unanswered_ask_for_a_pause(self, monkeypatch: Any) -> None:
         monkeypatch.setattr(
-            "ringleader.services.store.redis.flow.CLIENT_UNANSWERED_BYTES_MAX", 10_000
+            "ringleader.services.store.redis.admission.CLIENT_UNANSWERED_BYTES_MAX", 10_000
         )
         talk = Talk(FakeRouter(deferred=True))
         talk.send("SET", "k", "x" * 9_000)

@@ -175,7 +175,7 @@ class RedisConnection:
         self._stats.bytes_in += len(data)
         turn = self._turn
         # Input that only waits at a gate must leave the turn to the admitted connections.
-        size = _RECEIPT_BYTES if session.is_at_gate else _RECEIPT_BYTES + len(data)
+        size = _RECEIPT_BYTES if session.admission.is_at_gate() else _RECEIPT_BYTES + len(data)
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - size
         is_timed = untimed_bytes < 0 or not session.is_authenticated
         is_get = _begins_with_get(bytes(data))
@@ -188,12 +188,13 @@ class RedisConnection:
                 session.hold(data)
             else:
                 session.receive(data, {} if is_get else None)
-            if session.flow.is_output_blocked:
+            if session.admission.is_output_blocked:
                 self._note_unread(session)
             if is_get:
                 self._last_get_waited = not session.has_output()
             may_wait = (
-                not (is_timed or session.flow.is_full or session.closing) and session.has_output()
+                not (is_timed or session.admission.is_full or session.closing)
+                and session.has_output()
             )
             if not (may_wait and self._writes.add(self, session.id)):
                 self._update_transport(session)
@@ -245,7 +246,7 @@ class RedisConnection:
     def _is_being_served(self, session: RedisSession) -> bool:
         """Return whether a long pipeline is getting its replies, or waits until they are read."""
         is_recent = self._state.clock_s() < self._served_s + CLIENT_ROUND_SECONDS_MAX
-        return is_recent or session.flow.is_output_blocked
+        return is_recent or session.admission.is_output_blocked
 
     def _note_left(self, session: RedisSession) -> None:
         """Tell the session that its client has gone, if it is known since when, and only once."""
@@ -316,7 +317,7 @@ class RedisConnection:
         try:
             if not session.closing or session.unanswered_count:
                 session.drain(
-                    not session.flow.is_full or self._turn.begin(not session.is_authenticated)
+                    not session.admission.is_full or self._turn.begin(not session.is_authenticated)
                 )
             self._update_transport(session)
         except Exception as error:
@@ -363,7 +364,7 @@ class RedisConnection:
                 # behind those would miss that result.
                 transport.set_write_buffer_limits(high=PUBSUB_UNREAD_BYTES_MAX)
             transport.write(data)
-            if session.flow.is_full and not session.is_at_gate:
+            if session.admission.is_full and not session.admission.is_at_gate():
                 self._served_s = self._state.clock_s()
             self._stats.bytes_out += len(data)
             self._stalled_bytes = -1  # a long reply goes on, whatever the buffer shows
@@ -435,7 +436,7 @@ class RedisConnection:
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause reading because clients use too much memory, or resume."""
         session = self.session
-        if session is not None and session.flow.is_throttled != is_throttled:
+        if session is not None and session.admission.is_throttled != is_throttled:
             session.set_throttled(is_throttled)
             self._update_transport(session)
 
@@ -503,7 +504,10 @@ class RedisConnection:
             return
         settings = self._server.settings
         if transport is None:
-            if now_s - self._stalled_s > settings.stalled_s_max and not session.is_at_gate:
+            if (
+                now_s - self._stalled_s > settings.stalled_s_max
+                and not session.admission.is_at_gate()
+            ):
                 self.abort()  # as in a WAIT without a timeout
             return
         if session.is_authenticated:
@@ -512,7 +516,7 @@ class RedisConnection:
             self._time_out(session, transport, _DENIED if session.is_protected else b"")
             self.abort()  # even if it has unread replies
             return
-        if session.flow.is_output_blocked or session.closing:
+        if session.admission.is_output_blocked or session.closing:
             unread_bytes = transport.get_write_buffer_size()
             if not 0 <= self._stalled_bytes <= unread_bytes:
                 self._stalled_bytes = unread_bytes

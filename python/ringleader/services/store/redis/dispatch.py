@@ -13,7 +13,7 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, UnsupportedError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.arguments import shown
-from ringleader.services.store.machine.commands import COMMANDS, DataCommand, keys_of
+from ringleader.services.store.machine.commands import COMMANDS, DataCommand, has_arity, keys_of
 from ringleader.services.store.machine.missing import missing_error
 from ringleader.services.store.redis.requests import Oversized
 
@@ -171,6 +171,24 @@ def may_write(entry: Entry) -> bool:
     if local is None:
         return command is not None and command.is_write
     return local.name == b"EXEC" or not local.flags.isdisjoint(("write", "movablekeys"))
+
+
+def is_fast(entry: Entry) -> bool:
+    """Return whether the command of this row is known to take little time."""
+    command, _, local = entry
+    return not local.is_slow if local else command is not None and "fast" in command.flags
+
+
+def keys_written(entry: Entry, args: list[bytes]) -> list[bytes]:
+    """Return the keys of a command that `may_write`, or none if its arguments are wrong."""
+    command = entry[0]
+    if command is None:  # a script names the number of its keys
+        has_count = len(args) > 3 and args[2].isdigit() and len(args[2]) < 10
+        return args[3 : 3 + int(args[2])] if has_count else []
+    try:
+        return keys_of(command, args) if has_arity(command, args) else []
+    except CommandError:
+        return []
 
 
 def wrong_arity(name: bytes) -> CommandError:

@@ -28,20 +28,3 @@ cdef class Reservations:
     cpdef end_pipeline(self)
     @cython.locals(before=int64_t)
     cdef _set_bytes(self, int64_t size)
-
-
-@cython.final
-cdef class FlowControl:
-    cdef readonly Reservations replies
-    cdef object _chunks
-    cdef int64_t _unanswered_bytes_max
-    cdef readonly int64_t backlog_bytes, unanswered_bytes
-    cdef readonly bint awaits_reply, is_at_barrier, is_output_blocked, is_throttled, is_full
-
-    cdef bint may_ask(self) except -1
-    @cython.locals(is_within_limit=bint)
-    cdef bint has_room(self) except -1
-    cdef hold_input(self, int64_t size, int64_t last_reply)
-    cdef note_begun(self, int64_t size, int64_t last_reply)
-    cdef release_input(self, int64_t last_reply)
-    cdef update_is_full(self, bint has_more, int64_t pending_count, int64_t pending_max)

@@ -1,8 +1,7 @@
 # cython: auto_pickle=False
-"""Decides whether a Redis connection may begin another command, and whether its socket is read.
+"""Bounds the replies that Redis connections have asked for, and not yet received.
 
-Both directions are bounded in bytes. Input counts from when it is parsed until it is answered. The
-size of a reply is not known in advance, so a command in flight *reserves* as much as the
+The size of a reply is not known in advance, so a command in flight *reserves* as much as the
 connection's recent replies have taken. A connection has a few bytes of its own for that, and takes
 more from a pool that all connections of the node share. Without room, its next command waits.
 
@@ -14,7 +13,6 @@ Simple writes have short replies, and reserve nothing. `gate.py` bounds those of
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 
 from ringleader.limits import (
@@ -24,7 +22,6 @@ from ringleader.limits import (
     CLIENT_REPLY_BYTES_FIRST,
     CLIENT_REPLY_BYTES_MIN,
     CLIENT_ROUND_SECONDS_MAX,
-    CLIENT_UNANSWERED_BYTES_MAX,
     CLIENTS_READS_BYTES_TARGET,
 )
 
@@ -120,77 +117,3 @@ class Reservations:
     def _set_bytes(self, size: int) -> None:
         before, self._bytes = max(self._bytes, CLIENT_READS_OWN_BYTES), size
         self._pool.free_bytes -= max(size, CLIENT_READS_OWN_BYTES) - before
-
-
-class FlowControl:
-    """Holds the reasons for which one connection's commands, or its socket, have to wait.
-
-    Attributes:
-        replies: the bytes that are reserved for the replies in flight.
-        backlog_bytes: the size of the input whose commands are parsed, and wait to begin.
-        unanswered_bytes: the size of the input whose commands are in flight.
-        awaits_reply: True if no command may begin before the next reply.
-        is_at_barrier: True if the first command of the backlog waits for those in flight.
-        is_output_blocked: True while the socket's write buffer is full.
-        is_throttled: True while all clients together use too much memory.
-        is_full: True if more input could not begin now.
-    """
-
-    __slots__ = (
-        "_chunks",
-        "_unanswered_bytes_max",
-        "awaits_reply",
-        "backlog_bytes",
-        "is_at_barrier",
-        "is_full",
-        "is_output_blocked",
-        "is_throttled",
-        "replies",
-        "unanswered_bytes",
-    )
-
-    def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
-        self.replies = Reservations(pool, clock_s)
-        self.backlog_bytes = self.unanswered_bytes = 0
-        self._unanswered_bytes_max = CLIENT_UNANSWERED_BYTES_MAX
-        #: For each unanswered chunk of input: the number of its last reply, and its size.
-        self._chunks: deque[tuple[int, int]] = deque()
-        self.awaits_reply = self.is_at_barrier = False
-        self.is_output_blocked = self.is_throttled = self.is_full = False
-
-    def may_ask(self) -> bool:
-        """Return whether the replies in flight allow another command to begin."""
-        return not self.awaits_reply and self.replies.has_room()
-
-    def has_room(self) -> bool:
-        """Return whether the input in flight and the socket allow that too."""
-        is_within_limit = self.unanswered_bytes < self._unanswered_bytes_max
-        return is_within_limit and not self.is_output_blocked and self.may_ask()
-
-    def hold_input(self, size: int, last_reply: int) -> None:
-        """Count `size` bytes of input until the reply with the number `last_reply` is encoded."""
-        self._chunks.append((last_reply, size))
-        self.unanswered_bytes += size
-
-    def note_begun(self, size: int, last_reply: int) -> None:
-        """Move up to `size` bytes from the backlog to the input in flight, as `hold_input` does."""
-        size = min(size, self.backlog_bytes)
-        self.backlog_bytes -= size
-        self.hold_input(size, last_reply)
-
-    def release_input(self, last_reply: int) -> None:
-        """Stop counting the input that the replies up to this number have answered."""
-        chunks = self._chunks
-        while chunks and chunks[0][0] <= last_reply:
-            self.unanswered_bytes -= chunks.popleft()[1]
-
-    def update_is_full(self, has_more: bool, pending_count: int, pending_max: int) -> None:
-        """Recompute `is_full`. `has_more` says whether commands wait to begin."""
-        self.is_full = (
-            has_more
-            or self.is_output_blocked
-            or self.is_throttled
-            or not self.replies.has_room()
-            or pending_count >= (pending_max // 2 if self.is_full else pending_max)
-            or self.unanswered_bytes >= self._unanswered_bytes_max
-        )

@@ -1,8 +1,15 @@
-"""Lets pipelines of writes wait, while a node has enough of their bytes in flight.
+"""Lets pipelines of writes wait, while their shard or their node has enough bytes in flight.
 
 A node parses far faster than a shard commits. If it began all that a bulk load sends, the commands
-would time out in the shard's queue. So a pipeline needs an *admission*, which covers the input that
-has arrived by then. A connection that sends more than that queues again, behind the others.
+would time out in the shard's queue. So a pipeline needs an *admission* (`admission.py`).
+
+1. A write waits only while a shard that it goes to has its limit in flight, or the node has.
+2. A write counts for its shard from its beginning until it has a reply, even if that reply cannot
+   be sent yet. Admitted input counts too, but only while nothing but the CPU holds it up.
+3. The node's limit is twice that of a shard, and no shard counts towards it with more than its own
+   limit. So one slow shard does not hold up the others.
+4. A shard is *stalled* while it has no leader, or a script holds it. Whatever waits for a stalled
+   shard counts only for that shard, and not for the node. That includes transactions across shards.
 
 Connections are admitted in the order of their arrival. A client that hears nothing for seconds
 would time out and send its pipeline again. So about once a second, each connection that waits is
@@ -17,9 +24,10 @@ without end.
 from __future__ import annotations
 
 import math
-from collections import OrderedDict, deque
-from collections.abc import Callable
-from typing import Final, Protocol, final
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Final, Protocol, TypeAlias, final
 
 from ringleader.limits import (
     CLIENT_GIVE_UP_SECONDS,
@@ -29,112 +37,240 @@ from ringleader.limits import (
 )
 from ringleader.runtime.groups.overload import OverloadDetector, Sample
 
+#: The numbers of the shards that one write goes to, in ascending order. There is at least one.
+Shards: TypeAlias = tuple[int, ...]
+
 #: During an overload, the oldest connection gets one of so many admissions.
 _OLDEST_EVERY: Final = 8
 
 
 class Applicant(Protocol):
-    """The part of a `RedisSession` that waits at a gate."""
+    """The part of a connection's `Admission` that a gate uses."""
 
-    @property
-    def is_waiting(self) -> bool:
-        """Return whether commands are in flight."""
+    in_flight_count: int
 
-    def admit(self, is_whole: bool) -> int:
-        """Let all received input begin soon, or one write. Return the bytes that count for it."""
+    def held_behind(self) -> Iterable[int]:
+        """Return the shards for whose replies the router holds this connection's commands back."""
+
+    def admit(self, is_whole: bool) -> None:
+        """Let all received input begin soon, or one write, and charge the gate for that."""
+
+
+@dataclass(slots=True, eq=False)
+class Charge:
+    """Bytes of one connection that count at a gate.
+
+    Attributes:
+        shards: where the bytes go.
+        counted: the shards for which they count, in equal parts.
+    """
+
+    gate: Gate
+    applicant: Applicant
+    shards: Shards
+    counted: Shards
+    size: int
+
+    def release(self) -> None:
+        """Stop counting these bytes, because their writes have been answered."""
+        self.gate.release(self, is_answered=True)
 
 
 @final
 class Gate:
     """Bounds the bytes in flight of some connections, and queues those that find no room.
 
+    Args:
+        bytes_max: the limit of each shard.
+        may_be_stalled: returns whether a shard has no leader, or has lately said that it is busy.
+
     Attributes:
         command_bytes: the work for one command, which counts in addition to its size.
-        flight_bytes: the sum with which the admitted connections count.
+        shard_bytes: the bytes that count for each shard.
+        node_bytes: the bytes that count for the node.
         overloaded_s: when the queue was last seen to keep growing.
     """
 
-    def __init__(self, bytes_max: int, now_s: Callable[[], float]) -> None:
-        self._bytes_max, self._now_s = bytes_max, now_s
+    def __init__(
+        self, bytes_max: int, now_s: Callable[[], float], may_be_stalled: Callable[[int], bool]
+    ) -> None:
+        self._bytes_max, self._now_s, self._may_be_stalled = bytes_max, now_s, may_be_stalled
         self.command_bytes = bytes_max // CLIENTS_FLIGHT_COMMANDS
-        self.flight_bytes = 0
+        self.shard_bytes: dict[int, int] = {}
+        self.node_bytes = 0
         self.overloaded_s = -math.inf
-        #: The bytes and the time of each connection's last admission.
-        self._admitted: dict[Applicant, tuple[int, float]] = {}
-        #: Since when each connection waits, oldest first.
-        self._queue: OrderedDict[Applicant, float] = OrderedDict()
+        self._charges: dict[Applicant, dict[Charge, None]] = {}
+        #: The shards that the last `poll` found stalled, and those that have answered since.
+        self._stalled: set[int] = set()
+        self._answering: set[int] = set()
+        #: Since when each connection waits, and for which shards; oldest first.
+        self._queue: OrderedDict[Applicant, tuple[float, Shards]] = OrderedDict()
+        #: How many of them wait for each set of shards.
+        self._wanted: Counter[Shards] = Counter()
         #: Those that are due for one command, and when the last of them got it.
-        self._due: deque[Applicant] = deque()
+        self._due: OrderedDict[Applicant, None] = OrderedDict()
         self._due_served_s = -math.inf
         self._is_lifo = False
         self._queued_count = self._dequeued_count = 0
         self._detector = OverloadDetector()
+
+    # --- counting -------------------------------------------------------------------------------
+
+    def charge(self, applicant: Applicant, shards: Shards, size: int) -> Charge:
+        """Count bytes of a connection until they are released."""
+        charge = Charge(self, applicant, shards, shards, size)
+        if self._stalled:
+            charge.counted = self._counted(charge)
+        self._charges.setdefault(applicant, {})[charge] = None
+        self._count(charge, 1)
+        return charge
+
+    def resize(self, charge: Charge, size: int) -> None:
+        """Change the size of a charge that is not released."""
+        self._count(charge, -1)
+        is_smaller, charge.size = size < charge.size, size
+        self._count(charge, 1)
+        if is_smaller:
+            self._admit_queued()
+
+    def release(self, charge: Charge, is_answered: bool = False) -> None:
+        """Stop counting a charge, unless that was done already."""
+        own = self._charges.get(charge.applicant)
+        if own and charge in own:
+            del own[charge]
+            if not own:
+                del self._charges[charge.applicant]
+            if is_answered:
+                self._answering.update(charge.shards)
+            self._count(charge, -1)
+            self._admit_queued()
+
+    def release_all(self, applicant: Applicant) -> None:
+        """Stop counting all bytes of a connection."""
+        for charge in [*self._charges.get(applicant, ())]:
+            self.release(charge)
+
+    def _count(self, charge: Charge, sign: int) -> None:
+        """Add a charge to the sums, or subtract it."""
+        most, part = self._bytes_max, sign * (charge.size // len(charge.counted))
+        for shard in charge.counted:
+            before = self.shard_bytes.pop(shard, 0)
+            if after := before + part:
+                self.shard_bytes[shard] = after
+            if shard not in self._stalled:
+                self.node_bytes += min(after, most) - min(before, most)
+
+    def _counted(self, charge: Charge) -> Shards:
+        """Return the stalled shards that a charge waits for, or else its own."""
+        awaited = self._stalled.intersection((*charge.shards, *charge.applicant.held_behind()))
+        return tuple(awaited) or charge.shards
+
+    def _follow_stalls(self) -> None:
+        """Find the stalled shards, and count all charges anew if there are any, or were."""
+        used = set(self.shard_bytes).union(
+            *self._wanted, *[it.held_behind() for it in self._charges]
+        )
+        # An overloaded leader says that it is busy too, but it goes on answering.
+        stalled = set(filter(self._may_be_stalled, used - self._answering))
+        self._answering.clear()
+        if stalled or self._stalled:
+            self._stalled, self.shard_bytes, self.node_bytes = stalled, {}, 0
+            for own in self._charges.values():
+                for charge in own:
+                    charge.counted = self._counted(charge)
+                    self._count(charge, 1)
+
+    def _has_room(self, shards: Shards, factor: int = 1) -> bool:
+        """Return whether these shards and the node have less than `factor` times their limits."""
+        most = factor * self._bytes_max
+        for shard in shards:
+            if self.shard_bytes.get(shard, 0) >= most:
+                return False
+        return self.node_bytes < 2 * most
+
+    def _is_alone(self, applicant: Applicant) -> bool:
+        """Return whether no other connection is here. A lone pipeline has only its own limits."""
+        return not self._queue and len(self._charges) == 1 and applicant in self._charges
+
+    # --- waiting --------------------------------------------------------------------------------
 
     @property
     def is_overloaded(self) -> bool:
         """Whether the queue keeps growing, or did so a moment ago."""
         return self._now_s() < self.overloaded_s + OVERLOAD_REPORT_S
 
-    def enter(self, applicant: Applicant) -> bool:
-        """Admit a connection and return True, or queue it until its `admit` is called.
+    def enter(self, applicant: Applicant, shards: Shards) -> bool:
+        """Return True if a connection may begin a write. Otherwise queue it until its `admit` is
+        called. One that is in the queue already keeps its place.
 
-        Its own bytes do not hold it up, so a lone pipeline has only the limits of a connection.
+        Nobody is overtaken, because the queue is served as soon as there is room.
         """
-        own_bytes, _ = self._admitted.get(applicant, (0, 0))
-        if not self._queue and self.flight_bytes - own_bytes < self._bytes_max:
-            self._admitted[applicant] = own_bytes, self._now_s()
+        if self._has_room(shards) or self._is_alone(applicant):
+            self.leave(applicant)
             return True
-        if applicant not in self._queue:
-            self._queue[applicant] = self._now_s()
-            self._queued_count += 1
+        if applicant in self._queue:
+            since_s, before = self._queue[applicant]
+            self._want(before, -1)
+        else:
+            since_s = self._now_s()
+            self._queued_count += self._stalled.isdisjoint(shards)
+        self._queue[applicant] = since_s, shards
+        self._want(shards, 1)
         return False
 
-    def count(self, applicant: Applicant, size: int) -> None:
-        """Note what an admitted connection has in flight now."""
-        if entry := self._admitted.get(applicant):
-            self._admitted[applicant] = size, entry[1]
-            self.flight_bytes += size - entry[0]
-            self._admit_queued()
+    def lets_continue(self, applicant: Applicant, shards: Shards) -> bool:
+        """Return whether an admitted pipeline may go on with a write to these shards.
+
+        It may up to twice the limits. Pipelines that took turns at each limit would all end late.
+        """
+        return self._has_room(shards, 2) or self._is_alone(applicant)
 
     def leave(self, applicant: Applicant) -> None:
-        """Forget a connection, whether it is admitted or waits."""
-        self._queue.pop(applicant, None)
-        self.flight_bytes -= self._admitted.pop(applicant, (0, 0))[0]
-        self._admit_queued()
+        """Remove a connection from the queue, if it is there."""
+        if applicant in self._queue:
+            self._want(self._queue.pop(applicant)[1], -1)
+            self._due.pop(applicant, None)
+
+    def _want(self, shards: Shards, count: int) -> None:
+        self._wanted[shards] += count
+        if not self._wanted[shards]:
+            del self._wanted[shards]
 
     def note_departure(self) -> None:
         """Note that a client has closed its connection before it had all its replies."""
         self._is_lifo = self.is_overloaded
 
     def poll(self) -> None:
-        """Watch the queue, and stop counting old admissions. Those wait for something else than
-        the node's capacity, such as a script or a WAIT. Call this several times a second."""
+        """Watch the shards and the queue. Call this several times a second."""
         now_s = self._now_s()
-        for applicant, (size, since_s) in [*self._admitted.items()]:
-            if now_s - since_s > OVERLOAD_REPORT_S:
-                del self._admitted[applicant]
-                self.flight_bytes -= size
+        self._follow_stalls()
         self._is_lifo &= self.is_overloaded
-        long_ago_s = now_s - CLIENT_GIVE_UP_SECONDS  # a longer silence may make a client give up
-        if not self._due and self._due_served_s < long_ago_s:
-            self._due.extend(it for it, since_s in self._queue.items() if since_s < long_ago_s)
+        # To wait for a stalled shard is no overload, and one command would get no reply either.
+        stalled, queue = self._stalled, self._queue.items()
+        waits = {it: now_s - since_s for it, (since_s, to) in queue if stalled.isdisjoint(to)}
+        self._due = OrderedDict.fromkeys(filter(waits.__contains__, self._due))
+        silence_s = CLIENT_GIVE_UP_SECONDS  # a longer one may make a client give up
+        if not self._due and now_s - self._due_served_s > silence_s:
+            self._due = OrderedDict.fromkeys(it for it in waits if waits[it] > silence_s)
         self._admit_queued()
-        wait_s = now_s - next(iter(self._queue.values()), now_s)
+        wait_s = next((waits[it] for it in waits if it in self._queue), 0.0)
         self._detector.note(Sample(now_s, self._queued_count, self._dequeued_count), wait_s)
         if self._detector.is_overloaded and wait_s > OVERLOAD_TARGET_S:
             self.overloaded_s = now_s
 
     def _admit_queued(self) -> None:
-        while self._due and self.flight_bytes < self._bytes_max:
-            if (applicant := self._due.popleft()) in self._queue and not applicant.is_waiting:
-                self._due_served_s = self._now_s()
-                self._admit(applicant, is_whole=False)
-        while self._queue and self.flight_bytes < self._bytes_max:
+        """Admit connections while any of them has room."""
+        queue = self._queue
+        while queue and self._has_room(()) and (free := set(filter(self._has_room, self._wanted))):
+            if due := next((it for it in self._due if queue[it][1] in free), None):
+                del self._due[due]
+                if not due.in_flight_count:
+                    self._due_served_s = self._now_s()
+                    due.admit(is_whole=False)
+                continue
             self._dequeued_count += 1
             takes_newest = self._is_lifo and self._dequeued_count % _OLDEST_EVERY > 0
-            self._admit(self._queue.popitem(last=takes_newest)[0], is_whole=True)
-
-    def _admit(self, applicant: Applicant, is_whole: bool) -> None:
-        size = applicant.admit(is_whole)
-        self.flight_bytes += size - self._admitted.get(applicant, (0, 0))[0]
-        self._admitted[applicant] = size, self._now_s()
+            order = reversed(queue) if takes_newest else iter(queue)
+            applicant = next(it for it in order if queue[it][1] in free)
+            self.leave(applicant)
+            applicant.admit(is_whole=True)

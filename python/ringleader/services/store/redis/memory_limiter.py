@@ -108,7 +108,7 @@ class ClientMemoryLimiter:
             session = connection.session
             if session is not None:
                 waiting_bytes, working_bytes = connection.waiting_bytes, session.working_bytes
-                if waiting_bytes or working_bytes or session.flow.is_throttled:
+                if waiting_bytes or working_bytes or session.admission.is_throttled:
                     self._held.append((session.evictable, waiting_bytes, working_bytes, connection))
         if self._rest:
             self._server.loop.call_soon(self._check_some)

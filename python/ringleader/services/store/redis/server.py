@@ -100,7 +100,7 @@ class ClientSettings:
         unauthenticated_max: open connections that have not authenticated, or finished a handshake.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection. At the limit, reading pauses.
-        gate_bytes_max: bytes in flight at which further pipelines of writes wait (`gate.py`).
+        gate_bytes_max: bytes in flight to one shard at which pipelines of writes wait (`gate.py`).
         output_bytes_max: size of one reply. No command begins while a large one is unread.
         idle_s_max: a client that sends nothing for this long is closed; 0: never.
         partial_s_max: time to finish sending a command. Large commands get more.
@@ -321,9 +321,7 @@ class RedisServer:
         An overloaded gate serves the newest pipelines, which must not grow old in the kernel.
         """
         is_crowded = len(self.state.unauthenticated) >= self.settings.unauthenticated_max // 2
-        has_room = self.waiting.has_room() or any(
-            gate.is_overloaded for gate in self.state.gates.values()
-        )
+        has_room = self.waiting.has_room() or any(gate.is_overloaded for gate in self.state.gates)
         return has_room and not is_crowded
 
     def _drops(self, sock: socket.socket) -> bool:

@@ -3,15 +3,17 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from ringleader.runtime.groups.leased_reads cimport LeasedReader
-from ringleader.services.store.redis.flow cimport FlowControl
+from ringleader.services.store.redis.admission cimport Admission
 from ringleader.services.store.redis.requests cimport RequestParser
 from ringleader.services.store.redis.stats cimport CommandStats
 from ringleader.services.store.redis.waiters cimport ReplySlot
 
 # Once compiled, these names are C variables and not module attributes.
-cdef Py_ssize_t _SHORT_BYTES
-cdef int64_t CLIENT_LONG_BYTES, CLIENT_SHORT_BYTES
+cdef Py_ssize_t _ARGUMENT_BYTES, _SHORT_BYTES
 cdef object BULK_HEADS, OK, PENDING, slot_of
+
+@cython.locals(size=int64_t)
+cdef int64_t _size_of(list args) except -1
 
 
 @cython.final
@@ -47,7 +49,7 @@ cdef class RedisSession:
     cdef public bint evictable
     cdef public bint touches
     cdef RequestParser _parser
-    cdef readonly FlowControl flow
+    cdef readonly Admission admission
     cdef public object wake
     cdef public bint is_awake
     cdef public int64_t long_reply_bytes
@@ -65,7 +67,7 @@ cdef class RedisSession:
     cdef public int64_t taken_count
     cdef object _redirects
     cdef dict _table
-    cdef object _execute, _leased_reader, _clock_s, _users
+    cdef object _execute, _leased_reader, _clock_s
     cdef CommandStats _stats
     cdef dict _queries
     cdef int64_t _queried_count
@@ -76,18 +78,10 @@ cdef class RedisSession:
     cdef bint _has_asked_sentinel
     cdef bint _large
     cdef bint _ending
-    cdef object _gate
-    cdef readonly bint is_at_gate
-    cdef bint _may_begin_one
-    cdef int64_t _admitted_bytes, _command_bytes
 
-    @cython.locals(held=int64_t, commands=list, is_busy=bint)
+    @cython.locals(held=int64_t, commands=list, is_busy=bint, admission=Admission)
     cpdef receive(self, data, dict leases=*)
-    @cython.locals(flow=FlowControl)
-    cdef bint _may_receive(self) except -1
     cdef _begin_all(self, list commands, int64_t size)
-    @cython.locals(flow=FlowControl)
-    cdef _count_begun(self)
     @cython.locals(held=int64_t, commands=list)
     cdef _begin_buffered(self)
     cdef bint _has_room(self) except -1
@@ -101,6 +95,7 @@ cdef class RedisSession:
     cpdef bytes take(self)
     cpdef bint has_output(self) except -1
     cpdef bint can_resume(self) except -1
+    @cython.locals(may_read_ahead=bint)
     cpdef bint must_pause(self) except -1
     cdef _release_pushed(self)
     @cython.locals(
@@ -119,26 +114,19 @@ cdef class RedisSession:
     cdef bint _encode_short(self, reply) except -1
     @cython.locals(kind=object)
     cdef bint _encode(self, reply, int protocol) except -1
-    @cython.locals(size=int64_t, at=Py_ssize_t, begins_one=bint, left=list)
-    cdef list _run_admitted(self, list commands)
-    @cython.locals(is_queued=bint)
-    cdef bint _is_lone(self, args) except -1
-    @cython.locals(size=int64_t)
-    cdef int64_t _outstanding_bytes(self) except -1
-    @cython.locals(at=Py_ssize_t, name=bytes)
-    cdef Py_ssize_t _first_write(self, list commands) except -1
-    cdef bint _enter_gate(self) except -1
-    @cython.locals(size=int64_t, count=int64_t, unparsed_count=int64_t, more=int64_t)
-    cdef int64_t _flight_bytes(self) except -1
-    cdef _leave_gate(self)
+    @cython.locals(admission=Admission, left=list)
+    cdef list _run_step(self, list commands)
+    cdef int64_t _queued_bytes(self) except -1
+    @cython.locals(entry=tuple, is_exec=bint, is_queued=bint)
+    cdef tuple _destination(self, list args, bint is_last)
     cdef _only_shard(self)
     cdef bint _is_allowed(self, args) except -1
     @cython.locals(
         stats=CommandStats, began_s=double, count=Py_ssize_t, args=list, reader=LeasedReader
     )
     cdef list _answer_gets(self, list commands, dict leases)
-    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple)
-    cdef bint _begin_pipeline(self, list commands) except -1
+    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple, slots=list, at=Py_ssize_t)
+    cdef bint _begin_pipeline(self, list commands, bint is_gated) except -1
     @cython.locals(slot=ReplySlot, at=Py_ssize_t)
     cdef _begin_writes(self, number, list commands, list slots)
     @cython.locals(
@@ -149,14 +137,18 @@ cdef class RedisSession:
         is_plain=bint,
         is_slow=bint,
         is_alone=bint,
+        admission=Admission,
+        shards=tuple,
+        size=int64_t,
+        pending_count=Py_ssize_t,
         begun=Py_ssize_t,
         count=Py_ssize_t,
         entry=tuple,
         slot=ReplySlot,
         spare=ReplySlot,
     )
-    cdef list _run(self, list commands)
+    cdef list _run(self, list commands, bint is_gated)
     cdef _begin_slow_path(self, args, waiter)
     cdef _begin(self, command, local, args, waiter)
-    @cython.locals(has_more=bint, is_blocked=bint)
+    @cython.locals(has_more=bint)
     cdef _update_is_full(self)

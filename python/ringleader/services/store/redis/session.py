@@ -18,9 +18,8 @@ Rules:
 3. Commands that cannot begin wait in `_backlog`, in order. Later input stays in the parser. While
    either has any, or too much is unanswered, reading pauses (`must_pause`). But it goes on while
    the client reads no replies, because it may write a whole pipeline first.
-4. The commands in flight and their replies are bounded in bytes (`flow.py`). This bounds the
-   memory for unread replies, here and on the nodes that answer. A pipeline of writes also needs
-   an admission (`gate.py`), and waits for that at its first write.
+4. `admission.py` decides whether a command may begin. It bounds the commands in flight and their
+   replies, and lets a pipeline wait at a write whose shard has enough in flight.
 5. After `close()`, late replies are ignored. The writes of a client that has merely left go on,
    even if its socket is lost. If it has given up (`client_left`), or is closed in place of an
    error, its commands that have not begun never do.
@@ -44,13 +43,11 @@ from typing import Final, Protocol, TypeAlias
 
 from ringleader.errors import MisuseError
 from ringleader.limits import (
-    BLOCKING_INPUT_BYTES_MAX,
     CLIENT_GIVE_UP_SECONDS,
-    CLIENT_LONG_BYTES,
     CLIENT_OUTPUT_TURN_BYTES,
     CLIENT_READ_AHEAD_BYTES,
-    CLIENT_SHORT_BYTES,
     CLIENT_STEP_COMMANDS,
+    SCHEDULER_STEP_ITEMS,
     SLOWLOG_SECONDS,
 )
 from ringleader.runtime.base.replies import (
@@ -84,6 +81,7 @@ from ringleader.services.store.machine.cross_shard import CROSSSLOT
 from ringleader.services.store.machine.deliveries import POPS
 from ringleader.services.store.machine.rights import Rights, rights_of
 from ringleader.services.store.redis.access import no_permission, refusal_of
+from ringleader.services.store.redis.admission import Admission
 from ringleader.services.store.redis.blocked import BlockedCommand
 from ringleader.services.store.redis.databases import (
     NO_SHARD,
@@ -100,12 +98,13 @@ from ringleader.services.store.redis.dispatch import (
     Entry,
     LocalCommand,
     check_while_subscribed,
+    is_fast,
+    keys_written,
     may_write,
     unknown_command,
     wrong_arity,
 )
-from ringleader.services.store.redis.flow import FlowControl
-from ringleader.services.store.redis.gate import Gate
+from ringleader.services.store.redis.gate import Shards
 from ringleader.services.store.redis.long_reply import LongReply
 from ringleader.services.store.redis.pubsub import Subscriber
 from ringleader.services.store.redis.receipts import Receipts
@@ -125,6 +124,8 @@ Leases: TypeAlias = dict[int, LeasedReader | None]
 _SHORT_BYTES: Final = len(BULK_HEADS)
 #: The memory of a pushed message, besides its bytes.
 _PUSH_BYTES: Final = 48
+#: The bytes of the protocol around each argument of a command, roughly.
+_ARGUMENT_BYTES: Final = 8
 _MANY: Final = frozenset((list, dict))
 #: The "commands" in a browser's HTTP request to this port, in upper case.
 _HTTP: Final = frozenset({b"POST", b"HOST:"})
@@ -157,6 +158,10 @@ class OpenTransaction(Protocol):
     @property
     def held_bytes(self) -> int:
         """Return the memory that the queued commands use."""
+
+    @property
+    def slots(self) -> set[int]:
+        """Return the slots of the queued commands and of the watched keys."""
 
     def queue(
         self,
@@ -208,19 +213,15 @@ class RedisSession:
         receipts: follows the replies to pops, once one was made with `redeliver on`.
         blocker: the blocking command whose reply is not sent yet, or None.
         closing: True if nothing more is executed. Close the connection when `is_finished`.
-        flow: decides whether more commands may begin.
-        is_at_gate: True while the first command of the backlog waits for an admission.
+        admission: decides whether more commands may begin.
         is_on_second_port: True if the client connected to the port for cluster clients.
     """
 
     __slots__ = (
-        "_admitted_bytes",
         "_backlog",
         "_clock_s",
-        "_command_bytes",
         "_ending",
         "_execute",
-        "_gate",
         "_has_asked_sentinel",
         "_held",
         "_is_lost",
@@ -228,7 +229,6 @@ class RedisSession:
         "_large",
         "_leased_reader",
         "_long_rest",
-        "_may_begin_one",
         "_out",
         "_out_bytes",
         "_parser",
@@ -239,18 +239,16 @@ class RedisSession:
         "_spare",
         "_stats",
         "_table",
-        "_users",
         "address",
+        "admission",
         "answered_count",
         "blocker",
         "closing",
         "created_s",
         "database",
         "evictable",
-        "flow",
         "has_refused_watch",
         "id",
-        "is_at_gate",
         "is_authenticated",
         "is_awake",
         "is_on_second_port",
@@ -325,16 +323,7 @@ class RedisSession:
         self._require_password()
         self.wake = wake
         self.is_awake = False
-        self.flow = FlowControl(state.reply_pool, state.clock_s)
-        #: The gate that counts or queues this connection.
-        self._gate: Gate | None = None
-        self.is_at_gate = False
-        #: The unparsed input that the last admission covers. It is negative once that is used up.
-        self._admitted_bytes = 0
-        #: True if the last admission covers only the next write.
-        self._may_begin_one = False
-        #: The average size of the commands that were parsed last.
-        self._command_bytes = 1
+        self.admission = Admission(state, self.origin, self._wake_up)
         #: The slots of the commands in flight, oldest first.
         self._pending: deque[ReplySlot] = deque()
         #: The encoded replies that `take` will return, and the bytes of the long ones among them.
@@ -352,7 +341,7 @@ class RedisSession:
         )
         self._table: dict[bytes, Entry] = state.table
         self._execute, self._leased_reader = state.router.execute, state.router.leased_reader
-        self._stats, self._clock_s, self._users = state.stats, state.clock_s, state.users
+        self._stats, self._clock_s = state.stats, state.clock_s
         #: The queries of `await_map` by database, and `taken_count` when they were begun.
         self._queries: dict[int, MapQuery] = {}
         self._queried_count = 0
@@ -378,14 +367,12 @@ class RedisSession:
             self._answer()  # one of these replies may close the connection
         if self.closing:
             return
-        parser = self._parser
+        parser, admission = self._parser, self.admission
         held = parser.count_buffered()
         self.last_s = self._clock_s()
-        is_busy = parser.more or self._backlog or not self._may_receive()
-        if is_busy or self.last_s > self._users.confirmed_until_s:
+        is_busy = parser.more or self._backlog
+        if is_busy or not admission.may_receive(len(self._pending), self._out_bytes, self.last_s):
             parser.hold(data)
-            if self.is_at_gate:
-                self._enter_gate()  # the pipeline may have become a long one
         else:
             commands = parser.feed(data)
             if leases is not None:
@@ -393,45 +380,28 @@ class RedisSession:
                 if commands or parser.more:
                     leases.clear()  # other commands may change the replicas
             self._begin_all(commands, held + len(data) - parser.count_buffered())
-            if parser.error is not None or (parser.more and not self.state.turn.is_over()):
+            if parser.error is not None or (parser.more and admission.has_time()):
                 self._begin_buffered()
         self._update_is_full()
-
-    def _may_receive(self) -> bool:
-        """Return whether new input may be parsed at once."""
-        flow = self.flow
-        return self._has_room() if flow.is_full else not flow.is_output_blocked and flow.may_ask()
 
     def hold(self, data: bytes) -> None:
         """Buffer received bytes without parsing them, for a later iteration of the event loop."""
         if not self.closing:
             self.last_s = self.state.clock_s()
             self._parser.hold(data)
-            if self.is_at_gate:
-                self._enter_gate()
             self._update_is_full()
 
     def _begin_all(self, commands: list[list[bytes]], size: int) -> None:
         """Begin newly parsed commands of `size` bytes, and queue those that cannot begin yet."""
-        self._admitted_bytes -= size
+        self.admission.note_parsed(size, len(commands))
         if not commands:
             return
         self.taken_count += len(commands)
         self._large = self._parser.large
-        self._command_bytes = max(1, size // len(commands))
-        self.flow.backlog_bytes += size
-        if left := self._run_admitted(commands):
+        if left := self._run_step(commands):
             self._backlog += left
-        self._count_begun()
-
-    def _count_begun(self) -> None:
-        """Once all parsed commands have begun, count their bytes until they are answered."""
-        flow = self.flow
-        if flow.backlog_bytes and not self._backlog:
-            if self._pending:
-                flow.note_begun(flow.backlog_bytes, self.answered_count + len(self._pending))
-            else:
-                flow.backlog_bytes = 0
+        else:
+            self.admission.note_backlog_begun(len(self._pending), self.answered_count)
 
     def _begin_buffered(self) -> None:
         """Parse and begin buffered commands until the client's time slice is over.
@@ -439,12 +409,11 @@ class RedisSession:
         A protocol error is answered after all earlier commands.
         """
         parser = self._parser
-        turn = self.state.turn
         while parser.more and not self._backlog and self._has_room():
             held = parser.count_buffered()
             commands = parser.take()
             self._begin_all(commands, held - parser.count_buffered())
-            if turn.is_over():
+            if not self.admission.has_time():
                 break
         if parser.error is not None and not self._backlog and not self.closing:
             self.state.protocol_errors += 1
@@ -453,14 +422,7 @@ class RedisSession:
 
     def _has_room(self) -> bool:
         """Return whether the connection's limits allow more commands to begin."""
-        return not (
-            self.closing
-            or not self.flow.has_room()
-            or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
-            or len(self._pending) >= self.state.unanswered_max
-            or self.is_at_gate
-            or not self._users.is_confirmed(self._wake_up)
-        )
+        return not self.closing and self.admission.may_begin(len(self._pending), self._out_bytes)
 
     def _wake_up(self) -> None:
         """Have the server call `drain`, unless that is due already."""
@@ -480,14 +442,13 @@ class RedisSession:
     def resume(self, begins: bool = True) -> None:
         """Encode the ready replies, and if `begins` is True, begin the commands that wait."""
         self._answer()
-        self.flow.is_at_barrier = False
+        self.admission.note_answered(self.answered_count)
         if self.blocker is not None and not self._pending:
             self.blocker, self.last_s = None, self.state.clock_s()
-        self.flow.release_input(self.answered_count)
         if begins:
             self._begin_waiting()
         if not (self._pending or self._backlog or self._parser.count_buffered()):
-            self.flow.replies.end_pipeline()
+            self.admission.replies.end_pipeline()
             self.origin.is_refusable = True
         self._update_is_full()
 
@@ -498,22 +459,23 @@ class RedisSession:
         is_over = False
         while backlog and self._has_room() and not is_over:
             count = min(len(backlog), CLIENT_STEP_COMMANDS)
-            left = self._run_admitted([backlog.popleft() for _ in range(count)])
+            left = self._run_step([backlog.popleft() for _ in range(count)])
             backlog.extendleft(reversed(left))
-            is_over = bool(left) or self.state.turn.is_over()
-        self._count_begun()
+            is_over = bool(left) or not self.admission.has_time()
+            if not backlog:
+                self.admission.note_backlog_begun(len(self._pending), self.answered_count)
         parser = self._parser
         if not backlog and (parser.error is not None or (parser.more and not is_over)):
             self._begin_buffered()
 
     def set_throttled(self, is_throttled: bool) -> None:
         """Pause this client because it holds more than its share of memory, or resume it."""
-        self.flow.is_throttled = is_throttled
+        self.admission.is_throttled = is_throttled
         self._update_is_full()
 
     def set_blocked_output(self, blocked: bool) -> None:
         """Note whether the transport's buffer is full. Call `resume` when it has drained."""
-        self.flow.is_output_blocked = blocked
+        self.admission.is_output_blocked = blocked
         self._update_is_full()
 
     def close(self) -> None:
@@ -536,27 +498,23 @@ class RedisSession:
 
     def can_resume(self) -> bool:
         """Return whether replies or commands are waiting only for more time on the event loop."""
-        if self.flow.is_output_blocked:
+        if self.admission.is_output_blocked:
             return False
         if self._pending and self._pending[0].reply is not PENDING:
             return True
-        if not self.flow.is_full or self.flow.is_at_barrier or not self._has_room():
+        if not self.admission.is_full or self.admission.is_at_barrier or not self._has_room():
             return False
         return bool(self._backlog) or self._parser.more
 
     @property
     def is_full(self) -> bool:
         """Return whether more input could not begin now."""
-        return self.flow.is_full
+        return self.admission.is_full
 
     def must_pause(self) -> bool:
-        """Return whether the socket should not be read. A client whose commands wait is read a
-        little further, because only reading shows that it has given up."""
-        if not self.flow.is_full:
-            return False
-        if self.flow.is_throttled or self._ending or self.blocker is not None:
-            return True
-        return not self.is_authenticated or self._parser.count_buffered() > CLIENT_READ_AHEAD_BYTES
+        """Return whether the socket should not be read."""
+        may_read_ahead = self.is_authenticated and not self._ending and self.blocker is None
+        return self.admission.must_pause(self._parser.count_buffered(), may_read_ahead)
 
     @property
     def is_finished(self) -> bool:
@@ -576,25 +534,25 @@ class RedisSession:
     @property
     def unanswered_bytes(self) -> int:
         """Return the bytes of the commands in flight, which the router holds even after `close`."""
-        return self.flow.unanswered_bytes
+        return self.admission.unanswered_bytes
 
     @property
     def working_bytes(self) -> int:
         """Return the memory of this client's commands that is freed once they are answered, even if
         the client neither sends nor reads anything more."""
-        size = self.flow.unanswered_bytes + self.flow.backlog_bytes
-        is_working = self._parser.more and not self.flow.is_output_blocked
+        size = self.admission.unanswered_bytes + self.admission.backlog_bytes
+        is_working = self._parser.more and not self.admission.is_output_blocked
         return size + self._parser.count_buffered() if is_working else size
 
     @property
     def waiting_bytes(self) -> int:
         """Return the bytes held until the client reads, or completes a command or transaction."""
         size = self._out_bytes + self.long_reply_bytes + self.pushed_bytes
-        if self.flow.is_output_blocked:
+        if self.admission.is_output_blocked:
             size += sum([len(it.reply) for it in self._pending if type(it.reply) is bytes])
         if self.subscriber is not None:
             size += self.subscriber.held_bytes
-        if self.flow.is_output_blocked or not self._parser.more:
+        if self.admission.is_output_blocked or not self._parser.more:
             size += self._parser.count_buffered()
         if self.transaction is not None:
             size += self.transaction.held_bytes
@@ -620,15 +578,18 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
-        self.flow.replies.end_pipeline()
+        self.admission.drop_replies()
         if self.receipts is not None:
             self.receipts.end()
 
     def _drop_input(self) -> None:
         self._backlog.clear()
-        self.flow.backlog_bytes = 0
         self._parser.clear()
-        self._leave_gate()
+        self.admission.drop_input()
+
+    def _note_departure(self) -> None:
+        if self.replying:
+            self.admission.note_departure()
 
     def client_left(self, read_since_s: float, known_s: float = 0.0) -> None:
         """Note that the client has closed its socket, which was read since `read_since_s`.
@@ -666,7 +627,7 @@ class RedisSession:
     def lose_socket(self) -> None:
         """Go on with the received writes although no reply can be sent, and then close."""
         self._is_lost = True
-        self.flow.is_output_blocked = False
+        self.admission.is_output_blocked = False
         self.state.pubsub.drop(self)
         self.track_commands()
         self.end()
@@ -804,7 +765,7 @@ class RedisSession:
 
     def _release_pushed(self) -> None:
         """Move the pushed messages to the output, unless that is full or amid a long reply."""
-        if not self.flow.is_output_blocked and not (
+        if not self.admission.is_output_blocked and not (
             self._pending and self._pending[0] is self._long_rest
         ):
             self._out += self._held
@@ -824,7 +785,7 @@ class RedisSession:
         count = len(pending)
         bytes_before = self._out_bytes
         reserved_count = reserved_bytes = 0
-        while pending and not self.flow.is_output_blocked:
+        while pending and not self.admission.is_output_blocked:
             slot = pending[0]
             reply = slot.reply
             if reply is PENDING:
@@ -838,26 +799,26 @@ class RedisSession:
             elif reply is not NO_REPLY and not self._encode(reply, self.protocol):
                 break
         if not self.closing:
-            self.flow.replies.release(
+            self.admission.replies.release(
                 reserved_count, reserved_bytes, self._out_bytes - bytes_before
             )
         answered = count - len(pending)
         if answered:
             self.answered_count += answered
-            if self.flow.awaits_reply and not (pending and self.origin.is_paused):
+            if self.admission.awaits_reply and not (pending and self.origin.is_paused):
                 self.unpause()
 
     def _await(self, slot: ReplySlot) -> None:
         """Queue the slot of a reply that may be long, and reserve bytes for it."""
         self._pending.append(slot)
-        slot.reserved_bytes = self.flow.replies.reserve()
+        slot.reserved_bytes = self.admission.replies.reserve()
         if self.origin.is_paused:
-            self.flow.awaits_reply = True
+            self.admission.awaits_reply = True
 
     def unpause(self) -> None:
         """Let further commands begin, although the router has paused the connection for a read."""
         self.origin.is_paused = False
-        self.flow.awaits_reply = False
+        self.admission.awaits_reply = False
 
     def _put(self, reply: Reply) -> None:
         """Queue a reply after those of all commands in flight."""
@@ -928,7 +889,7 @@ class RedisSession:
             ):
                 self._pending.appendleft(rest)
                 self._long_rest = rest
-                self.flow.awaits_reply = True
+                self.admission.awaits_reply = True
         except CommandError:  # RESP cannot take back half a reply
             self.state.failed_connections += 1
             self._drop_replies()
@@ -946,91 +907,43 @@ class RedisSession:
         self._drop_replies()
         self.give_up()
 
-    # --- admission ------------------------------------------------------------------------------
-
-    def _run_admitted(self, commands: list[list[bytes]]) -> list[list[bytes]]:
-        """Like `_run`, but stop at the first write if that needs an admission, and gets none."""
-        if self._admitted_bytes >= 0 or self._outstanding_bytes() <= CLIENT_SHORT_BYTES:
-            return self._run(commands)
-        begins_one, self._may_begin_one = self._may_begin_one, False
-        at = self._first_write(commands) + begins_one
-        if at >= len(commands) or (at == len(commands) - 1 and self._is_lone(commands[at])):
-            return self._run(commands)
-        if at:  # these may also choose the database, or say that the client wants no replies
-            left = self._run(commands[:at])
-            if begins_one and self._pending and not left:  # it counts apart from its backlog
-                size = sum(map(len, commands[at - 1]))
-                self.flow.note_begun(size, self.answered_count + len(self._pending))
-            if left or not self._has_room():
-                return [] if self.closing else left + commands[at:]
-        return self._run(commands[at:]) if self._enter_gate() else commands[at:]
-
-    def _is_lone(self, args: list[bytes]) -> bool:
-        """Return whether the last parsed command is no part of a pipeline, and logs little."""
-        if self._pending or self._parser.count_buffered():
-            return False
-        is_queued = self.transaction is not None and args[0].upper() != b"EXEC"
-        return is_queued or self._outstanding_bytes() <= CLIENT_LONG_BYTES
-
-    def _outstanding_bytes(self) -> int:
-        """Return the size of all received commands that are not executed yet."""
-        size = self.flow.unanswered_bytes + self.flow.backlog_bytes + self._parser.count_buffered()
-        return size if self.transaction is None else size + self.transaction.held_bytes
-
-    def _first_write(self, commands: list[list[bytes]]) -> int:
-        """Return the position of the first command that may write, or the number of commands."""
-        name = None
-        for at, args in enumerate(commands):
-            if args[0] != name and self.is_authenticated:
-                name = args[0]
-                if may_write(self._table.get(name.upper(), _NO_ENTRY)):
-                    return at
-        return len(commands)
-
-    def _enter_gate(self) -> bool:
-        """Ask for an admission for the received input, and return whether it may begin at once."""
-        gate = self.state.gates[self.database, self._outstanding_bytes() > CLIENT_LONG_BYTES]
-        if gate is not self._gate:
-            self._leave_gate()
-        self._gate = gate
-        self.origin.is_refusable = False  # the rest might run without its beginning
-        self.is_at_gate = not gate.enter(self)
-        if not self.is_at_gate:
-            self._admitted_bytes = self._parser.count_buffered()
-        return not self.is_at_gate
-
-    def admit(self, is_whole: bool) -> int:
-        """See `gate.Applicant`."""
-        self.is_at_gate, self._may_begin_one = False, not is_whole
-        self._admitted_bytes = self._parser.count_buffered() if is_whole else -1
-        self._wake_up()
-        return self._flight_bytes()
-
-    def _flight_bytes(self) -> int:
-        """Return the cost of the commands in flight, and of the admitted ones that soon are."""
-        size, count = self.flow.unanswered_bytes, len(self._pending)
-        if not self.is_at_gate:
-            size, count = size + self.flow.backlog_bytes, count + len(self._backlog)
-            unparsed_count = self._admitted_bytes // self._command_bytes
-            more = max(0, min(unparsed_count, self.state.unanswered_max - count))
-            size, count = size + more * self._command_bytes, count + more
-            if self.transaction is not None:
-                size += self.transaction.held_bytes
-        assert self._gate is not None
-        return size + count * self._gate.command_bytes
-
-    def _note_departure(self) -> None:
-        if self._gate is not None and self.replying:
-            self._gate.note_departure()
-
-    def _leave_gate(self) -> None:
-        gate, self._gate = self._gate, None
-        if gate is not None:
-            self.is_at_gate = self._may_begin_one = False
-            self._admitted_bytes = -1
-            gate.leave(self)
-
     # --- the hot loop ---------------------------------------------------------------------------
+
+    def _run_step(self, commands: list[list[bytes]]) -> list[list[bytes]]:
+        """Begin some commands, and return those that could not begin."""
+        admission = self.admission
+        if not admission.begin_step(self._parser.count_buffered(), self._queued_bytes()):
+            return self._run(commands, False)
+        left = self._run(commands, self.is_authenticated)
+        admission.end_step()
+        return left
+
+    def _queued_bytes(self) -> int:
+        """Return the size of the open transaction."""
+        return 0 if self.transaction is None else self.transaction.held_bytes
+
+    def _destination(self, args: list[bytes], is_last: bool) -> Shards | None:
+        """Return the shards of a write that needs an admission, or None for any other command."""
+        entry = self._table.get(args[0]) or self._table.get(args[0].upper(), _NO_ENTRY)
+        command, _, local = entry
+        is_exec = local is not None and local.name == b"EXEC"
+        is_queued = self.transaction is not None and not is_exec
+        if not may_write(entry):
+            if not (is_queued or is_fast(entry)):
+                self.admission.note_slow_read()
+            return None
+        if is_last and not (self._pending or self._backlog) and self.admission.is_exempt(is_queued):
+            return None
+        shards = self.shards
+        if (only := self._only_shard()) is not None:
+            return (only,)
+        if command is not None and command.last_key == 1 and len(args) > 1:
+            return (shards[slot_of(args[1])],)
+        if is_exec and self.transaction is not None:
+            slots = self.transaction.slots
+        else:  # a sample of very many keys tells enough
+            slots = set(map(slot_of, keys_written(entry, args)[:SCHEDULER_STEP_ITEMS]))
+        return tuple(sorted(set(map(shards.__getitem__, slots or (0,)))))
 
     def _only_shard(self) -> int | None:
         """Return the shard that has all keys of the connection's database, or None if it has
@@ -1073,10 +986,11 @@ class RedisSession:
             stats.count_by_name(b"GET", count, stats.clock_s() - began_s)
         return commands[count:]
 
-    def _begin_pipeline(self, commands: list[list[bytes]]) -> bool:
+    def _begin_pipeline(self, commands: list[list[bytes]], is_gated: bool) -> bool:
         """Begin a pipeline of writes with short replies, with one call to the router per shard.
 
-        Most pipelines are like this. Return False, and do nothing, if this one is not.
+        Most pipelines are like this. Return False, and begin nothing, if this one is not, or if it
+        must wait at one of its writes.
         """
         name, count = None, 0
         for args in commands:
@@ -1087,20 +1001,28 @@ class RedisSession:
                     return False
             if len(args) != count or not self._is_allowed(args):
                 return False
-        was_idle = not self._pending
         by_shard: dict[int, tuple[list[list[bytes]], list[ReplySlot]]] = {}
+        slots = []
         only = self._only_shard()
         for args in commands:
             number = self.shards[slot_of(args[1])] if only is None else only
             part = by_shard.get(number)
             if part is None:
+                if is_gated and not self.admission.may_write_together((number,), not by_shard):
+                    return False
                 part = by_shard[number] = [], []
             slot = ReplySlot(self)
-            self._pending.append(slot)
+            slots.append(slot)
             part[0].append(args)
             part[1].append(slot)
+        was_idle = not self._pending
+        self._pending += slots
         for number, part in by_shard.items():
             self._begin_writes(number, part[0], part[1])
+            if is_gated:
+                shards = (number,)
+                for at, args in enumerate(part[0]):
+                    self.admission.note_write(shards, _size_of(args), part[1][at])
         if was_idle:
             self._answer()  # some may have been refused at once
         return True
@@ -1122,18 +1044,18 @@ class RedisSession:
             if reply is not PENDING:
                 slot.reply = reply
 
-    def _run(self, commands: list[list[bytes]]) -> list[list[bytes]]:
+    def _run(self, commands: list[list[bytes]], is_gated: bool) -> list[list[bytes]]:
         """Begin commands until one must wait, and encode the immediate replies.
 
-        Returns the commands that could not begin.
+        Returns the commands that could not begin. With `is_gated`, writes need an admission.
         """
         stats = self._stats
         began_s = last_s = stats.clock_s()
         is_plain = self.is_plain and not self._large
-        if len(commands) > 1 and is_plain and self._begin_pipeline(commands):
+        if len(commands) > 1 and is_plain and self._begin_pipeline(commands, is_gated):
             stats.count(commands, stats.clock_s() - began_s)
             return []
-        pending = self._pending
+        pending, admission = self._pending, self.admission
         execute = self._redirects.execute if self._redirects.shards else self._execute
         origin = self.origin
         spare = self._spare
@@ -1142,8 +1064,15 @@ class RedisSession:
         is_alone = len(commands) == 1 and not (
             pending or self._redirects.shards or self._backlog or self._parser.more
         )
-        begun = 0
+        shards = None
+        begun = size = pending_count = 0
         for args in commands:
+            if is_gated and (shards := self._destination(args, begun + 1 == len(commands))):
+                size, pending_count = _size_of(args), len(pending)
+                if len(args) == 1:  # EXEC
+                    size += self._queued_bytes()
+                if not admission.may_write(shards, size):
+                    break
             begun += 1
             entry = self._table.get(args[0]) if is_plain else None
             if entry is not None:
@@ -1158,9 +1087,11 @@ class RedisSession:
                         slot, spare = spare, ReplySlot(self)
                         if command.is_write:
                             pending.append(slot)
+                            if shards is not None:
+                                admission.note_write(shards, size, slot)
                             continue
                         self._await(slot)
-                        if not self.flow.may_ask():
+                        if not admission.may_ask():
                             break
                         continue
                     if not pending and self._encode_short(reply):
@@ -1177,7 +1108,7 @@ class RedisSession:
                 self._await(spare)
                 spare = ReplySlot(self)
             elif reply is BLOCKED:
-                self.flow.is_at_barrier = True
+                admission.is_at_barrier = True
                 if not pending:  # nothing would ever end its wait
                     raise MisuseError(f"{args[0][:64]!r} waits for earlier commands, but has none")
                 begun -= 1
@@ -1193,20 +1124,16 @@ class RedisSession:
                 self._await(slot)  # it is held like the reply to a forwarded read
             else:
                 self._encode(reply, self.protocol)
+            if shards is not None and len(pending) > pending_count and self.blocker is None:
+                admission.note_write(shards, size, pending[-1])
             now_s = stats.clock_s()
             if now_s - last_s >= SLOWLOG_SECONDS:
                 stats.log(self, args, now_s - last_s)
             last_s = now_s
-            if (
-                self.closing
-                or not self.flow.may_ask()
-                or self._out_bytes > CLIENT_OUTPUT_TURN_BYTES
-            ):
+            is_slow = is_slow or type(reply) in _MANY or len(args) > CLIENT_STEP_COMMANDS
+            if self.closing or not admission.may_go_on(self._out_bytes, is_slow):
                 break
-            if is_slow or type(reply) in _MANY or len(args) > CLIENT_STEP_COMMANDS:
-                is_slow = False
-                if self.state.turn.is_over():
-                    break
+            is_slow = False
         self._spare = spare
         if begun == len(commands):
             stats.count(commands, stats.clock_s() - began_s)
@@ -1432,17 +1359,17 @@ class RedisSession:
         """
         if self._pending:
             return BLOCKED
-        self.flow.awaits_reply = True
+        self.admission.awaits_reply = True
         self.state.router.scheduler.add(job)
         return PENDING
 
     def count_in_flight(self, size: int) -> None:
         """Count `size` more bytes of input until the current command, an EXEC, is answered."""
-        self.flow.hold_input(size, self.answered_count + len(self._pending) + 1)
+        self.admission.hold_input(size, self.answered_count + len(self._pending) + 1)
 
     def pause_commands(self) -> None:
         """Begin no other command until the current one, a barrier, has answered its PENDING."""
-        self.flow.awaits_reply = True
+        self.admission.awaits_reply = True
 
     def block(self, command: BlockedCommand) -> Reply:
         """Start a blocking command, and run no other one meanwhile; see `run_alone`."""
@@ -1451,7 +1378,7 @@ class RedisSession:
         if self._ending:
             self.finish()
             return NO_REPLY
-        self.flow.awaits_reply, self.blocker = True, command
+        self.admission.awaits_reply, self.blocker = True, command
         command.start()
         return PENDING
 
@@ -1463,25 +1390,24 @@ class RedisSession:
         self.wake(self)
 
     def _update_is_full(self) -> None:
-        """Recompute `is_full`. Begin to close the session if the client's input has ended and all
-        its commands have begun."""
+        """Tell the admission the session's state. Begin to close the session if the client's input
+        has ended and all its commands have begun."""
         has_more = bool(self._backlog) or self._parser.more
-        if self._gate is not None:
-            is_blocked = self.blocker is not None or self.flow.is_output_blocked
-            if is_blocked or not (has_more or self._pending):
-                self._leave_gate()
-            else:
-                self._gate.count(self, self._flight_bytes())
         if self._ending and not has_more:
             self.closing = True
-        if self.blocker is not None:  # only reading shows that a client has gone
-            self.flow.is_full = (
-                self.flow.is_throttled or self.buffered_bytes > BLOCKING_INPUT_BYTES_MAX
-            )
-            return
-        if (
-            self.flow.is_output_blocked and self.is_authenticated
-        ):  # it may read only when it has sent all
-            self.flow.is_full = False
-            return
-        self.flow.update_is_full(has_more, len(self._pending), self.state.unanswered_max)
+        self.admission.update(
+            has_more,
+            len(self._pending),
+            self._parser.count_buffered(),
+            self._queued_bytes(),
+            self.blocker is not None,
+            self.is_authenticated,
+        )
+
+
+def _size_of(args: list[bytes]) -> int:
+    """Return about how many bytes a command had on the wire."""
+    size = _ARGUMENT_BYTES * len(args)
+    for arg in args:
+        size += len(arg)
+    return size

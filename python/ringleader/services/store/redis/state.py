@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 import zlib
-from collections import defaultdict
 from collections.abc import Callable
 from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
@@ -95,7 +94,7 @@ class ServerState(Generic[S]):
         clients_max: open connections.
         clients_bytes_max: memory held for all clients together.
         unanswered_max: commands in flight on one connection.
-        gate_bytes_max: the limit of each `Gate`.
+        gate_bytes_max: the limit of one shard in each `Gate`.
         output_bytes_max: size of one reply.
         idle_s_max: a connection that sends nothing for this long is closed; 0: never.
         turn: limits the time that clients get in each iteration of the event loop; by default there
@@ -123,8 +122,8 @@ class ServerState(Generic[S]):
         dropped_commands: the received commands that were not executed, and got no error either.
         held_bytes: memory held for all clients, as of the last check.
         reply_pool: bounds the replies in flight of all connections together.
-        gates: bound the writes in flight. Each database has one for long pipelines and one for
-            short ones, so that an application does not queue behind a bulk load.
+        gates: bound the writes in flight. The first is for short pipelines and the second for long
+            ones, so that an application does not queue behind a bulk load.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
             (`commands.cluster`), or 0.
     """
@@ -207,15 +206,18 @@ class ServerState(Generic[S]):
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.reply_pool = ReplyPool()
-        self.gates: dict[tuple[int, bool], Gate] = defaultdict(
-            lambda: Gate(gate_bytes_max, router.clock.now_s)
-        )
+        self.make_gates(gate_bytes_max)
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()
         self.is_overloaded = False
         self.reset_counts()
         # CLIENT LIST shows the ids of all nodes, and JavaScript reads integers of up to 53 bits.
         self._last_id = zlib.crc32(cluster.name.encode()) << 20 if node.links else 0
+
+    def make_gates(self, bytes_max: int) -> None:
+        """Create the two gates, with this limit for each shard."""
+        arguments = bytes_max, self.router.clock.now_s, self.router.may_be_stalled
+        self.gates = Gate(*arguments), Gate(*arguments)
 
     def warn_rarely(self, event: str, **fields: object) -> None:
         """Log a warning, unless the same event was logged a short time ago."""

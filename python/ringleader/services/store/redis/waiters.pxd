@@ -6,4 +6,5 @@ cimport cython
 cdef class ReplySlot:
     cdef public object session
     cdef public object reply
+    cdef public object charge
     cdef Py_ssize_t reserved_bytes

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, final
 
 from ringleader.runtime.base.replies import Reply
 from ringleader.runtime.groups.routing import PENDING
+from ringleader.services.store.redis.gate import Charge
 
 
 class SlotOwner(Protocol):
@@ -45,15 +46,17 @@ NO_REPLY: Final = _Sentinel("SILENCE")
 class ReplySlot:
     """Holds a command's place in the order of its connection's replies, until it is answered.
 
-    `reply` is PENDING until then. `reserved_bytes` is what `flow.py` has reserved for it.
+    `reply` is PENDING until then. `reserved_bytes` is what `flow.py` has reserved for it, and
+    `charge` is what counts at a gate until the reply comes.
     """
 
-    __slots__ = ("reply", "reserved_bytes", "session")
+    __slots__ = ("charge", "reply", "reserved_bytes", "session")
 
     def __init__(self, session: SlotOwner) -> None:
         self.session = session
         self.reply: Reply = PENDING
         self.reserved_bytes = 0
+        self.charge: Charge | None = None
 
     def resolve(self, reply: Reply) -> None:
         """Store the reply, and wake the session. O(1)."""
@@ -62,6 +65,8 @@ class ReplySlot:
         if not session.is_awake:
             session.is_awake = True
             session.wake(session)
+        if self.charge is not None:
+            self.charge.release()
 
     def unpause(self) -> None:
         """Let the session begin further commands before this one is answered, and wake it."""

@@ -109,6 +109,11 @@ class Connection(asyncio.Protocol, Generic[C]):
         return self.is_alive and not self._is_closed
 
     @property
+    def server_end(self) -> Any:
+        """Return the node's `RedisConnection` for this connection, or None if it has none."""
+        return self._transport and self._transport.other.get_protocol()
+
+    @property
     def unanswered(self) -> list[C]:
         """Return the calls that a running process has yet to answer."""
         return [call for call in self._waiting if call] if self.is_open else []

@@ -137,6 +137,11 @@ class Transaction:
         """Return the memory that the queued commands use, for the limit of all clients."""
         return self._bytes
 
+    @property
+    def slots(self) -> set[int]:
+        """Return the slots of the queued commands and of the watched keys."""
+        return self._slots.union(map(slot_of, self._session.watched))
+
     def queue(
         self,
         command: DataCommand | None,
@@ -268,7 +273,7 @@ class Transaction:
             return BLOCKED
         if b"FLUSHALL" in self._planned and not knows_all_databases(session):
             return BLOCKED
-        slots = self._slots.union(map(slot_of, watched)) or ({0} if self._data else set())
+        slots = self.slots or ({0} if self._data else set())
         may_span = atomic.may_span_shards(session)
         if not may_span and len(_shards_of(session, slots)) > 1:
             raise CommandError(CROSSSLOT)

@@ -1,0 +1,433 @@
+# cython: auto_pickle=False
+"""Decides whether a Redis connection may begin another command, and whether its socket is read.
+
+A connection has one *state* towards the gates (`gate.py`). It concerns only writes, and only while
+more than `CLIENT_SHORT_BYTES` of its commands are outstanding.
+
+    OPEN       its next write must ask the gate
+    WAITING    it is in the gate's queue, and begins nothing
+    ONE        it may begin one write, and keeps its place in the queue
+    ADMITTED   it may begin the input that had arrived at its admission, which counts at the gate
+    COVERED    the same, but that input does not count, because it may not begin soon
+
+    from                event                                                   to
+    OPEN                a write finds room                                      ADMITTED
+    OPEN                a write finds none                                      WAITING
+    any in the queue    the gate has room, and it is this connection's turn     ADMITTED
+    WAITING             the gate has room, and the client has heard nothing     ONE
+    WAITING             its pipeline becomes long, and so needs the other gate  OPEN
+    ONE                 that write begins, or a hold prevents it                OPEN
+    ADMITTED            a hold begins, or a slow read does                      COVERED
+    ADMITTED, COVERED   later input is parsed, or a write may not continue      OPEN
+    any                 no input is left, or the command or the output blocks   OPEN
+
+In each state, no command begins during a *hold*:
+
+    hold                  begins when                           ends when
+    is_at_barrier         a command waits for the earlier ones  replies have come
+    awaits_reply          a command must run alone              it is answered
+    is_output_blocked     the socket's write buffer is full     that has drained
+    its own limits        too many commands, bytes or reserved  replies have come
+                          replies (`flow.py`) are in flight
+    the users             the node may have missed a change     it has confirmed them
+
+Two things only delay a connection. It yields when its slice of the event loop is over (`turn.py`),
+or it has encoded enough for one write. And its socket is not read while it `is_throttled`
+(`memory_limiter.py`).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol
+
+from ringleader.limits import (
+    BLOCKING_INPUT_BYTES_MAX,
+    CLIENT_LONG_BYTES,
+    CLIENT_OUTPUT_TURN_BYTES,
+    CLIENT_READ_AHEAD_BYTES,
+    CLIENT_SHORT_BYTES,
+    CLIENT_UNANSWERED_BYTES_MAX,
+)
+from ringleader.runtime.groups.routing import PENDING, Origin
+from ringleader.runtime.users import Users
+from ringleader.services.store.redis.flow import ReplyPool, Reservations
+from ringleader.services.store.redis.gate import Charge, Gate, Shards
+from ringleader.services.store.redis.turn import TurnBudget
+from ringleader.services.store.redis.waiters import ReplySlot
+
+OPEN: Final = "OPEN"
+WAITING: Final = "WAITING"
+ONE: Final = "ONE"
+ADMITTED: Final = "ADMITTED"
+COVERED: Final = "COVERED"
+
+
+class SharedLimits(Protocol):
+    """The part of the `ServerState` that decides about admission."""
+
+    gates: tuple[Gate, Gate]
+    reply_pool: ReplyPool
+    turn: TurnBudget
+    users: Users
+    unanswered_max: int
+    clock_s: Callable[[], float]
+
+
+class Admission:
+    """Holds all reasons for which one connection's commands, or its socket, have to wait.
+
+    Its owner begins commands in steps. It calls `may_begin` and `begin_step` before a step,
+    `may_write` before a write, `may_go_on` after a command, and `end_step` after the step. It
+    calls `update` whenever it has finished with an event.
+
+    Args:
+        origin: the router's record of the connection.
+        wake: makes the owner try again soon.
+
+    Attributes:
+        state: see above, also for the holds.
+        replies: the bytes that are reserved for the replies in flight.
+        backlog_bytes: the size of the input whose commands are parsed, and wait to begin.
+        unanswered_bytes: the size of the input whose commands are in flight.
+        in_flight_count: the number of those commands at the last `update`.
+        is_full: True if more input could not begin at the last `update`.
+    """
+
+    __slots__ = (
+        "_begun",
+        "_buffered_bytes",
+        "_chunks",
+        "_command_bytes",
+        "_covered_bytes",
+        "_gate",
+        "_origin",
+        "_passed",
+        "_queued_bytes",
+        "_reservation",
+        "_shared",
+        "_unanswered_bytes_max",
+        "_wake",
+        "_write_bytes",
+        "_write_shards",
+        "awaits_reply",
+        "backlog_bytes",
+        "in_flight_count",
+        "is_at_barrier",
+        "is_full",
+        "is_output_blocked",
+        "is_throttled",
+        "replies",
+        "state",
+        "unanswered_bytes",
+    )
+
+    def __init__(self, shared: SharedLimits, origin: Origin, wake: Callable[[], None]) -> None:
+        self._shared, self._origin, self._wake = shared, origin, wake
+        self.state = OPEN
+        self.awaits_reply = self.is_at_barrier = False
+        self.is_output_blocked = self.is_throttled = self.is_full = False
+        self.replies = Reservations(shared.reply_pool, shared.clock_s)
+        self.backlog_bytes = self.unanswered_bytes = self.in_flight_count = 0
+        self._unanswered_bytes_max = CLIENT_UNANSWERED_BYTES_MAX
+        #: For each unanswered chunk of input: the number of its last reply, and its size.
+        self._chunks: deque[tuple[int, int]] = deque()
+        #: The unparsed input, and the commands of an open transaction, as last reported.
+        self._buffered_bytes = self._queued_bytes = 0
+        #: The average size of the commands that were parsed last.
+        self._command_bytes = 1
+        #: The gate that was asked last, until the connection is idle.
+        self._gate: Gate | None = None
+        #: The unparsed input that the admission covers.
+        self._covered_bytes = 0
+        #: What counts at the gate for input that has not begun. Only ADMITTED and ONE have one.
+        self._reservation: Charge | None = None
+        #: The last write that has asked.
+        self._write_shards: Shards = ()
+        self._write_bytes = 0
+        #: The shards to which the present step may write.
+        self._passed: set[Shards] = set()
+        #: The writes of the present step by their shards: their cost, and the last one's slot.
+        self._begun: dict[Shards, tuple[int, ReplySlot]] = {}
+
+    # --- may a command begin? -------------------------------------------------------------------
+
+    def may_ask(self) -> bool:
+        """Return whether the replies in flight allow another command to begin."""
+        return not self.awaits_reply and self.replies.has_room()
+
+    def may_begin(self, in_flight_count: int, out_bytes: int) -> bool:
+        """Return whether a step may begin, given the bytes of the replies that are not written."""
+        return (
+            self.state is not WAITING
+            and not self.is_output_blocked
+            and self.unanswered_bytes < self._unanswered_bytes_max
+            and self.may_ask()
+            and out_bytes <= CLIENT_OUTPUT_TURN_BYTES
+            and in_flight_count < self._shared.unanswered_max
+            and self._shared.users.is_confirmed(self._wake)
+        )
+
+    def may_receive(self, in_flight_count: int, out_bytes: int, now_s: float) -> bool:
+        """Return whether new input may begin at once. This is quicker than `may_begin`."""
+        if self.is_full:
+            return self.may_begin(in_flight_count, out_bytes)
+        is_confirmed = now_s <= self._shared.users.confirmed_until_s
+        return is_confirmed and not self.is_output_blocked and self.may_ask()
+
+    def may_go_on(self, out_bytes: int, may_be_late: bool) -> bool:
+        """Return whether a step may go on after a command, which `may_be_late` if it was slow."""
+        if not self.may_ask() or out_bytes > CLIENT_OUTPUT_TURN_BYTES:
+            return False
+        return not may_be_late or self.has_time()
+
+    def has_time(self) -> bool:
+        """Return whether the connection's slice of the event loop goes on."""
+        return not self._shared.turn.is_over()
+
+    def begin_step(self, buffered_bytes: int, queued_bytes: int) -> bool:
+        """Note the sizes of the unparsed input and of an open transaction. Return whether the
+        writes of this step must call `may_write`."""
+        self._buffered_bytes, self._queued_bytes = buffered_bytes, queued_bytes
+        return self.state is not OPEN or self._outstanding_bytes() > CLIENT_SHORT_BYTES
+
+    def _outstanding_bytes(self) -> int:
+        """Return the size of all received commands that are not executed yet."""
+        size = self.unanswered_bytes + self.backlog_bytes
+        return size + self._buffered_bytes + self._queued_bytes
+
+    def is_exempt(self, is_queued: bool) -> bool:
+        """Return whether the only parsed command of a connection with none in flight needs no
+        admission, because it is no part of a pipeline and logs little."""
+        if self._buffered_bytes or self.state is not OPEN:
+            return False
+        return is_queued or self._outstanding_bytes() <= CLIENT_LONG_BYTES
+
+    def may_write(self, shards: Shards, size: int) -> bool:
+        """Return whether a write may begin. If not, the connection is WAITING."""
+        self._write_shards, self._write_bytes = shards, size
+        if self.state is ONE:
+            self.state = OPEN  # `update` releases the reservation, when the write itself counts
+            return True
+        if self._may_continue(shards):
+            return True
+        self._end_admission()
+        if self.state is ADMITTED:  # that has made room, and its place in the queue was the first
+            return True
+        gate = self._shared.gates[self._outstanding_bytes() > CLIENT_LONG_BYTES]
+        if self._gate is not None and self._gate is not gate:
+            self._gate.leave(self)
+        self._gate = gate
+        self._origin.is_refusable = False  # the rest might run without its beginning
+        if gate.enter(self, shards):
+            self._cover()
+            return True
+        self.state = WAITING
+        return False
+
+    def may_write_together(self, shards: Shards, is_first: bool) -> bool:
+        """Return whether all writes of a step to these shards may begin at once, given whether the
+        step begins with one of them. If not, its writes must call `may_write` one by one."""
+        if is_first and self.state is OPEN:
+            return self.may_write(shards, 0)
+        return self._may_continue(shards)
+
+    def _may_continue(self, shards: Shards) -> bool:
+        """Return whether the present admission lets a write to these shards begin."""
+        if self.state is not ADMITTED and self.state is not COVERED:
+            return False
+        if shards not in self._passed:
+            assert self._gate is not None
+            is_reserved = self._reservation is not None and self._reservation.shards == shards
+            if not (is_reserved or self._gate.lets_continue(self, shards)):
+                return False
+            self._passed.add(shards)
+        return True
+
+    # --- what has happened ----------------------------------------------------------------------
+
+    def note_parsed(self, size: int, count: int) -> None:
+        """Note that `count` commands of `size` bytes have been parsed."""
+        if count:
+            self.backlog_bytes += size
+            self._command_bytes = max(1, size // count)
+        if self.state is ADMITTED or self.state is COVERED:
+            self._covered_bytes -= size
+            if self._covered_bytes < 0:
+                self._end_admission()
+
+    def note_write(self, shards: Shards, size: int, slot: ReplySlot) -> None:
+        """Note that a write has begun. It counts at the gate until its slot has a reply."""
+        if slot.reply is PENDING:
+            assert self._gate is not None
+            before = self._begun.get(shards)
+            size += self._gate.command_bytes
+            self._begun[shards] = (size if before is None else size + before[0]), slot
+
+    def note_slow_read(self) -> None:
+        """Note a read that may take long, so that the admitted input may not begin soon."""
+        if self.state is ADMITTED:
+            self.state = COVERED
+            self._release_reservation()
+
+    def end_step(self) -> None:
+        """Charge the gate for the writes that have begun since the last call."""
+        self._passed.clear()
+        if self._begun:
+            assert self._gate is not None
+            for shards, (size, slot) in self._begun.items():
+                if slot.reply is PENDING:
+                    slot.charge = self._gate.charge(self, shards, size)
+            self._begun.clear()
+
+    def hold_input(self, size: int, last_reply: int) -> None:
+        """Count `size` bytes of input until the reply with the number `last_reply` is encoded."""
+        self._chunks.append((last_reply, size))
+        self.unanswered_bytes += size
+
+    def note_backlog_begun(self, in_flight_count: int, answered_count: int) -> None:
+        """Note that all parsed commands have begun, and count them until they are answered."""
+        if self.backlog_bytes and in_flight_count:
+            self.hold_input(self.backlog_bytes, answered_count + in_flight_count)
+        self.backlog_bytes = 0
+
+    def note_answered(self, last_reply: int) -> None:
+        """Note that the replies up to this number are encoded, so that a barrier may try again."""
+        self.is_at_barrier = False
+        chunks = self._chunks
+        while chunks and chunks[0][0] <= last_reply:
+            self.unanswered_bytes -= chunks.popleft()[1]
+
+    def note_departure(self) -> None:
+        """Note that the client has closed its connection before it had all its replies."""
+        if self._gate is not None:
+            self._gate.note_departure()
+
+    def drop_input(self) -> None:
+        """Note that the commands which have not begun never will."""
+        self.backlog_bytes = 0
+        self._leave_gate()
+
+    def drop_replies(self) -> None:
+        """Note that nobody waits for the commands in flight any more."""
+        self.replies.end_pipeline()
+        self._begun.clear()
+        self._leave_gate()
+        for gate in self._shared.gates:
+            gate.release_all(self)
+
+    def update(
+        self,
+        has_more: bool,
+        in_flight_count: int,
+        buffered_bytes: int,
+        queued_bytes: int,
+        is_blocking: bool,
+        is_authenticated: bool,
+    ) -> None:
+        """Recompute `state` and `is_full`.
+
+        Args:
+            has_more: whether received commands wait to begin.
+            buffered_bytes, queued_bytes: as for `begin_step`.
+            is_blocking: whether a blocking command is in flight.
+        """
+        self.in_flight_count = in_flight_count
+        self._buffered_bytes, self._queued_bytes = buffered_bytes, queued_bytes
+        if self._gate is not None:
+            self._update_state(has_more and not is_blocking and not self.is_output_blocked)
+        if is_blocking:  # only reading shows that its client has gone
+            self.is_full = self.is_throttled or buffered_bytes > BLOCKING_INPUT_BYTES_MAX
+        elif self.is_output_blocked and is_authenticated:  # it may read only when it has sent all
+            self.is_full = False
+        else:
+            count_max = self._shared.unanswered_max
+            self.is_full = (
+                has_more
+                or self.is_output_blocked
+                or self.is_throttled
+                or not self.replies.has_room()
+                or in_flight_count >= (count_max // 2 if self.is_full else count_max)
+                or self.unanswered_bytes >= self._unanswered_bytes_max
+            )
+
+    def must_pause(self, buffered_bytes: int, may_read_ahead: bool) -> bool:
+        """Return whether the socket should not be read. A client whose commands wait may be read
+        a little further, because only reading shows that it has given up."""
+        return self.is_full and (
+            self.is_throttled or not may_read_ahead or buffered_bytes > CLIENT_READ_AHEAD_BYTES
+        )
+
+    # --- the gate -------------------------------------------------------------------------------
+
+    def is_at_gate(self) -> bool:
+        """Return whether the next command waits for an admission."""
+        return self.state is WAITING
+
+    def held_behind(self) -> Iterable[int]:
+        """See `gate.Applicant`."""
+        return self._origin.series if self._origin.held else ()
+
+    def admit(self, is_whole: bool) -> None:
+        """See `gate.Applicant`."""
+        if is_whole:
+            self._cover()
+        elif self.state is WAITING:
+            assert self._gate is not None
+            self.state = ONE
+            self._reserve(self._write_bytes + self._gate.command_bytes)
+        self._wake()
+
+    def _cover(self) -> None:
+        """Admit all input that has arrived."""
+        self.state, self._covered_bytes = ADMITTED, self._buffered_bytes
+        self._reserve(self._covered_cost())
+
+    def _reserve(self, size: int) -> None:
+        assert self._gate is not None
+        if self._reservation is None:
+            self._reservation = self._gate.charge(self, self._write_shards, size)
+        else:
+            self._gate.resize(self._reservation, size)
+
+    def _covered_cost(self) -> int:
+        """Estimate with how many bytes the admitted input will count once it has begun."""
+        assert self._gate is not None
+        size = self.backlog_bytes + self._covered_bytes
+        return size + size // self._command_bytes * self._gate.command_bytes + self._queued_bytes
+
+    def _update_state(self, wants_to_begin: bool) -> None:
+        """Follow the events of the last rows of the table, and keep the reservation up to date."""
+        gate = self._gate
+        assert gate is not None
+        if not wants_to_begin:
+            self._leave_gate()
+            if not self.in_flight_count:
+                self._gate = None
+        elif self.state is WAITING:
+            if gate is not self._shared.gates[self._outstanding_bytes() > CLIENT_LONG_BYTES]:
+                self._leave_gate()
+        elif self.state is OPEN:
+            self._release_reservation()
+        elif self._reservation is not None:
+            if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):
+                self.state = COVERED if self.state is ADMITTED else OPEN
+                self._release_reservation()
+            elif self.state is ADMITTED:
+                self._reserve(self._covered_cost())
+
+    def _release_reservation(self) -> None:
+        self.end_step()  # first, or the gate would see room that is taken
+        reservation, self._reservation = self._reservation, None
+        if reservation is not None:
+            reservation.gate.release(reservation)
+
+    def _end_admission(self) -> None:
+        self.state = OPEN
+        self._release_reservation()
+
+    def _leave_gate(self) -> None:
+        if self._gate is not None:
+            self._gate.leave(self)
+            self._end_admission()

@@ -1,0 +1,219 @@
+"""The states and holds of one connection's admission, without a session."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+
+from ringleader import limits
+from ringleader.runtime.groups.routing import Origin
+from ringleader.runtime.users import Users
+from ringleader.services.store.redis.admission import Admission
+from ringleader.services.store.redis.flow import ReplyPool
+from ringleader.services.store.redis.gate import Gate
+from ringleader.services.store.redis.turn import TurnBudget
+from ringleader.services.store.redis.waiters import ReplySlot
+
+LIMIT = 100_000
+
+
+class Node:
+    """What the connections of a node share."""
+
+    def __init__(self) -> None:
+        self.now_s = 0.0
+        self.clock_s = lambda: self.now_s
+        self.stalled: set[int] = set()
+        self.gates = tuple(Gate(LIMIT, self.clock_s, self.stalled.__contains__) for _ in "ab")
+        self.reply_pool, self.turn, self.users = ReplyPool(), TurnBudget(), Users()
+        self.unanswered_max = 100
+        self.long = self.gates[True]
+
+    def writing(self, *shards: int, size: int = LIMIT) -> ReplySlot:
+        """Let a new connection begin one write, and return the slot for its reply."""
+        client = Client(self, size)
+        slot = client.write(shards, size)
+        assert slot is not None
+        client.update(has_more=False)
+        return slot
+
+    def has_room(self, *shards: int) -> bool:
+        client = Client(self)
+        has_room = client.write(shards) is not None
+        client.admission.drop_replies()
+        return has_room
+
+
+class Client:
+    """A connection that has parsed a long pipeline."""
+
+    def __init__(self, node: Node, size: int = 80_000) -> None:
+        self.origin, self.wakes = Origin(0.0), []
+        self.admission = Admission(node, self.origin, lambda: self.wakes.append(None))
+        self.admission.note_parsed(size, 1)
+
+    def write(self, shards: tuple[int, ...] = (0,), size: int = 1000) -> ReplySlot | None:
+        admission = self.admission
+        assert admission.begin_step(0, 0)
+        if not admission.may_write(shards, size):
+            return None
+        admission.note_write(shards, size, slot := ReplySlot(SimpleNamespace(is_awake=True)))
+        admission.end_step()
+        return slot
+
+    def update(self, has_more: bool = True, in_flight: int = 0, buffered: int = 0) -> str:
+        self.admission.update(has_more, in_flight, buffered, 0, False, True)
+        return self.admission.state
+
+
+def test_a_write_waits_until_its_shard_has_room() -> None:
+    node = Node()
+    slot, client = node.writing(0), Client(node)
+    assert (client.write(), client.update()) == (None, "WAITING")
+    assert not client.admission.may_begin(0, 0)
+    assert not client.wakes
+    slot.resolve("OK")
+    assert (client.admission.state, len(client.wakes)) == ("ADMITTED", 1)
+    client.write().resolve("OK")
+    assert client.update(has_more=False) == "OPEN"
+    assert (node.long.shard_bytes, node.long.node_bytes) == ({}, 0)
+
+
+def test_no_shard_alone_fills_the_node_but_two_do() -> None:
+    node = Node()
+    node.writing(0, size=10 * LIMIT)
+    assert [node.has_room(0), node.has_room(1), node.has_room(0, 1)] == [False, True, False]
+    slot = node.writing(1)
+    assert not node.has_room(2)
+    slot.resolve("OK")
+    assert node.has_room(2)
+
+
+def test_stalled_shards_do_not_count_for_the_node_while_they_answer_nothing() -> None:
+    node = Node()
+    answered = node.writing(0, size=70_000)
+    node.writing(0), node.writing(1)
+    node.stalled |= {0, 1}
+    node.long.poll()
+    assert [node.has_room(it) for it in range(3)] == [False, False, True]
+    answered.resolve("OK")
+    node.long.poll()
+    assert node.long.node_bytes == LIMIT
+
+
+@pytest.mark.parametrize("is_transaction", [False, True])
+def test_what_waits_for_a_stalled_shard_counts_only_there(is_transaction: bool) -> None:
+    node = Node()
+    client = Client(node)
+    client.write((0, 1) if is_transaction else (1,), 4 * LIMIT)
+    client.update(has_more=False)
+    if not is_transaction:
+        client.origin.held, client.origin.series = ["a write"], {0: "a script"}
+    assert not node.has_room(1)
+    node.stalled.add(0)
+    node.long.poll()
+    assert node.has_room(1)
+    node.stalled.clear()
+    node.long.poll()
+    assert not node.has_room(1)
+
+
+def test_those_that_wait_for_another_shard_are_passed_over() -> None:
+    node = Node()
+    node.writing(0)
+    slot, first, second = node.writing(1), Client(node), Client(node)
+    assert first.write((0,)) is second.write((1,)) is None
+    slot.resolve("OK")
+    assert [first.admission.state, second.admission.state] == ["WAITING", "ADMITTED"]
+
+
+@pytest.mark.parametrize("hold", ["is_at_barrier", "awaits_reply", "commands", "slow read"])
+def test_admitted_input_counts_only_until_something_holds_it_up(hold: str) -> None:
+    node = Node()
+    client = Client(node, 2 * LIMIT)
+    client.write()
+    assert (client.update(), node.has_room(0)) == ("ADMITTED", False)
+    if hold == "slow read":
+        client.admission.note_slow_read()
+    elif hold != "commands":
+        setattr(client.admission, hold, True)
+    assert client.update(in_flight=node.unanswered_max * (hold == "commands")) == "COVERED"
+    assert node.has_room(0)
+
+
+def test_a_covered_pipeline_goes_on_up_to_twice_the_limit() -> None:
+    node = Node()
+    client = Client(node)
+    client.write()
+    client.admission.note_slow_read()
+    node.writing(0)
+    assert client.write(size=LIMIT)
+    assert (client.write(), client.admission.state) == (None, "WAITING")
+
+
+def test_an_admission_does_not_cover_later_input() -> None:
+    node = Node()
+    client = Client(node)
+    client.write()
+    node.writing(0)
+    client.admission.note_parsed(1, 1)
+    assert (client.admission.state, client.write()) == ("OPEN", None)
+
+
+def test_a_silent_connection_begins_one_write_and_keeps_its_place() -> None:
+    node = Node()
+    slot, clients = node.writing(0), [Client(node, 2 * LIMIT) for _ in range(3)]
+    assert not any(it.write() for it in clients)
+    node.now_s += 1
+    node.long.poll()
+    slot.resolve("OK")
+    assert [it.admission.state for it in clients] == ["ADMITTED", "ONE", "ONE"]
+    for client in clients[:0:-1]:
+        assert client.write()
+        assert not client.write()
+    clients[0].admission.drop_replies()
+    assert [it.admission.state for it in clients] == ["OPEN", "ADMITTED", "WAITING"]
+
+
+def test_a_short_pipeline_that_grows_asks_the_other_gate() -> None:
+    node = Node()
+    for _ in range(2):
+        node.writing(0, size=60_000)
+    client = Client(node, 10_000)
+    assert (client.write(), client.update()) == (None, "WAITING")
+    assert client.update(buffered=limits.CLIENT_LONG_BYTES) == "OPEN"
+
+
+def test_little_input_asks_no_gate() -> None:
+    node = Node()
+    assert not Client(node, limits.CLIENT_SHORT_BYTES).admission.begin_step(0, 0)
+    assert Client(node, limits.CLIENT_LONG_BYTES).admission.is_exempt(False)
+    assert not Client(node, limits.CLIENT_LONG_BYTES + 1).admission.is_exempt(False)
+
+
+@pytest.mark.parametrize(
+    "hold", ["", "awaits_reply", "is_output_blocked", "commands", "input", "output", "replies"]
+)
+def test_nothing_begins_during_a_hold(hold: str) -> None:
+    node = Node()
+    admission = Client(node).admission
+    if hold == "input":
+        admission.hold_input(limits.CLIENT_UNANSWERED_BYTES_MAX, 1)
+    elif hold == "replies":
+        while admission.replies.has_room():
+            admission.replies.reserve()
+    elif hold in ("awaits_reply", "is_output_blocked"):
+        setattr(admission, hold, True)
+    in_flight = node.unanswered_max - (hold != "commands")
+    out_bytes = limits.CLIENT_OUTPUT_TURN_BYTES + (hold == "output")
+    assert admission.may_begin(in_flight, out_bytes) == (not hold)
+
+
+def test_a_waiting_connection_is_read_ahead_unless_it_is_throttled() -> None:
+    client = Client(Node())
+    client.update()
+    admission, most = client.admission, limits.CLIENT_READ_AHEAD_BYTES
+    assert [admission.must_pause(it, True) for it in (most, most + 1)] == [False, True]
+    admission.is_throttled = True
+    assert admission.must_pause(0, True)

@@ -1,0 +1,57 @@
+"""Mistakes in the admission of writes, put in one by one. The first two were those of 0.9.0.
+
+The simulator must find each. tests/support/mutants.py describes the command line.
+"""
+
+from __future__ import annotations
+
+import sys
+
+from support.injection import Changes, changes_in, load
+from support.mutants import Mutant, Outcome, Table, main
+
+from ringleader.sim.runner import SECOND, Settings, run
+from ringleader.sim.scenarios import backpressure
+
+GATE, ADMISSION = "services/store/redis/gate.py", "services/store/redis/admission.py"
+
+
+def settings(seed: int, faults: str = "none") -> Settings:
+    consensus = "raft" if seed % 2 else "paxos"
+    return Settings(seed, "lan-3", faults, 4 * SECOND, consensus=consensus, clients=4)
+
+
+def _run(changes: Changes, setting: None, seed: int) -> Outcome:
+    scenario = load(backpressure, changes).BackpressureScenario
+    failure = run(settings(seed), scenario=scenario).failure
+    return Outcome(seed, frozenset([failure.number]), failure.text) if failure else Outcome(seed)
+
+
+def _mutant(file: str, old: str, new: str) -> Mutant:
+    return Mutant(changes_in(file, (old, new)), frozenset([24]))
+
+
+MUTANTS = {
+    "all-shards-share-one-limit": _mutant(
+        GATE, "self.shard_bytes.get(shard, 0) >= most", "sum(self.shard_bytes.values()) >= most"
+    ),
+    "input-that-cannot-begin-counts": _mutant(
+        ADMISSION,
+        "if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):",
+        "if False:",
+    ),
+    "stalled-shards-count-for-the-node": _mutant(
+        GATE, "if shard not in self._stalled:", "if True:"
+    ),
+    "transaction-counts-for-the-shard-that-does-not-stall": _mutant(
+        GATE, "return tuple(awaited) or charge.shards", "return charge.shards"
+    ),
+    "answered-write-still-counts": _mutant(
+        GATE, "self.gate.release(self, is_answered=True)", "pass"
+    ),
+}
+TABLE = Table(MUTANTS, _run, 40, __file__, runs_control=True)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
