@@ -8,6 +8,7 @@ from services.store.redis.fake_router import FakeRouter
 from support.resp import encoded
 
 from ringleader import limits
+from ringleader.services.store.redis.requests import RequestLimits
 
 BYTES_MAX = 200_000
 VALUE = "x" * 5000
@@ -126,6 +127,24 @@ def test_a_transaction_that_is_no_pipeline_waits_only_at_its_end() -> None:
     assert talk.read() == [b"OK", *[b"QUEUED"] * 20]
     node.finish()
     assert talk.read() == [[b"OK"] * 20]
+
+
+def test_a_command_beyond_the_limits_in_a_long_pipeline_gets_its_error() -> None:
+    talk = Talk(limits=RequestLimits(bulk_bytes_max=len(VALUE)))
+    talk.session.receive(encoded("SET", "a", VALUE * 2) + pipeline("a"))
+    error, *rest = talk.read()
+    assert (error[:24], rest) == ("ERR a value is too large", [b"OK"] * 20)
+
+
+def test_pipelines_that_wait_for_their_own_replies_keep_their_room() -> None:
+    """Otherwise each commit would admit further ones, beside those that are about to go on."""
+    node = Node()
+    node.state.unanswered_max = 64
+    for _ in range(20):
+        node.client(encoded("SET", "a", "x" * 500) * 640)
+    node.finish()
+    assert node.router.begun_count == 20 * 640
+    assert node.router.widest_count * 500 < 1.25 * BYTES_MAX
 
 
 def test_a_lone_pipeline_is_not_held_up_by_its_own_bytes() -> None:

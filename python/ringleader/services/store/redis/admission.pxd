@@ -43,7 +43,7 @@ cdef class Admission:
     @cython.locals(before=tuple)
     cpdef note_write(self, tuple shards, int64_t size, ReplySlot slot)
     cpdef note_slow_read(self)
-    @cython.locals(slot=ReplySlot)
+    @cython.locals(slot=ReplySlot, begun=dict, size=int64_t, total=int64_t)
     cpdef end_step(self)
     cpdef hold_input(self, int64_t size, int64_t last_reply)
     cpdef note_backlog_begun(self, int64_t in_flight_count, int64_t answered_count)

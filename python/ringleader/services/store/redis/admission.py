@@ -8,7 +8,8 @@ more than `CLIENT_SHORT_BYTES` of its commands are outstanding.
     WAITING    it is in the gate's queue, and begins nothing
     ONE        it may begin one write, and keeps its place in the queue
     ADMITTED   it may begin the input that had arrived at its admission, which counts at the gate
-    COVERED    the same, but that input does not count, because it may not begin soon
+    COVERED    the same, but that input does not count, because it may not begin soon. It only keeps
+               the room of its answered writes, until the next ones take it or a hold prevents that
 
     from                event                                                   to
     OPEN                a write finds room                                      ADMITTED
@@ -141,7 +142,7 @@ class Admission:
         self._gate: Gate | None = None
         #: The unparsed input that the admission covers.
         self._covered_bytes = 0
-        #: What counts at the gate for input that has not begun. Only ADMITTED and ONE have one.
+        #: What counts at the gate for input that has not begun. WAITING never has one.
         self._reservation: Charge | None = None
         #: The last write that has asked.
         self._write_shards: Shards = ()
@@ -208,7 +209,7 @@ class Admission:
         """Return whether a write may begin. If not, the connection is WAITING."""
         self._write_shards, self._write_bytes = shards, size
         if self.state is ONE:
-            self.state = OPEN  # `update` releases the reservation, when the write itself counts
+            self.state = OPEN
             return True
         if self._may_continue(shards):
             return True
@@ -239,7 +240,8 @@ class Admission:
             return False
         if shards not in self._passed:
             assert self._gate is not None
-            is_reserved = self._reservation is not None and self._reservation.shards == shards
+            own = self._reservation if self.state is ADMITTED else None
+            is_reserved = own is not None and own.shards == shards
             if not (is_reserved or self._gate.lets_continue(self, shards)):
                 return False
             self._passed.add(shards)
@@ -267,7 +269,7 @@ class Admission:
 
     def note_slow_read(self) -> None:
         """Note a read that may take long, so that the admitted input may not begin soon."""
-        if self.state is ADMITTED:
+        if self.state is ADMITTED or self.state is COVERED:
             self.state = COVERED
             self._release_reservation()
 
@@ -276,10 +278,13 @@ class Admission:
         self._passed.clear()
         if self._begun:
             assert self._gate is not None
-            for shards, (size, slot) in self._begun.items():
+            begun, self._begun, total = self._begun, {}, 0
+            for shards, (size, slot) in begun.items():
                 if slot.reply is PENDING:
                     slot.charge = self._gate.charge(self, shards, size)
-            self._begun.clear()
+                    total += size
+            if self._reservation is not None:
+                self._reserve(max(0, self._reservation.size - total))
 
     def hold_input(self, size: int, last_reply: int) -> None:
         """Count `size` bytes of input until the reply with the number `last_reply` is encoded."""
@@ -369,6 +374,11 @@ class Admission:
         """See `gate.Applicant`."""
         return self._origin.series if self._origin.held else ()
 
+    def keep_room(self, size: int) -> None:
+        """See `gate.Applicant`."""
+        if self.state is COVERED:
+            self._reserve(size if self._reservation is None else size + self._reservation.size)
+
     def admit(self, is_whole: bool) -> None:
         """See `gate.Applicant`."""
         if is_whole:
@@ -412,7 +422,7 @@ class Admission:
             self._release_reservation()
         elif self._reservation is not None:
             if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):
-                self.state = COVERED if self.state is ADMITTED else OPEN
+                self.state = OPEN if self.state is ONE else COVERED
                 self._release_reservation()
             elif self.state is ADMITTED:
                 self._reserve(self._covered_cost())

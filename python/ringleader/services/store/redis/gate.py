@@ -52,6 +52,9 @@ class Applicant(Protocol):
     def held_behind(self) -> Iterable[int]:
         """Return the shards for whose replies the router holds this connection's commands back."""
 
+    def keep_room(self, size: int) -> None:
+        """Note that so many bytes were answered, and charge them again if more follows at once."""
+
     def admit(self, is_whole: bool) -> None:
         """Let all received input begin soon, or one write, and charge the gate for that."""
 
@@ -142,6 +145,7 @@ class Gate:
                 del self._charges[charge.applicant]
             if is_answered:
                 self._answering.update(charge.shards)
+                charge.applicant.keep_room(charge.size)
             self._count(charge, -1)
             self._admit_queued()
 
@@ -198,6 +202,11 @@ class Gate:
     def is_overloaded(self) -> bool:
         """Whether the queue keeps growing, or did so a moment ago."""
         return self._now_s() < self.overloaded_s + OVERLOAD_REPORT_S
+
+    @property
+    def waiting_count(self) -> int:
+        """Return the number of connections in the queue."""
+        return len(self._queue)
 
     def enter(self, applicant: Applicant, shards: Shards) -> bool:
         """Return True if a connection may begin a write. Otherwise queue it until its `admit` is

@@ -55,7 +55,7 @@ cdef class RedisSession:
     cdef public int64_t long_reply_bytes
     cdef public int64_t pushed_bytes
     cdef list _held
-    cdef object _long_rest
+    cdef object _long_reply, _long_rest
     cdef object _pending
     cdef list _out
     cdef int64_t _out_bytes
@@ -118,7 +118,7 @@ cdef class RedisSession:
     cdef list _run_step(self, list commands)
     cdef int64_t _queued_bytes(self) except -1
     @cython.locals(entry=tuple, is_exec=bint, is_queued=bint)
-    cdef tuple _destination(self, list args, bint is_last)
+    cdef tuple _destination(self, args, bint is_last)
     cdef _only_shard(self)
     cdef bint _is_allowed(self, args) except -1
     @cython.locals(
