@@ -19,6 +19,9 @@ from csrc.keyspace cimport rl_change, rl_entry, rl_key, rl_kind, rl_packed, rl_p
 import sys
 from collections.abc import ItemsView, KeysView, Mapping, ValuesView
 
+from ringleader import limits
+
+cdef size_t _COPIED_BYTES_MAX = limits.STORE_STEP_BYTES
 cdef tuple _TYPE_NAMES = ("string", "hash", "list", "set", "zset", "stream")
 cdef enum:
     _GROUP = 16
@@ -89,6 +92,41 @@ cdef object _value(const rl_entry *entry):
     return view
 
 
+@cython.final
+cdef class LongString:
+    """A string that was not copied.  It stays as it was, because its entry is shared."""
+
+    cdef c.rl_keyspace _space
+    cdef const rl_entry *_entry
+
+    def __dealloc__(self):
+        c.rl_keyspace_clear(&self._space)
+
+    def __len__(self):
+        return 0 if self._entry == NULL else self._entry.value_bytes
+
+    def __getitem__(self, slice part not None):
+        start, stop, step = part.indices(len(self))
+        if step != 1:
+            raise ValueError("a long string has only contiguous parts")
+        if stop <= start:
+            return b""
+        return _bytes(c.rl_entry_value(self._entry) + <size_t>start, stop - start)
+
+
+cdef object _lent(rl_entry *entry):
+    """Like `_value`, but a `LongString` in place of a string that is too long for one step."""
+    if c.rl_entry_kind(entry) != c.RL_STRING:
+        return _value(entry)
+    cdef const rl_entry *string = c.rl_entry_string(entry)
+    if string.value_bytes <= _COPIED_BYTES_MAX:
+        return _bytes(c.rl_entry_value(string), string.value_bytes)
+    cdef LongString lent = LongString()
+    _done(c.rl_keyspace_share(&lent._space, 0, entry))
+    lent._entry = string
+    return lent
+
+
 cdef rl_entry *_first(c.rl_node *root, size_t start, bint reverse, rl_path *path) noexcept:
     """The entry at a position, which counts from the end if `reverse`."""
     cdef size_t count = c.rl_tree_count(root)
@@ -100,7 +138,8 @@ cdef inline rl_entry *_following(rl_path *path, bint reverse) noexcept:
 
 
 cdef tuple _listed(
-    c.rl_node *root, size_t start, size_t count, int64_t size, bint keys, bint values, bint reverse
+    c.rl_node *root, size_t start, size_t count, int64_t size, bint keys, bint values, bint reverse,
+    bint lends=False,
 ):
     cdef rl_path path
     cdef list found = []
@@ -110,7 +149,7 @@ cdef tuple _listed(
             found.append(_bytes(entry.bytes, entry.key_bytes))
             size -= entry.key_bytes
         if values:
-            value = _value(entry)
+            value = _lent(entry) if lends else _value(entry)
             found.append(value)
             size -= len(value)
         start += 1
@@ -214,6 +253,11 @@ cdef class Table(Collection):
         cdef rl_entry *entry = self._find(key)
         return default if entry == NULL else self._value_of(entry)
 
+    def lend(self, key, /):
+        """Like `get`, but a long string is a `LongString`."""
+        cdef rl_entry *entry = self._find(key)
+        return None if entry == NULL else _lent(entry)
+
     def __iter__(self):
         return iter(self.walk(0, len(self), sys.maxsize)[1])
 
@@ -235,7 +279,8 @@ cdef class Table(Collection):
         return f"{type(self).__name__}({dict(self)!r})"
 
     def strings(self, list keys not None, int64_t hide_ms=-1):
-        """The value of each key; None if it is missing, no string, or expires by `hide_ms`."""
+        """The value of each key; None if it is missing, no string, or expires by `hide_ms`.
+        A long one is a `LongString`."""
         cdef c.rl_table *table = &self._space.table
         cdef rl_entry *entry
         cdef list found = [None] * len(keys)
@@ -243,7 +288,7 @@ cdef class Table(Collection):
         for at in range(len(keys)):
             entry = c.rl_table_find(table, _key_in(table.by_hash, keys, at, 1))
             if _shows(entry, hide_ms) and c.rl_entry_kind(entry) == c.RL_STRING:
-                found[at] = _value(entry)
+                found[at] = _lent(entry)
         return found
 
     def position_of(self, uint64_t cursor):
@@ -287,6 +332,10 @@ cdef class Fields(Table):
     def listed(self, size_t start, size_t count, int64_t size, bint keys=True, bint values=False):
         """Like `walk`, in that order."""
         return _listed(self._space.table.by_number, start, count, size, keys, values, False)
+
+    def lent(self, size_t start, size_t count, int64_t size, bint keys, bint values):
+        """Like `listed`, but a long value is a `LongString`."""
+        return _listed(self._space.table.by_number, start, count, size, keys, values, False, True)
 
     def __iter__(self):
         return iter(self.listed(0, len(self), sys.maxsize)[1])
@@ -341,6 +390,12 @@ cdef class List(Collection):
     def listed(self, size_t start, size_t count, int64_t size, bint reverse=False):
         """Visit `count` elements, or `size` bytes.  Returns the next position, and the elements."""
         return _listed(self._space.table.by_hash, start, count, size, False, True, reverse)
+
+    def lend(self, size_t position, /):
+        """The element at a position, or None.  A long one is a `LongString`."""
+        cdef rl_path path
+        cdef rl_entry *entry = _first(self._space.table.by_hash, position, False, &path)
+        return None if entry == NULL else _lent(entry)
 
     def find(self, element, size_t start, size_t count, int64_t size, bint reverse=False):
         """Visit elements like `listed`.  Returns the next position, and those of `element`."""

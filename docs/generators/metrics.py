@@ -26,7 +26,7 @@ def _ones(names: str) -> dict[str, Any]:
 
 def _status() -> LocalNodeStatus:
     """A status in which nothing is absent, so that every metric has a sample."""
-    server = NonCallableMock(sessions=[], misfits=NonCallableMock(handshakes={}))
+    server = NonCallableMock(sessions=[], gates=[], misfits=NonCallableMock(handshakes={}))
     status = {
         **_ones("disk_low disk_free_bytes disk_size_bytes refuses_writes"),
         "overloaded": ["shard 0"],
@@ -43,7 +43,8 @@ def _status() -> LocalNodeStatus:
             | {"replicas": {"a": ("eu", "")}, "leader": "a"}
         ],
         "peers": {"b": asdict(PeerCounters()) | _ones("rtt_ms level queued_bytes waiting_calls")},
-        "clients": dict.fromkeys(views.clients(server), 1) | {"refused": {"reason": 1}},
+        "clients": dict.fromkeys(views.clients(server), 1)
+        | {"refused": {"reason": 1}, "waiting": {"write": 1}},
         "wal": _ones("batches bytes syncs sync_seconds"),
         "transactions": dict.fromkeys(TransactionsStatus.__annotations__, 0),
         "backups": _ones("interval_s age_s bytes failed"),

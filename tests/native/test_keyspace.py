@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringleader import hashing, kernels
+from ringleader import hashing, kernels, limits
 from ringleader.errors import BuildError
 
 # First: the tests of a free-threaded wheel end here, before the kernel turns on the GIL.
@@ -359,3 +359,35 @@ def test_divide_leaves_out_what_a_copy_still_has(kernel: ModuleType, changes: in
             at, calls = data.divide(at, 10, LONG, 0, found, found, without), calls + 1
         assert (at, set(found)) == (len(data), {key for key in touched if key in data})
         assert kernel is reference or calls <= 2 + changes
+
+
+@pytest.mark.parametrize("extra", [0, 1])
+def test_a_long_string_is_lent_and_outlives_its_key(kernel: ModuleType, extra: int) -> None:
+    value = random.Random(1).randbytes(limits.STORE_STEP_BYTES + extra)
+    space = kernel.Keyspace()
+    space.set_all([b"old", value])
+    space.rename(b"old", b"s")
+    space.expire(b"s", 5)
+    space.set_fields(b"h", [b"f", value])
+    space.push(b"l", [value], False)
+    fields, elements = space[b"h"], space[b"l"]
+    lent = [space.lend(b"s"), *space.strings([b"s"]), fields.lend(b"f"), elements.lend(0)]
+    lent += fields.lent(0, 1, 1, False, True)[1]
+    assert (space.lend(b"none"), elements.lend(1), space.lend(b"h")) == (None, None, fields)
+    del fields, elements
+    space.put(b"s", value[::-1], True)
+    space.set_fields(b"h", [b"f", value[::-1]])
+    space.replace(b"l", 0, value[::-1])
+    space.clear()
+    while kernel.sweep(1000):
+        pass
+    for each in lent:
+        assert type(each) is (kernel.LongString if extra else bytes)
+        assert (len(each), each[:], each[-3:LONG], each[5:2]) == (
+            len(value),
+            value,
+            value[-3:],
+            b"",
+        )
+    with pytest.raises(ValueError, match="contiguous"):
+        kernel.LongString()[::2]

@@ -65,7 +65,7 @@ class Respond(Responder):
 
     __slots__ = ("calls",)
 
-    is_full = False
+    is_full = is_backed_up = False
 
     def __init__(self) -> None:
         super().__init__(None, None, 0)  # type: ignore[arg-type]

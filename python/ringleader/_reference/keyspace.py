@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from ringleader._reference.hashing import redis_slot, xxh3_64
+from ringleader.limits import STORE_STEP_BYTES
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_batch = msgspec.msgpack.Decoder(tuple[int, list[tuple[bytes, bytes, bytes]]]).decode
@@ -66,6 +67,23 @@ def _listed(
         start += 1
         size -= sum(map(len, parts))
     return start, found
+
+
+class LongString:
+    def __init__(self, value: bytes = b"") -> None:
+        self._value = value
+
+    def __len__(self) -> int:
+        return len(self._value)
+
+    def __getitem__(self, part: slice) -> bytes:
+        if part.indices(len(self))[2] != 1:
+            raise ValueError("a long string has only contiguous parts")
+        return self._value[part]
+
+
+def _lent(value: Any) -> Any:
+    return LongString(value) if type(value) is bytes and len(value) > STORE_STEP_BYTES else value
 
 
 class Collection:
@@ -134,9 +152,12 @@ class Table(Mapping[bytes, Any], Collection):
     def _shows(self, key: bytes, hide_ms: int) -> bool:
         return key in self and self._expiries.get(key, _NEVER) > hide_ms
 
-    def strings(self, keys: list[bytes], hide_ms: int = -1) -> list[bytes | None]:
+    def lend(self, key: bytes, /) -> Any:
+        return _lent(self.get(key))
+
+    def strings(self, keys: list[bytes], hide_ms: int = -1) -> list[bytes | LongString | None]:
         values = [self[key] if self._shows(key, hide_ms) else None for key in keys]
-        return [value if type(value) is bytes else None for value in values]
+        return [_lent(value) if type(value) is bytes else None for value in values]
 
     def position_of(self, cursor: int) -> int:
         return bisect_left(self._by_hash(), (cursor << 16, b""))
@@ -166,6 +187,12 @@ class Fields(Table):
         self, start: int, count: int, size: int, keys: bool = True, values: bool = False
     ) -> tuple[int, list[bytes]]:
         return _listed([[key] * keys + [self[key]] * values for key in self], start, count, size)
+
+    def lent(
+        self, start: int, count: int, size: int, keys: bool, values: bool
+    ) -> tuple[int, list[Any]]:
+        items = [[key] * keys + [_lent(self[key])] * values for key in self]
+        return _listed(items, start, count, size)
 
 
 class Set(Table):
@@ -208,6 +235,9 @@ class List(Collection):
         self, start: int, count: int, size: int, reverse: bool = False
     ) -> tuple[int, list[bytes]]:
         return _listed(list(zip(self._items)), start, count, size, reverse)
+
+    def lend(self, position: int, /) -> Any:
+        return _lent(self._items[position]) if position < len(self) else None
 
     def find(
         self, element: bytes, start: int, count: int, size: int, reverse: bool = False

@@ -40,12 +40,10 @@ PEER_QUEUE_BYTES_MAX: Final = 2**26
 #: are executed. Otherwise a peer that reads slowly would fill the memory of both nodes.
 PEER_RESPONSE_BYTES_MAX: Final = 2**24
 #: If more bytes of responses are queued, responses longer than PEER_LONG_REPLY_BYTES are dropped.
-#: Their outcome is then unknown.
+#: Their outcome is then unknown. Neither limit counts the responses that wait for a link that
+#: works, up to the peer's share of one queue.
 PEER_UNREAD_BYTES_MAX: Final = 2**26
 PEER_LONG_REPLY_BYTES: Final = 2**12
-#: Responses may wait for a link that works until they have this many times the bytes of the peer's
-#: queue. Only those beyond count towards the two limits above.
-PEER_RESPONSE_QUEUES: Final = 8
 #: Requests executed between two checks of PEER_RESPONSE_BYTES_MAX.
 PEER_STEP_REQUESTS: Final = 16
 #: Accepted connections that have not yet sent their HELLO.

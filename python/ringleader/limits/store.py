@@ -40,7 +40,7 @@ CLIENT_UNANSWERED_MAX: Final = 2**13
 CLIENT_UNANSWERED_BYTES_MAX: Final = 2**25
 #: A pipeline of writes counts as long above this size. A lone write up to it needs no admission.
 CLIENT_LONG_BYTES: Final = 2**16
-#: Each command in flight also counts as a share of a gate's bytes, so that at most so many fit.
+#: Each command in flight also counts as a share of its shard's limit, so that at most so many fit.
 #: Fewer would slow down a bulk load to a distant majority, and more would prolong a peak.
 CLIENTS_FLIGHT_COMMANDS: Final = 2**15
 #: The bytes that a command reserves for a reply of unknown size: at first, and at least.
@@ -82,6 +82,8 @@ CLIENTS_UNTIMED_BYTES: Final = 2**14
 CLIENT_OUTPUT_TURN_BYTES: Final = 2**20
 #: If this many bytes of replies wait for the socket, the connection's commands wait.
 CLIENT_OUTPUT_PAUSE_BYTES: Final = 2**20
+#: The memory of a reply while it is streamed. Half of `clients_bytes_max` is room for those.
+CLIENT_STREAM_BYTES: Final = CLIENT_OUTPUT_TURN_BYTES + CLIENT_OUTPUT_PAUSE_BYTES
 #: Bytes of one reply, unless the configuration sets another limit. A reply that is larger by more
 #: than CLIENT_OUTPUT_PAUSE_BYTES is replaced by an error.
 CLIENT_OUTPUT_BYTES_MAX: Final = 2**28
@@ -235,7 +237,7 @@ PATTERN_BYTES_MAX: Final = 4096
 PATTERNS_CACHED_MAX: Final = 256
 #: Keys that one SCAN examines, even if COUNT is higher.
 SCAN_COUNT_MAX: Final = 2**12
-#: One step of a long read, or of freeing memory.
+#: One step of a long read, or of freeing memory. A read does not copy a longer string at once.
 STORE_STEP_ITEMS: Final = 2**10
 STORE_STEP_BYTES: Final = 2**18
 STORE_STEP_PAGES: Final = 16

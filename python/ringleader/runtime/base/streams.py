@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from typing import Final, Protocol, TypeAlias, final
 
 from ringleader.errors import FormatError
@@ -48,10 +48,18 @@ _STRINGS: Final = frozenset((bytes, str))
 _FLAT: Final = frozenset((bytes, int, float, str, type(None)))
 
 
+class Sliceable(Protocol):
+    """A string that can be read in parts."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, part: slice, /) -> bytes: ...
+
+
 class ItemSource(Protocol):
     """Yields the strings of a long read from a state machine, such as KEYS, in short lists.
 
-    If `is_map` is true, keys and values alternate.
+    If `is_map` is true, keys and values alternate. A long string may be a `StoredString`.
     """
 
     is_map: bool
@@ -61,7 +69,7 @@ class ItemSource(Protocol):
         """Return the total number of strings, or None if it is not known in advance."""
         ...
 
-    def __iter__(self) -> Iterator[list[bytes]]: ...
+    def __iter__(self) -> Iterator[list[Reply]]: ...
 
 
 @final
@@ -75,7 +83,7 @@ class ListingStream(ReplyStream):
     def __init__(self, source: ItemSource, again: Callable[[], ItemSource | None]) -> None:
         super().__init__(source.count, b"%" if source.is_map else b"*")
         self._sources = [source]
-        self._items: Iterable[list[bytes]] = source
+        self._items: Iterable[list[Reply]] = source
         if source.count is None:
             second = again()
             assert second is not None, "the state is the same"
@@ -102,20 +110,24 @@ class ListingStream(ReplyStream):
         """Yield the items as RESP bulk strings. A None before each batch lets the caller pause."""
         for items in self._items:
             yield None
-            yield from _bulks(items)
+            for kind, some in groupby(items, type) if has_stored(items) else [(bytes, items)]:
+                if kind is bytes:
+                    yield from _bulks([*some])
+                else:
+                    yield from chain.from_iterable(bytes_of(it, 2) for it in some)
 
     def parts(self) -> Iterator[list[bytes]]:
         """Yield the items ahead of the stream's reader, and keep those that were yielded for it."""
         rest = iter(self._items)
-        kept: list[list[bytes]] = []
+        kept: list[list[Reply]] = []
         self._items = chain(kept, rest)
         for items in rest:
             kept.append(items)
-            yield items
+            yield _copied(items)
 
     def whole(self) -> Reply:
         """Read all items at once, and return them as a list or a dictionary."""
-        items = chain.from_iterable(self._items)
+        items = chain.from_iterable(map(_copied, self._items))
         return dict(zip(items, items, strict=True)) if self.kind == b"%" else list(items)
 
 
@@ -261,6 +273,39 @@ class StringStream(ReplyStream):
         return self._value
 
 
+@final
+class StoredString(ReplyStream):
+    """Streams a long string, or a range of it, from where it is stored. It takes no memory of its
+    own, unless the stored string is replaced before the stream ends."""
+
+    def __init__(self, value: Sliceable, start: int, stop: int) -> None:
+        super().__init__(stop - start, b"$")
+        self._value, self._start, self._stop = value, start, stop
+
+    def __len__(self) -> int:
+        return self._stop - self._start
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the string in pieces of bounded size, and its closing line break."""
+        for at in range(self._start, self._stop, STREAM_PIECE_BYTES):
+            yield self._value[at : min(self._stop, at + STREAM_PIECE_BYTES)]
+        yield b"\r\n"
+
+    def whole(self) -> Reply:
+        """Copy the whole string."""
+        return self._value[self._start : self._stop]
+
+
+def has_stored(items: list[Reply]) -> bool:
+    """Return whether one of these replies is a `StoredString`."""
+    return StoredString in map(type, items)
+
+
+def _copied(items: list[Reply]) -> list[bytes]:
+    """Return strings with a copy in place of each `StoredString`."""
+    return [it if type(it) is bytes else it.whole() for it in items] if has_stored(items) else items
+
+
 def whole_string(reply: bytes | ReplyStream) -> Steps[bytes]:
     """Return a reply that is a string. If it is a stream, read all its pieces in steps.
 
@@ -368,9 +413,9 @@ def room_after(reply: Reply, room: int = SCHEDULER_STEP_ITEMS) -> int:
 
 
 def held_bytes(reply: Reply) -> int:
-    """Return the total size of the strings that a reply holds in memory, at all depths."""
+    """Return the total size of the strings that a reply holds or shares, at all depths."""
     kind = reply.__class__
-    if kind is bytes or kind is str:
+    if kind is bytes or kind is str or kind is StoredString:
         return len(reply)
     if kind is PackedStream:
         return len(reply.data)

@@ -73,7 +73,8 @@ class Limits:
         "The memory for the unfinished commands and unread replies of all clients. Above it, the "
         "node stops reading from clients that use more than their share. If waiting data takes "
         "more than half of it, the node closes the clients with the most, and those with "
-        "`CLIENT NO-EVICT` last.")
+        "`CLIENT NO-EVICT` last. Half of it is room for "
+        "[long replies](failures.md#reads-that-wait).")
     client_output_bytes_max: int = setting(64 * 2**20, (2**16, 2**40),
         "The size of one reply that is not streamed. A reply that is more than 1 MiB larger is "
         "replaced by `-ERR` or `-UNCERTAIN`.")
@@ -96,7 +97,8 @@ class Limits:
     uncommitted_bytes_max: int = setting(256 * 2**20, (2**20, 2**40), "The size of the commands "
         "that one shard has in progress. Further commands get `-TRYAGAIN`.")
     peer_queue_bytes_max: int = setting(256 * 2**20, (2**20, 2**40),
-        "The data that waits to be sent to a slow peer.")
+        "The data that waits to be sent to a slow peer. The replies for all peers together may "
+        "take as much again.")
     memory_bytes_max: int = setting(0, (0, 2**50),
         "All data of a node. Near it, the node's shards [refuse new data](guarantees.md#memory), "
         "and [no replica moves to it](changes.md#memory-and-disk-space). 0 means no limit, of "

@@ -171,6 +171,7 @@ class ReplicaMachine(PacedMachine, ABC):
     @property
     def getter(self) -> Callable[[bytes], Any] | None:
         """Return a function that gives a key's value and ignores expiry, if the machine has one.
+        Only a short string comes as bytes.
 
         Such a machine also has `key_counts`, in whose `hits` and `misses` those reads are counted.
         """

@@ -389,6 +389,9 @@ class Metrics:
             "Memory held for clients: pending commands and unread replies.",
             clients.get("held_bytes", 0),
         )
+        if isinstance(waiting := clients.get("waiting"), dict):
+            words = "Connections that wait for room: to begin a `write`, or to get a long `reply`."
+            yield gauges("clients_waiting", words, ["kind"], waiting.items())
         for key, value in clients.items():
             if key not in ("connected", "held_bytes") and _is_count(value):
                 yield counter(f"clients_{key}", _CLIENTS_HELP.get(key, key), value)

@@ -20,7 +20,6 @@ from ringleader.limits import (
     PEER_LONG_REPLY_BYTES,
     PEER_PING_SECONDS,
     PEER_RESPONSE_BYTES_MAX,
-    PEER_RESPONSE_QUEUES,
     PEER_STEP_REQUESTS,
     PEER_UNREAD_BYTES_MAX,
     SHARDS_MAX,
@@ -106,6 +105,11 @@ class Responder:
     def refuses(self, shard: int, epoch: int) -> bool:
         """Return whether a peer's forwarded command must be refused, as an earlier one was."""
         return epoch <= self._refused.get(shard, -1)
+
+    @property
+    def is_backed_up(self) -> bool:
+        """True if so many responses wait for the peer that long ones had better stay here."""
+        return self._peer.answer_bytes() > PEER_RESPONSE_BYTES_MAX // 2
 
     @property
     def is_full(self) -> bool:
@@ -335,11 +339,12 @@ class Calls:
             yield None
 
     def _unread_bytes(self, peer: Peer) -> int:
-        """Return the bytes of the unsent responses to a peer, without those that may wait."""
+        """Return the bytes of the unsent responses to a peer, without those that may wait for its
+        link. All peers have equal shares of one queue for that."""
         size, waiting = peer.answer_bytes(), peer.outbox.answer_bytes
-        return (
-            size - min(waiting, PEER_RESPONSE_QUEUES * self._queue_bytes_max) if waiting else size
-        )
+        if waiting:
+            size -= min(waiting, self._queue_bytes_max // max(1, len(self._dialer.peers)))
+        return size
 
     def _refuse_unread(
         self, peer: Peer, respond: Responder, requests: list[PeerRequest]

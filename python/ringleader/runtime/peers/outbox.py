@@ -25,7 +25,6 @@ from ringleader.limits import (
     PEER_BULK_BYTES,
     PEER_FRAGMENT_BYTES_MAX,
     PEER_FRAGMENTED_MAX,
-    PEER_RESPONSE_QUEUES,
 )
 from ringleader.runtime.peers import codec as c
 from ringleader.runtime.peers.fair_order import FairOrder
@@ -194,7 +193,7 @@ class Outbox:
             return flow[0] == c.RESPONSES and self._parked.bytes < bytes_max // 4
         room = bytes_max - (flow in self.flows) * (bytes_max // 4)
         if flow[0] == c.RESPONSES:
-            return self.answer_bytes < room + PEER_RESPONSE_QUEUES * bytes_max
+            return self.answer_bytes < room + bytes_max
         return self.bytes - self.answer_bytes < room
 
     def waiting_bytes(self, flow: Flow) -> int:

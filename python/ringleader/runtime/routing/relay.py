@@ -52,6 +52,7 @@ from ringleader.runtime.base.replies import (
 from ringleader.runtime.base.scheduler import DeferredReply, Job, Scheduler, Steps
 from ringleader.runtime.base.streams import (
     PACKED_KINDS,
+    StoredString,
     held_bytes,
     is_long,
     packed_part,
@@ -86,6 +87,8 @@ def _held_bytes(stream: ReplyStream) -> int:
     """
     if stream.kind == ARRAY:
         return STREAM_VALUE_BYTES
+    if type(stream) is StoredString:
+        return 0
     return (stream.count or 0) if stream.kind == b"$" else held_bytes(stream)
 
 
@@ -286,8 +289,14 @@ class StreamRelay:
             and self._has_room
             and is_long(reply, STREAM_ARRAY_ITEMS)
         ):
-            reply = _Array(reply, self.export)
-        return replies.pack(reply, self.export)
+            reply = _Array(reply, self._export_item)
+        return replies.pack(reply, self._export_item if reply.__class__ is list else self.export)
+
+    def _export_item(self, stream: ReplyStream) -> Reply:
+        """Act as `export` for an item of an array, which is worth a round trip only if it is very
+        long."""
+        is_short = type(stream) is StoredString and len(stream) <= STREAM_VALUE_BYTES
+        return stream.whole() if is_short else self.export(stream)
 
     def collected(self, stream: ReplyStream) -> Steps[list[Reply]]:
         """Pull a long array reply from the node that holds it, and return all its items as a list.

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 from ringleader.consensus.constants import LEADER, NEVER
 from ringleader.limits import PEER_LONG_REPLY_BYTES, STREAM_VALUE_BYTES
 from ringleader.runtime.base.replies import ReplyError
-from ringleader.runtime.base.streams import StringStream
+from ringleader.runtime.base.streams import StoredString, StringStream
 from ringleader.runtime.groups.attachments import FORMS, Attachments
 from ringleader.runtime.groups.machine import CommandTable, RoutedCommand
 from ringleader.runtime.groups.replica import BUSY, Args, Replica
@@ -37,8 +37,11 @@ class RemoteWaiter:
     def resolve(self, reply: Any) -> None:
         """Encode a forwarded command's reply, and send it back to the node that forwarded it.
 
-        A very long string stays here, for that node to pull in pieces.
+        A very long string stays here, for that node to pull in pieces. So does any stored string
+        that was not copied, if it would have to wait for the link.
         """
+        if reply.__class__ is StoredString and len(reply) <= STREAM_VALUE_BYTES:
+            reply = reply if self.respond.is_backed_up else reply.whole()
         is_long = reply.__class__ is bytes and len(reply) > PEER_LONG_REPLY_BYTES
         if is_long and self.respond.is_full:
             response = PeerResponse(self.request.id, "unknown")  # the reply would be dropped

@@ -181,6 +181,10 @@ def clients(state: ServerState[Any]) -> dict[str, Any]:
     return {
         "connected": len(state.sessions),
         "held_bytes": state.held_bytes,
+        "waiting": {
+            "write": sum(it.waiting_count for it in state.gates),
+            "reply": state.stream_room.waiting_count,
+        },
         "accepted": state.connections_count,
         "commands": state.commands_count,
         "failed_authentications": state.failed_authentications,

@@ -8,7 +8,7 @@ from ringleader.limits import STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.runtime.base.replies import INT64_MAX, INT64_MIN, OK, CommandError, Reply
 from ringleader.services.store.machine import scan, strings
 from ringleader.services.store.machine.generic import SCAN_WHOLE_ITEMS, parse_cursor, scan_options
-from ringleader.services.store.machine.keys import HIDE_NONE, Keys
+from ringleader.services.store.machine.keys import HIDE_NONE, Keys, as_replies, as_reply
 from ringleader.services.store.machine.numbers import parse_int
 from ringleader.services.store.machine.strings import (
     OVERFLOW,
@@ -62,13 +62,14 @@ def hsetnx(store: Keys, args: list[bytes]) -> Reply:
 
 def hget(store: Keys, args: list[bytes]) -> Reply:
     """Run HGET: return the value of one field of a hash, or None."""
-    return _field(store, args)
+    fields = store.hash(args[1])
+    return None if fields is None else as_reply(fields.lend(args[2]))
 
 
 def hmget(store: Keys, args: list[bytes]) -> Reply:
     """Run HMGET: return the values of several fields of a hash, with None for missing ones."""
     fields = store.hash(args[1])
-    return [None] * (len(args) - 2) if fields is None else fields.strings(args[2:])
+    return [None] * (len(args) - 2) if fields is None else as_replies(fields.strings(args[2:]))
 
 
 def hdel(store: Keys, args: list[bytes]) -> Reply:

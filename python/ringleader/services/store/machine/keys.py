@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
-from typing import Final, Protocol, TypeVar, final
+from typing import Any, Final, Protocol, TypeVar, final
 
 from ringleader.kernels import keyspace
 from ringleader.limits import SLOT_DUE_KEYS_MAX, STORE_STEP_ITEMS, STORE_STEP_PAGES
-from ringleader.runtime.base.replies import INT64_MAX, CommandError
+from ringleader.runtime.base.replies import INT64_MAX, CommandError, Reply
+from ringleader.runtime.base.streams import StoredString
 from ringleader.services.store.machine.events import Events
 
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -366,6 +367,13 @@ class Keys:
             raise CommandError(WRONG_TYPE)
         return value
 
+    def lend(self, key: bytes) -> bytes | keyspace.LongString | None:
+        """Act as `string`, but do not copy a long one."""
+        value: Any = self.data.lend(key)
+        if value is None or value.__class__ is bytes or value.__class__ is keyspace.LongString:
+            return value
+        raise CommandError(WRONG_TYPE)
+
     def put(self, key: bytes, value: bytes) -> None:
         """Set a key to a string, and keep its expiry."""
         self.data.put(key, value, True)
@@ -477,3 +485,13 @@ class Keys:
             self.watched_until.clear()
         for key in list(islice(self.watched_until, count)):
             del self.watched_until[key], self.watched[key]
+
+
+def as_reply(value: bytes | keyspace.LongString | None) -> Reply:
+    """Return the reply with a stored string. A long one is copied only as its client reads it."""
+    return StoredString(value, 0, len(value)) if type(value) is keyspace.LongString else value
+
+
+def as_replies(values: list[Any]) -> list[Reply]:
+    """Apply `as_reply` to each of some strings."""
+    return [*map(as_reply, values)] if keyspace.LongString in map(type, values) else values

@@ -17,7 +17,7 @@ from ringleader.runtime.base.scheduler import Steps
 from ringleader.runtime.base.streams import computed, listing
 from ringleader.services.store.machine.arguments import index_range, natural, parts, signed_count
 from ringleader.services.store.machine.generic import NO_SUCH_KEY
-from ringleader.services.store.machine.keys import Keys
+from ringleader.services.store.machine.keys import Keys, as_reply
 from ringleader.services.store.machine.ranges import removing
 from ringleader.services.store.machine.strings import SYNTAX, integer, wrong_arity
 
@@ -172,7 +172,7 @@ def lindex(store: Keys, args: list[bytes]) -> Reply:
     if elements is None:
         return None
     at, length = integer(args[2]), len(elements)
-    return _element(elements, at % length) if -length <= at < length else None
+    return as_reply(elements.lend(at % length)) if -length <= at < length else None
 
 
 def lset(store: Keys, args: list[bytes]) -> Reply:

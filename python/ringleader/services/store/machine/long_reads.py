@@ -8,7 +8,7 @@ from typing import Final, final
 from ringleader.kernels import keyspace
 from ringleader.limits import PATTERN_BYTES_MAX, STORE_STEP_BYTES, STORE_STEP_ITEMS
 from ringleader.services.store.machine import scan
-from ringleader.services.store.machine.keys import count_in_slot
+from ringleader.services.store.machine.keys import as_replies, count_in_slot
 from ringleader.services.store.machine.numbers import parse_int
 
 #: For each command that lists a hash: whether it returns the field names, and the values.
@@ -18,7 +18,7 @@ _HASH_LISTINGS: Final = {b"HGETALL": (True, True), b"HKEYS": (True, False), b"HV
 @final
 class LongRead:
     """An iterator over the strings of a long reply, in lists that may be empty. It reads a copy of
-    the data, so later writes do not show.
+    the data, so later writes do not show. A long value is a `StoredString`.
 
     Attributes:
         count: the number of strings in all, or None if that is not known beforehand.
@@ -96,7 +96,7 @@ def _list_hash(fields: keyspace.Fields, keys: bool, values: bool) -> LongRead | 
         """Yield the hash's field names or values, one short list per step."""
         at = 0
         while at < len(fields):
-            at, found = fields.listed(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, keys, values)
-            yield found
+            at, found = fields.lent(at, STORE_STEP_ITEMS, STORE_STEP_BYTES, keys, values)
+            yield as_replies(found)
 
     return LongRead(steps(), (keys + values) * len(fields), size, is_map=keys and values)

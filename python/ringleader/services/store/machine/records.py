@@ -34,6 +34,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.streams import (
     ListingStream,
+    StoredString,
     ValueStream,
     held_bytes,
     room_after,
@@ -228,6 +229,10 @@ class _Copier:
             if isinstance(reply, ValueStream):
                 return shaped(items, reply.kind)
             return _paired(items) if reply.kind == b"%" else items
+        if type(reply) is StoredString:
+            self._bytes += len(reply)
+            if self._bytes > REPLY_RECORD_BYTES_MAX:
+                raise _TooLarge
         if isinstance(reply, ReplyStream):
             reply = reply.whole()
         if isinstance(reply, dict):

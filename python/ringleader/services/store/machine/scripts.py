@@ -44,6 +44,7 @@ from ringleader.runtime.base.replies import (
 )
 from ringleader.runtime.base.streams import (
     ListingStream,
+    StoredString,
     ValueStream,
     held_bytes,
     is_long,
@@ -73,8 +74,7 @@ RESERVE: Final = b"m"
 RIGHTS: Final = b" "
 NOT_RUN: Final = "TRYAGAIN the shard's leader was not ready for scripts: this one was not executed"
 
-#: A longer list that a command returns holds no stream.
-_NESTING_ITEMS_MAX: Final = 4
+_STREAMS_INSIDE: Final = frozenset((StoredString, ValueStream))
 
 _encode = msgspec.msgpack.Encoder().encode
 decode_texts = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
@@ -183,9 +183,9 @@ def undone(error: ReplyError) -> CommandError:
 
 
 def has_streams_inside(reply: Reply) -> bool:
-    """Return whether a command's reply may hold streams, as those of XREAD and XAUTOCLAIM do."""
-    if reply.__class__ is list and len(reply) <= _NESTING_ITEMS_MAX:
-        return ValueStream in map(type, reply)
+    """Return whether a command's reply may hold streams, as those of XREAD and MGET do."""
+    if reply.__class__ is list:
+        return not _STREAMS_INSIDE.isdisjoint(map(type, reply))
     return isinstance(reply, Rows)
 
 

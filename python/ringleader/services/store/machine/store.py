@@ -79,7 +79,14 @@ from ringleader.services.store.machine.drafts import Draft
 from ringleader.services.store.machine.events import Events
 from ringleader.services.store.machine.holds import SlotHolds
 from ringleader.services.store.machine.internal import NOT_IN_TRANSACTION, Steps
-from ringleader.services.store.machine.keys import HIDE_NONE, WRONG_TYPE, Expiries, Keys, sweeping
+from ringleader.services.store.machine.keys import (
+    HIDE_NONE,
+    WRONG_TYPE,
+    Expiries,
+    Keys,
+    as_reply,
+    sweeping,
+)
 from ringleader.services.store.machine.overlay import Overlay
 from ringleader.services.store.machine.prepared_splits import PreparedSplit
 from ringleader.services.store.machine.records import Records, recording
@@ -261,7 +268,7 @@ class Store(ReplicaMachine):
     data: Any = property(attrgetter("keys.data"))
     expires: Any = property(attrgetter("keys.expires"))
     next_due_ms: Any = property(attrgetter("keys.data.next_due"))
-    getter: Any = property(attrgetter("keys.data.get"))
+    getter: Any = property(attrgetter("keys.data.lend"))
     key_counts: Any = property(attrgetter("keys.counts"))
 
     @property
@@ -626,11 +633,13 @@ class Store(ReplicaMachine):
             return self._read_hiding(args, max(keys.now, hide_due_ms or 0))
         name = args[0]
         if len(args) == 2 and (name == b"GET" or name == b"get"):
-            if (value := keys.data.get(args[1])) is None:
+            if (value := keys.data.lend(args[1])) is None:
                 keys.counts.misses += 1
                 return None
             keys.counts.hits += 1
-            return value if value.__class__ is bytes else _WRONG_TYPE_REPLY
+            if value.__class__ is bytes:
+                return value
+            return as_reply(value) if type(value) is keyspace.LongString else _WRONG_TYPE_REPLY
         keys.clock = keys.now if hide_due_ms is None else max(keys.now, hide_due_ms)
         return self._read(args)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from ringleader.limits import STORE_VALUE_BYTES_MAX
+from ringleader.limits import STORE_STEP_BYTES, STORE_VALUE_BYTES_MAX
 from ringleader.runtime.base.replies import (
     INT64_MAX,
     INT64_MIN,
@@ -13,7 +13,8 @@ from ringleader.runtime.base.replies import (
     OwnLimitError,
     Reply,
 )
-from ringleader.services.store.machine.keys import Keys
+from ringleader.runtime.base.streams import StoredString
+from ringleader.services.store.machine.keys import Keys, as_replies, as_reply
 from ringleader.services.store.machine.numbers import (
     LongDouble,
     add_long_doubles,
@@ -50,7 +51,7 @@ def wrong_arity(args: list[bytes]) -> CommandError:
 
 def get(store: Keys, args: list[bytes]) -> Reply:
     """Run GET: return the string under a key, or None."""
-    return store.string(args[1])
+    return as_reply(store.lend(args[1]))
 
 
 #: Option -> whether its time is absolute, and its unit in ms.
@@ -217,7 +218,7 @@ def getex(store: Keys, args: list[bytes]) -> Reply:
 
 def mget(store: Keys, args: list[bytes]) -> Reply:
     """Run MGET: return the strings under several keys, with None where there is none."""
-    return store.data.strings(args[1:], store.hide_ms)
+    return as_replies(store.data.strings(args[1:], store.hide_ms))
 
 
 def mset(store: Keys, args: list[bytes]) -> Reply:
@@ -340,7 +341,7 @@ def strlen(store: Keys, args: list[bytes]) -> Reply:
 def getrange(store: Keys, args: list[bytes]) -> Reply:
     """Run GETRANGE or SUBSTR: return the bytes of a string between two inclusive offsets."""
     first, last = integer(args[2]), integer(args[3])
-    value = store.string(args[1])
+    value = store.lend(args[1])
     if value is None or (first < 0 and last < 0 and first > last):
         return b""
     size = len(value)
@@ -348,7 +349,10 @@ def getrange(store: Keys, args: list[bytes]) -> Reply:
         first = max(first + size, 0)
     if last < 0:
         last = max(last + size, 0)
-    return value[first : last + 1]
+    stop = min(size, last + 1)
+    return (
+        StoredString(value, first, stop) if stop - first > STORE_STEP_BYTES else value[first:stop]
+    )
 
 
 def setrange(store: Keys, args: list[bytes]) -> Reply:

@@ -1,11 +1,15 @@
-"""Sends a long reply to a Redis client in pieces, so that it blocks no other client."""
+"""Sends a long reply to a Redis client in pieces, so that it blocks no other client.
+
+A stream takes memory only while it is sent, and then about `CLIENT_STREAM_BYTES`. So a node sends
+only as many as it has room for, and the others wait in the order of their arrival.
+"""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from functools import partial
-from typing import Protocol, final
+from typing import Any, Protocol, TypeAlias, final
 
 from ringleader.limits import (
     CLIENT_OUTPUT_PAUSE_BYTES,
@@ -13,11 +17,21 @@ from ringleader.limits import (
     STREAM_PIECE_BYTES,
 )
 from ringleader.runtime.base.replies import Reply, ReplyStream, encoded
-from ringleader.runtime.base.scheduler import DeferredReply
-from ringleader.runtime.base.streams import bytes_of, held_bytes, in_pieces, parts_of, too_large
+from ringleader.runtime.base.scheduler import DeferredReply, Semaphore
+from ringleader.runtime.base.streams import (
+    StoredString,
+    bytes_of,
+    held_bytes,
+    in_pieces,
+    parts_of,
+    too_large,
+)
 from ringleader.services.store.redis.stats import CommandSender, CommandStats
 from ringleader.services.store.redis.turn import TurnBudget
 from ringleader.services.store.redis.waiters import ReplySlot, SlotOwner
+
+#: Encoded bytes or a stream, and how many bytes of memory that holds.
+_Part: TypeAlias = tuple[list[bytes] | ReplyStream, int]
 
 
 class ReplyContext(Protocol):
@@ -27,6 +41,7 @@ class ReplyContext(Protocol):
     turn: TurnBudget
     output_bytes_max: int
     errors_count: int
+    stream_room: Semaphore
 
 
 class LongReplyOwner(CommandSender, SlotOwner, Protocol):
@@ -82,6 +97,10 @@ class LongReply:
         self._seconds = self._slept_s - since_s
         return waiter
 
+    def close(self) -> None:
+        """Give up the rest of the reply, and its room."""
+        self._pieces.close()
+
     def _wake(self, waiter: ReplySlot) -> None:
         """Continue the reply after the piece that it waited for has arrived."""
         self._seconds += self._session.state.stats.clock_s() - self._slept_s
@@ -90,22 +109,27 @@ class LongReply:
 
 def _pieces(
     session: LongReplyOwner, parts: Iterator[list[bytes] | ReplyStream], protocol: int
-) -> Iterator[bytes | DeferredReply | None]:
+) -> Generator[bytes | DeferredReply | None, None, None]:
     """Yield the bytes of a long reply, or an error if it is too large.
 
     None marks a point where the caller may pause, and a `DeferredReply` must be awaited. The limit
     applies to what the reply holds in memory, so most streams do not count.
     """
     state = session.state
-    held: deque[tuple[list[bytes] | ReplyStream, int]] = deque()
-    total = 0
+    held: deque[_Part] = deque()
+    total = stored = 0
+    has_streams = False
     for part in parts:
         if isinstance(part, list):
             size = sum(map(len, part))
             # One string is freed at once, and the garbage collector does not look into it.
             held.append(([b"".join(part)] if size <= STREAM_PIECE_BYTES else part, size))
+        elif type(part) is StoredString:
+            held.append((part, 0))
+            stored += (size := len(part))
         else:
             held.append((part, size := held_bytes(part)))
+            has_streams = True
         total += size
         yield None
     # The slack lets values that add up to the limit pass with their framing.
@@ -113,7 +137,16 @@ def _pieces(
         state.errors_count += 1
         yield encoded(too_large(total, state.output_bytes_max), protocol)
         return
-    session.long_reply_bytes = total
+    session.long_reply_bytes = total - stored
+    pieces = _sending(session, held, protocol)
+    needs_room = has_streams or stored > CLIENT_OUTPUT_TURN_BYTES  # less is written at once
+    yield from state.stream_room.holding(pieces) if needs_room else pieces
+
+
+def _sending(
+    session: LongReplyOwner, held: deque[_Part], protocol: int
+) -> Generator[Any, None, None]:
+    """Yield the pieces of these parts, and release each part after its last piece."""
     while held:
         part, size = held.popleft()
         yield from in_pieces(part) if isinstance(part, list) else bytes_of(part, protocol)

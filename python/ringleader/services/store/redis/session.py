@@ -228,6 +228,7 @@ class RedisSession:
         "_is_tracked",
         "_large",
         "_leased_reader",
+        "_long_reply",
         "_long_rest",
         "_out",
         "_out_bytes",
@@ -332,7 +333,8 @@ class RedisSession:
         #: The pushed messages that wait for room in the socket, or for the end of a long reply.
         self._held: list[bytes] = []
         self.pushed_bytes = 0
-        #: The slot for the rest of the last long reply.
+        #: The long reply that is partly sent, and the slot for its rest.
+        self._long_reply: LongReply | None = None
         self._long_rest: ReplySlot | None = None
         self.answered_count = 0
         self.is_on_second_port = local_address.endswith(f":{state.second_port}")
@@ -488,7 +490,6 @@ class RedisSession:
         self._drop_input()
         self._out.clear()
         self._held.clear()
-        self._long_rest = None  # or the leader would keep the rest of that reply
         self.state.pubsub.drop(self)
         self.transaction = None
         self.watched = {}
@@ -578,9 +579,16 @@ class RedisSession:
 
     def _drop_replies(self) -> None:
         self._pending.clear()
+        self._drop_long_reply()
         self.admission.drop_replies()
         if self.receipts is not None:
             self.receipts.end()
+
+    def _drop_long_reply(self) -> None:
+        """Free the room of a reply that is partly sent, and let its leader forget the rest."""
+        if self._long_reply is not None:
+            self._long_reply.close()
+        self._long_reply = self._long_rest = None
 
     def _drop_input(self) -> None:
         self._backlog.clear()
@@ -872,6 +880,7 @@ class RedisSession:
         if self._is_lost or self.origin.has_given_up:
             self.note_unsent(reply)
             if self._is_lost:
+                self._drop_long_reply()
                 return True
         start = len(out)
         if kind is bytes or (kind is not LongReply and room_after(reply) >= 0):
@@ -882,13 +891,12 @@ class RedisSession:
                 is_over = len(out) - start > _SHORT_BYTES and self.state.turn.is_over()
                 return self._out_bytes <= CLIENT_OUTPUT_TURN_BYTES and not is_over
             del out[start:]
-        self._long_rest = None
+        self._long_reply = self._long_rest = None
+        long_reply = reply if kind is LongReply else LongReply(self, reply, protocol)
         try:
-            if rest := (reply if kind is LongReply else LongReply(self, reply, protocol)).write_to(
-                out
-            ):
+            if rest := long_reply.write_to(out):
                 self._pending.appendleft(rest)
-                self._long_rest = rest
+                self._long_reply, self._long_rest = long_reply, rest
                 self.admission.awaits_reply = True
         except CommandError:  # RESP cannot take back half a reply
             self.state.failed_connections += 1

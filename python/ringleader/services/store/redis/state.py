@@ -10,6 +10,7 @@ from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 from ringleader._internal import features
 from ringleader.limits import (
     CLIENT_OUTPUT_BYTES_MAX,
+    CLIENT_STREAM_BYTES,
     CLIENT_UNANSWERED_MAX,
     CLIENT_WARNING_SECONDS,
     CLIENTS_BYTES_MAX,
@@ -122,6 +123,7 @@ class ServerState(Generic[S]):
         dropped_commands: the received commands that were not executed, and got no error either.
         held_bytes: memory held for all clients, as of the last check.
         reply_pool: bounds the replies in flight of all connections together.
+        stream_room: bounds the long replies that are sent at once (`long_reply.py`).
         gates: bound the writes in flight. The first is for short pipelines and the second for long
             ones, so that an application does not queue behind a bulk load.
         second_port: the port for Redis Cluster clients, on which KEYS and SCAN return no keys
@@ -206,6 +208,7 @@ class ServerState(Generic[S]):
         self.stable_shards: set[int] = set()
         self.held_bytes = 0
         self.reply_pool = ReplyPool()
+        self.stream_room = Semaphore(max(1, clients_bytes_max // 2 // CLIENT_STREAM_BYTES))
         self.make_gates(gate_bytes_max)
         self.stats = stats.CommandStats(table, clock_s, stopwatch_s)
         self.key_counts = KeyCounts()

@@ -1,0 +1,164 @@
+"""A read copies a large value only as its client takes it, and waits for room to do so."""
+
+from __future__ import annotations
+
+import tracemalloc
+from random import Random
+
+import pytest
+from services.store.redis.conversation import Talk, replies_in
+from services.store.redis.fake_router import FakeRouter
+from services.store.redis.nodes import KEYS, Client, Cluster
+from support.node_group import Respond
+from support.resp import encoded
+
+from ringleader import kernels, limits
+from ringleader.runtime.base.scheduler import finish
+from ringleader.services.store.machine.records import recording
+from ringleader.services.store.machine.store import Store
+
+LARGE = Random(1).randbytes(2 * limits.CLIENT_OUTPUT_TURN_BYTES + 5)
+MEDIUM = LARGE[: limits.STORE_STEP_BYTES + 1]
+READS = {
+    "GET s": LARGE,
+    "GET m": MEDIUM,
+    "GETRANGE s 7 -3": LARGE[7:-2],
+    "GETRANGE s 5 9": LARGE[5:10],
+    "GETRANGE s 9 5": b"",
+    "MGET s none m": [LARGE, None, MEDIUM],
+    "HGET h b": LARGE,
+    "HMGET h a b none": [b"1", LARGE, None],
+    "HGETALL h": [b"a", b"1", b"b", LARGE, b"c", b"2"],
+    "LINDEX l -1": LARGE,
+}
+
+
+def fill(store: Store, tag: bytes = b"") -> None:
+    store.reply_bytes_max = 2**26
+    store.data.set_all([tag + b"s", LARGE, tag + b"m", MEDIUM])
+    store.data.set_fields(tag + b"h", [b"a", b"1", b"b", LARGE, b"c", b"2"])
+    store.data.push(tag + b"l", [b"first", LARGE], False)
+
+
+def node(places: int = 100) -> Talk:
+    """Return a client of a node that has room for so many long replies."""
+    talk = Talk(
+        FakeRouter(1, deferred=True), clients_bytes_max=2 * places * limits.CLIENT_STREAM_BYTES
+    )
+    fill(talk.router.stores[0])
+    return talk
+
+
+def reader(first: Talk, line: str = "GET s") -> Talk:
+    """Return another client of that node, which has sent a command, and reads nothing yet."""
+    talk = Talk(first.router, state=first.state)
+    talk.send(*line.split())
+    return talk
+
+
+@pytest.mark.parametrize("line", READS)
+def test_a_reply_shows_the_value_at_the_time_of_its_command(line: str) -> None:
+    first = node(places=1)
+    reader(first)
+    waiting = reader(first, line)
+    for write in (["SETRANGE", "s", 0, "x"], ["HSET", "h", "b", LARGE[::-1]], ["FLUSHDB"]):
+        first.ask(*write)
+    first.state.sessions[first.session.id + 1].close()
+    assert waiting.read() + waiting.commit() == [READS[line]]
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the reference shares its strings anyway")
+@pytest.mark.parametrize("line", [it for it in READS if len(str(READS[it])) > len(LARGE)])
+def test_readers_that_wait_take_no_memory(line: str) -> None:
+    reader(first := node(places=1))
+    tracemalloc.start()
+    try:
+        talks = [reader(first, line) for _ in range(20)]
+        assert tracemalloc.get_traced_memory()[1] < len(LARGE)
+    finally:
+        tracemalloc.stop()
+    assert max(it.session.waiting_bytes for it in talks) < 100
+
+
+@pytest.mark.parametrize("end", ["reads", "is closed", "is lost"])
+def test_readers_are_served_in_turn(end: str) -> None:
+    first = node(places=2)
+    talks = [reader(first) for _ in range(4)]
+    assert [it.session.has_output() for it in talks] == [True, True, False, False]
+    assert first.state.stream_room.waiting_count == 2
+    if end == "is closed":
+        talks[1].session.close()
+    else:
+        if end == "is lost":
+            talks[1].session.lose_socket()
+        talks[1].session.resume()
+        while talks[1].session.unanswered_count:
+            talks[1].session.take()
+            talks[1].session.resume()
+    assert [bool(it.woken) for it in talks[2:]] == [True, False]
+    assert [it.commit() for it in talks[2:]] == [[LARGE]] * 2
+
+
+def test_a_reader_that_leaves_while_it_waits_gives_up_its_place() -> None:
+    first = node(places=1)
+    served, leaving, last = (reader(first) for _ in range(3))
+    leaving.session.close()
+    assert served.commit() == last.commit() == [LARGE]
+
+
+def test_small_requests_and_writes_do_not_wait_for_that_room() -> None:
+    first = node(places=1)
+    reader(first), reader(first)
+    assert first.ask("SET", "other", LARGE) == b"OK"
+    assert (first.line("GET m"), first.line("HGET h a")) == (MEDIUM, b"1")
+
+
+def test_scripts_and_transactions_get_the_whole_value() -> None:
+    talk = node()
+    script = "return {redis.call('GET', 's'), redis.call('MGET', 's', 's', 's', 's', 's')[5]}"
+    assert talk.ask("EVAL", script, 1, "s") == [LARGE, LARGE]
+    assert talk.ask("EVAL", "return redis.call('HVALS', 'h')", 1, "h") == [b"1", LARGE, b"2"]
+    talk.session.receive(
+        b"".join(encoded(*it.split()) for it in ("MULTI", "GET s", "DEL s", "EXEC"))
+    )
+    assert talk.commit()[-1] == [LARGE, 1]
+
+
+@pytest.mark.parametrize("keys", [[b"m"], [b"m"] * 3, [b"m"] * 4, [b"s"]])
+def test_a_record_is_that_of_a_release_which_copies_the_value(keys: list[bytes]) -> None:
+    fill(store := Store())
+    copies = [store.data[key] for key in keys]
+    replies = [store.read([b"GET", key]) for key in keys]
+    assert finish(recording(replies)) == finish(recording(copies))
+    assert finish(recording([store.read([b"MGET", *keys])])) == finish(recording([copies]))
+
+
+def through_a_follower(lines: list[str]) -> tuple[Cluster, Client]:
+    """Send reads of the first shard, each with the key of a hash tag there, to a follower."""
+    cluster, tag = Cluster(), b"{%s}" % KEYS["X"]
+    for each in cluster.nodes.values():
+        fill(each.shards[0].machine, tag)
+    follower = next(name for name, it in cluster.nodes.items() if not it.shards[0].leads)
+    client = Client(cluster, follower)
+    for name, *args in map(bytes.split, map(str.encode, lines)):
+        keys_count = len(args) if name == b"MGET" else 1
+        keys = [tag + it for it in args[:keys_count]]
+        client.session.receive(encoded(name, *keys, *args[keys_count:]))
+    return cluster, client
+
+
+@pytest.mark.ci
+def test_a_pipeline_of_large_reads_through_a_follower() -> None:
+    cluster, client = through_a_follower(["SET other 1", *READS, "DEL s"])
+    assert replies_in(client.take()) == [b"OK", *READS.values(), 1]
+    assert not any(it.router.relay.exported for it in cluster.nodes.values())
+
+
+@pytest.mark.parametrize("is_backed_up", [False, True])
+def test_a_medium_value_stays_at_its_leader_only_while_the_link_is_backed_up(
+    monkeypatch: pytest.MonkeyPatch, is_backed_up: bool
+) -> None:
+    monkeypatch.setattr(Respond, "is_backed_up", is_backed_up)
+    cluster, client = through_a_follower(["GET m"])
+    assert client.replies() == [MEDIUM]
+    assert any(it.router.relay.asked for it in cluster.nodes.values()) == is_backed_up
