@@ -110,7 +110,7 @@ class ListingStream(ReplyStream):
         """Yield the items as RESP bulk strings. A None before each batch lets the caller pause."""
         for items in self._items:
             yield None
-            for kind, some in groupby(items, type) if has_stored(items) else [(bytes, items)]:
+            for kind, some in groupby(items, type) if _has_stored(items) else [(bytes, items)]:
                 if kind is bytes:
                     yield from _bulks([*some])
                 else:
@@ -296,14 +296,16 @@ class StoredString(ReplyStream):
         return self._value[self._start : self._stop]
 
 
-def has_stored(items: list[Reply]) -> bool:
+def _has_stored(items: list[Reply]) -> bool:
     """Return whether one of these replies is a `StoredString`."""
     return StoredString in map(type, items)
 
 
 def _copied(items: list[Reply]) -> list[bytes]:
     """Return strings with a copy in place of each `StoredString`."""
-    return [it if type(it) is bytes else it.whole() for it in items] if has_stored(items) else items
+    if not _has_stored(items):
+        return items
+    return [it if type(it) is bytes else it.whole() for it in items]
 
 
 def whole_string(reply: bytes | ReplyStream) -> Steps[bytes]:

@@ -55,7 +55,7 @@ def test_only_a_client_that_has_waited_for_an_overload_or_a_stall_gives_up(
 ) -> None:
     gives_up = has_waited and trouble != "none"
     talk = Timed()
-    talk.session.receive(encoded("SET", "a", 1, "EX", 9) * 100)
+    talk.session.receive(encoded("SET", "a", 1, "GET") * 100)
     talk.state.is_overloaded, talk.router.is_stalled = trouble == "node", trouble == "shard"
     assert talk.session.is_full
     assert not talk.session.must_pause()  # or its end would not be seen
@@ -105,7 +105,7 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
     router = FakeRouter(deferred=True, shard_count=1)
     server, connection = connected(router)
     connection.data_received((encoded("RPUSH", "q", 1, 2) + encoded("LLEN", "q")) * 100)
-    assert router.begun_count == 32
+    assert router.begun_count == 62
     connection.connection_lost(ConnectionResetError())
     while server.connections:
         assert router.is_dirty or server.loop.soon
@@ -113,7 +113,7 @@ def test_the_writes_of_a_client_whose_socket_is_lost_go_on_and_its_reads_do_not(
         server.flush()
         server.loop.turn()  # a busy machine ends the client's slice early
     assert router.stores[0].read([b"LLEN", b"q"]) == 200
-    assert (router.begun_count, server.connections, server.state.dropped_commands) == (116, {}, 0)
+    assert (router.begun_count, server.connections, server.state.dropped_commands) == (131, {}, 0)
 
 
 def test_an_overloaded_gate_lets_the_port_accept_although_newcomers_are_late() -> None:

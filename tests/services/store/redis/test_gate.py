@@ -147,6 +147,16 @@ def test_pipelines_that_wait_for_their_own_replies_keep_their_room() -> None:
     assert node.router.widest_count * 500 < 1.25 * BYTES_MAX
 
 
+@pytest.mark.parametrize("args", [("SET", "a", VALUE, "EX", 9), ("MSET", "{a}1", VALUE, "{a}2", 1)])
+def test_pipelines_of_simple_writes_begin_whole_and_in_turn(args: tuple) -> None:
+    """If they waited for reservations, all would be admitted, and all would end late."""
+    node = Node()
+    node.state.stable_shards.add(0)
+    talks = [node.client(encoded(*args) * 50) for _ in range(5)]
+    assert node.router.begun_count == 50
+    assert all(it.is_at_gate for it in talks[1:])
+
+
 def test_a_lone_pipeline_is_not_held_up_by_its_own_bytes() -> None:
     node = Node()
     node.client(*[pipeline("a")] * 10)

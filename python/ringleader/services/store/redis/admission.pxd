@@ -18,7 +18,7 @@ cdef class Admission:
     cdef readonly int64_t backlog_bytes, unanswered_bytes, in_flight_count
     cdef public bint awaits_reply, is_at_barrier, is_output_blocked, is_throttled
     cdef readonly bint is_full
-    cdef object _shared, _origin, _wake, _chunks, _gate, _reservation
+    cdef object _shared, _users, _origin, _wake, _chunks, _gate, _reservation
     cdef int64_t _unanswered_bytes_max, _buffered_bytes, _queued_bytes
     cdef int64_t _command_bytes, _covered_bytes, _write_bytes
     cdef tuple _write_shards

@@ -109,6 +109,7 @@ class Admission:
         "_reservation",
         "_shared",
         "_unanswered_bytes_max",
+        "_users",
         "_wake",
         "_write_bytes",
         "_write_shards",
@@ -126,6 +127,7 @@ class Admission:
 
     def __init__(self, shared: SharedLimits, origin: Origin, wake: Callable[[], None]) -> None:
         self._shared, self._origin, self._wake = shared, origin, wake
+        self._users = shared.users
         self.state = OPEN
         self.awaits_reply = self.is_at_barrier = False
         self.is_output_blocked = self.is_throttled = self.is_full = False
@@ -167,14 +169,14 @@ class Admission:
             and self.may_ask()
             and out_bytes <= CLIENT_OUTPUT_TURN_BYTES
             and in_flight_count < self._shared.unanswered_max
-            and self._shared.users.is_confirmed(self._wake)
+            and self._users.is_confirmed(self._wake)
         )
 
     def may_receive(self, in_flight_count: int, out_bytes: int, now_s: float) -> bool:
         """Return whether new input may begin at once. This is quicker than `may_begin`."""
         if self.is_full:
             return self.may_begin(in_flight_count, out_bytes)
-        is_confirmed = now_s <= self._shared.users.confirmed_until_s
+        is_confirmed = now_s <= self._users.confirmed_until_s
         return is_confirmed and not self.is_output_blocked and self.may_ask()
 
     def may_go_on(self, out_bytes: int, may_be_late: bool) -> bool:
@@ -358,11 +360,9 @@ class Admission:
             )
 
     def must_pause(self, buffered_bytes: int, may_read_ahead: bool) -> bool:
-        """Return whether the socket should not be read. A client whose commands wait may be read
-        a little further, because only reading shows that it has given up."""
-        return self.is_full and (
-            self.is_throttled or not may_read_ahead or buffered_bytes > CLIENT_READ_AHEAD_BYTES
-        )
+        """Return whether the socket of a connection that `is_full` should not be read. It may be
+        read a little further, because only reading shows that its client has given up."""
+        return self.is_throttled or not may_read_ahead or buffered_bytes > CLIENT_READ_AHEAD_BYTES
 
     # --- the gate -------------------------------------------------------------------------------
 

@@ -13,7 +13,14 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeAlias, TypeVar
 from ringleader.runtime.base.replies import CommandError, Reply, ReplyError, UnsupportedError
 from ringleader.runtime.groups.routing import Gather, ReplyWaiter
 from ringleader.services.store.machine.arguments import shown
-from ringleader.services.store.machine.commands import COMMANDS, DataCommand, has_arity, keys_of
+from ringleader.services.store.machine.commands import (
+    COMMANDS,
+    DataCommand,
+    has_arity,
+    keys_of,
+    may_share,
+)
+from ringleader.services.store.machine.cross_shard import DIVISIBLE
 from ringleader.services.store.machine.missing import missing_error
 from ringleader.services.store.redis.requests import Oversized
 
@@ -177,6 +184,14 @@ def is_fast(entry: Entry) -> bool:
     """Return whether the command of this row is known to take little time."""
     command, _, local = entry
     return not local.is_slow if local else command is not None and "fast" in command.flags
+
+
+def is_short_write(entry: Entry, args: list[bytes]) -> bool:
+    """Return whether a command is a simple write, whose reply needs no reservation (`flow.py`)."""
+    command, _, local = entry
+    if command is None or not (local is None or command.name in DIVISIBLE):
+        return False
+    return may_share(command, args)
 
 
 def keys_written(entry: Entry, args: list[bytes]) -> list[bytes]:

@@ -99,6 +99,7 @@ from ringleader.services.store.redis.dispatch import (
     LocalCommand,
     check_while_subscribed,
     is_fast,
+    is_short_write,
     keys_written,
     may_write,
     unknown_command,
@@ -514,6 +515,8 @@ class RedisSession:
 
     def must_pause(self) -> bool:
         """Return whether the socket should not be read."""
+        if not self.admission.is_full:
+            return False
         may_read_ahead = self.is_authenticated and not self._ending and self.blocker is None
         return self.admission.must_pause(self._parser.count_buffered(), may_read_ahead)
 
@@ -1113,7 +1116,10 @@ class RedisSession:
                 reply = self._begin_slow_path(args, spare)
                 is_plain = self.is_plain and not self._large
             if reply is PENDING:
-                self._await(spare)
+                if entry is not None and is_short_write(entry, args):
+                    pending.append(spare)
+                else:
+                    self._await(spare)
                 spare = ReplySlot(self)
             elif reply is BLOCKED:
                 admission.is_at_barrier = True
