@@ -13,14 +13,17 @@ cdef object OPEN, WAITING, ONE, ADMITTED, COVERED, PENDING
 
 @cython.final
 cdef class Admission:
-    cdef readonly object state
+    # The fields that every command reads come first, so that they share a cache line.
     cdef readonly Reservations replies
-    cdef readonly int64_t backlog_bytes, unanswered_bytes, in_flight_count
+    cdef object _shared, _users, _gate
     cdef public bint awaits_reply, is_at_barrier, is_output_blocked, is_throttled
     cdef readonly bint is_full
-    cdef object _shared, _users, _origin, _wake, _chunks, _gate, _reservation
-    cdef int64_t _unanswered_bytes_max, _buffered_bytes, _queued_bytes
-    cdef int64_t _command_bytes, _covered_bytes, _write_bytes
+    cdef readonly int64_t unanswered_bytes
+    cdef int64_t _unanswered_bytes_max
+    cdef readonly object state
+    cdef readonly int64_t backlog_bytes, in_flight_count
+    cdef object _chunks, _origin, _wake, _reservation
+    cdef int64_t _buffered_bytes, _queued_bytes, _command_bytes, _covered_bytes, _write_bytes
     cdef tuple _write_shards
     cdef set _passed
     cdef dict _begun

@@ -92,7 +92,7 @@ class Admission:
         replies: the bytes that are reserved for the replies in flight.
         backlog_bytes: the size of the input whose commands are parsed, and wait to begin.
         unanswered_bytes: the size of the input whose commands are in flight.
-        in_flight_count: the number of those commands at the last `update`.
+        in_flight_count: the number of those commands at the last `update`, for the gate.
         is_full: True if more input could not begin at the last `update`.
     """
 
@@ -340,9 +340,9 @@ class Admission:
             buffered_bytes, queued_bytes: as for `begin_step`.
             is_blocking: whether a blocking command is in flight.
         """
-        self.in_flight_count = in_flight_count
-        self._buffered_bytes, self._queued_bytes = buffered_bytes, queued_bytes
         if self._gate is not None:
+            self.in_flight_count = in_flight_count
+            self._buffered_bytes, self._queued_bytes = buffered_bytes, queued_bytes
             self._update_state(has_more and not is_blocking and not self.is_output_blocked)
         if is_blocking:  # only reading shows that its client has gone
             self.is_full = self.is_throttled or buffered_bytes > BLOCKING_INPUT_BYTES_MAX

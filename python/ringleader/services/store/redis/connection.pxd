@@ -50,7 +50,7 @@ cdef class RedisConnection:
     cdef int64_t _stalled_bytes
     cdef double _stalled_s
 
-    @cython.locals(turn=TurnBudget, size=int64_t, untimed_bytes=int64_t, is_timed=bint, is_get=bint, may_defer=bint, may_wait=bint)
+    @cython.locals(turn=TurnBudget, size=int64_t, untimed_bytes=int64_t, is_at_gate=bint, is_timed=bint, is_get=bint, may_defer=bint, may_wait=bint)
     cpdef data_received(self, data)
     cdef _receive_deferred(self, dict leases)
     cpdef _wake(self, RedisSession session)

@@ -175,7 +175,8 @@ class RedisConnection:
         self._stats.bytes_in += len(data)
         turn = self._turn
         # Input that only waits at a gate must leave the turn to the admitted connections.
-        size = _RECEIPT_BYTES if session.admission.is_at_gate() else _RECEIPT_BYTES + len(data)
+        is_at_gate = session.admission.is_full and session.admission.is_at_gate()
+        size = _RECEIPT_BYTES if is_at_gate else _RECEIPT_BYTES + len(data)
         turn.untimed_bytes = untimed_bytes = turn.untimed_bytes - size
         is_timed = untimed_bytes < 0 or not session.is_authenticated
         is_get = _begins_with_get(bytes(data))

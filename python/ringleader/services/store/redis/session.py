@@ -382,7 +382,8 @@ class RedisSession:
                 commands = self._answer_gets(commands, leases)
                 if commands or parser.more:
                     leases.clear()  # other commands may change the replicas
-            self._begin_all(commands, held + len(data) - parser.count_buffered())
+            if commands:
+                self._begin_all(commands, held + len(data) - parser.count_buffered())
             if parser.error is not None or (parser.more and admission.has_time()):
                 self._begin_buffered()
         self._update_is_full()
