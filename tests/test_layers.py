@@ -49,7 +49,7 @@ CONSOLE = {"node.console", *DATA_VIEWS}
 SCENARIOS = {
     f"sim.scenarios.{name}"
     for name in ("store", "locks", "objects", "cluster", "queues", "transactions", "members")
-}
+} | {"sim.scenarios.backpressure"}
 
 #: For each layer, the layers that it may import besides itself, `_internal`, `errors` and `limits`.
 #: A module belongs to the layer with the longest name that it begins with.
@@ -115,7 +115,11 @@ MAY_IMPORT: dict[str, set[str]] = {
     "sim.scenarios.frontend": {"sim", "sim.scenarios.cluster", *ALL_RUNTIME, *STORE},
     **{
         name: {"sim", "sim.scenarios.cluster", "sim.scenarios.frontend", *ALL_RUNTIME, *STORE}
-        for name in ("sim.scenarios.queues", "sim.scenarios.transactions")
+        for name in (
+            "sim.scenarios.queues",
+            "sim.scenarios.transactions",
+            "sim.scenarios.backpressure",
+        )
     },
     "sim.scenarios.members": {
         *("sim", "sim.scenarios.cluster", "sim.scenarios.objects", *ALL_RUNTIME),

@@ -324,6 +324,14 @@ def with_a_growing_queue() -> tuple[Node, list[Talk]]:
     return node, [it for it in node.talks if it.is_at_gate]
 
 
+def test_a_short_stall_does_not_end_an_overload() -> None:
+    node, _ = with_a_growing_queue()
+    node.router.held.add(0)
+    for _ in range(3):
+        node.step()
+    assert node.state.gates[True]._detector.is_overloaded
+
+
 def served_next(node: Node, waiting: list[Talk], count: int) -> list[Talk]:
     """Return the next `count` clients that get a whole admission, in the order of their arrival."""
     gate, served = node.state.gates[True], []

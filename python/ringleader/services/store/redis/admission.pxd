@@ -29,6 +29,7 @@ cdef class Admission:
     cdef dict _begun
 
     cpdef bint may_ask(self) except -1
+    cdef bint _has_reply_room(self) except -1
     cpdef bint may_begin(self, int64_t in_flight_count, int64_t out_bytes) except -1
     @cython.locals(is_confirmed=bint)
     cpdef bint may_receive(self, int64_t in_flight_count, int64_t out_bytes, now_s) except -1

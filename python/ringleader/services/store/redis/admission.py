@@ -158,7 +158,10 @@ class Admission:
 
     def may_ask(self) -> bool:
         """Return whether the replies in flight allow another command to begin."""
-        return not self.awaits_reply and self.replies.has_room()
+        return not self.awaits_reply and self._has_reply_room()
+
+    def _has_reply_room(self) -> bool:
+        return not self.replies.reserved_bytes or self.replies.has_room()  # which saves a call
 
     def may_begin(self, in_flight_count: int, out_bytes: int) -> bool:
         """Return whether a step may begin, given the bytes of the replies that are not written."""
@@ -354,7 +357,7 @@ class Admission:
                 has_more
                 or self.is_output_blocked
                 or self.is_throttled
-                or not self.replies.has_room()
+                or not self._has_reply_room()
                 or in_flight_count >= (count_max // 2 if self.is_full else count_max)
                 or self.unanswered_bytes >= self._unanswered_bytes_max
             )

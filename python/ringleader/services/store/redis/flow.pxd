@@ -16,7 +16,8 @@ cdef class ReplyPool:
 cdef class Reservations:
     cdef ReplyPool _pool
     cdef object _clock_s
-    cdef int64_t _bytes, _each_bytes, _floor_bytes, _limit_bytes, _seen_bytes
+    cdef readonly int64_t reserved_bytes
+    cdef int64_t _each_bytes, _floor_bytes, _limit_bytes, _seen_bytes
     cdef int64_t _round_bytes, _round_each_bytes
     cdef double _round_s, _shortest_s
 

@@ -39,7 +39,6 @@ class Reservations:
     """Reserves bytes for the replies that one connection waits for."""
 
     __slots__ = (
-        "_bytes",
         "_clock_s",
         "_each_bytes",
         "_floor_bytes",
@@ -50,12 +49,13 @@ class Reservations:
         "_round_s",
         "_seen_bytes",
         "_shortest_s",
+        "reserved_bytes",
     )
 
     def __init__(self, pool: ReplyPool, clock_s: Callable[[], float]) -> None:
         self._pool, self._clock_s = pool, clock_s
         #: The sum of all reservations, the size of the next one, and its lower bound.
-        self._bytes = 0
+        self.reserved_bytes = 0
         self._each_bytes = CLIENT_REPLY_BYTES_FIRST
         self._floor_bytes = CLIENT_REPLY_BYTES_MIN
         #: The sum at which the present pipeline last ran out of room, or 0 if it never has.
@@ -70,18 +70,18 @@ class Reservations:
 
     def has_room(self) -> bool:
         """Return whether another reply may be asked for. One always may."""
-        if self._bytes < CLIENT_READS_OWN_BYTES:
+        if self.reserved_bytes < CLIENT_READS_OWN_BYTES:
             return True
-        fits = self._bytes + self._each_bytes <= CLIENT_READS_BYTES_TARGET
+        fits = self.reserved_bytes + self._each_bytes <= CLIENT_READS_BYTES_TARGET
         return fits and self._pool.free_bytes > 0
 
     def reserve(self) -> int:
         """Reserve bytes for one reply, and return how many."""
-        self._set_bytes(self._bytes + self._each_bytes)
+        self._set_bytes(self.reserved_bytes + self._each_bytes)
         if not self.has_room():
-            self._limit_bytes = self._bytes
+            self._limit_bytes = self.reserved_bytes
             if self._round_bytes <= 0:
-                self._round_bytes, self._round_each_bytes = self._bytes, self._each_bytes
+                self._round_bytes, self._round_each_bytes = self.reserved_bytes, self._each_bytes
                 self._round_s = self._clock_s()
         return self._each_bytes
 
@@ -90,7 +90,7 @@ class Reservations:
         self._seen_bytes += size
         if not count:
             return
-        self._set_bytes(self._bytes - reserved)
+        self._set_bytes(self.reserved_bytes - reserved)
         if self._round_bytes > 0:
             self._round_bytes -= reserved
             if self._round_bytes <= 0:
@@ -115,5 +115,5 @@ class Reservations:
         self._shortest_s = CLIENT_ROUND_SECONDS_MAX
 
     def _set_bytes(self, size: int) -> None:
-        before, self._bytes = max(self._bytes, CLIENT_READS_OWN_BYTES), size
+        before, self.reserved_bytes = max(self.reserved_bytes, CLIENT_READS_OWN_BYTES), size
         self._pool.free_bytes -= max(size, CLIENT_READS_OWN_BYTES) - before

@@ -262,6 +262,8 @@ class Gate:
         if not self._due and now_s - self._due_served_s > silence_s:
             self._due = OrderedDict.fromkeys(it for it in waits if waits[it] > silence_s)
         self._admit_queued()
+        if self._queue and not waits:
+            return  # a short stall must not end an overload
         wait_s = next((waits[it] for it in waits if it in self._queue), 0.0)
         self._detector.note(Sample(now_s, self._queued_count, self._dequeued_count), wait_s)
         if self._detector.is_overloaded and wait_s > OVERLOAD_TARGET_S:
