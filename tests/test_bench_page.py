@@ -233,7 +233,7 @@ def test_a_version_follows_the_whole_name_of_its_library() -> None:
         ([results(commit="")], "commit is unknown"),
         ([results(), results(machine=MACHINE | {"cpus": 4})], r"machine .*\(cpus\)"),
         ([only(results(), but="locks")], r"lacks locks/set_data\[1\], .*`make page` again"),
-        ([only(results(), "wal") | {"planned": []}], "lacks lookup.*, failover, "),
+        ([only(results(), "wal") | {"planned": []}], "lacks scalar.*, failover, "),
         ([results(failed=["cluster/other"])], "lacks cluster/other. "),
     ],
 )

@@ -110,7 +110,7 @@ def test_uv_builds_again_if_any_input_has_changed():
     for pattern in (key["file"] for key in keys if "file" in key):
         stem, _, suffixes = pattern.removesuffix("}").partition("{")
         watched.update(*(ROOT.glob(stem + suffix) for suffix in suffixes.split(",")))
-    made = {".c", ".so", ".pyd", ".pyc", ".md", ".txt", ".typed"}  # or prose
+    made = {".c", ".so", ".pyd", ".pyc", ".md", ".svg", ".txt", ".typed"}  # or docs
     others = [*ROOT.glob("pyx/**/*.*"), *ROOT.glob("python/ringleader/**/*.*")]
     others = [it for it in others if it.suffix not in made and "__pycache__" not in it.parts]
     assert {*ROOT.glob("csrc/*"), *others} - watched == set()
