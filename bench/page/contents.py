@@ -70,8 +70,8 @@ HOT_PATHS = Section(
 PATHS_IN_README = {
     "lookup/array[10]": "Look up an array, 10 nodes",
     "lookup/array[1000]": "Look up an array, 1,000 nodes",
-    "down/datacenter[100]": "One key's replicas while a datacenter is down",
     "vnodes/build[1000]": "Place their virtual nodes",
+    "down/datacenter[100]": "One key's replicas while a datacenter is down",
     "log/append_array[rows]": "Raft log: append an array",
     "log/try_append[bytes-1024]": "Check, match and append a received block",
 }
