@@ -40,12 +40,11 @@ MUTANTS = {
         "if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):",
         "if False:",
     ),
-    "stalled-shards-count-for-the-node": _mutant(
-        GATE, "if shard not in self._stalled:", "if True:"
-    ),
+    "stalled-shards-count-for-the-node": _mutant(GATE, " and shard not in self._stalled:", ":"),
     "transaction-counts-for-the-shard-that-does-not-stall": _mutant(
         GATE, "return tuple(awaited) or charge.shards", "return charge.shards"
     ),
+    "all-writes-wait-for-paced-input": _mutant(GATE, "if not is_paced:", "if False:"),
     "answered-write-still-counts": _mutant(
         GATE, "self.gate.release(self, is_answered=True)", "pass"
     ),

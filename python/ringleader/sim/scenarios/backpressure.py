@@ -46,12 +46,14 @@ class Write(Call):
 
     Attributes:
         cost: the bytes with which it counts towards a limit.
+        may_be_paced: whether an earlier call of its pipeline is anything but a SET.
         begun_us: when the router has got it, or 0.
         has_ended: whether the router has answered it.
     """
 
     keys: list[bytes]
     cost: int
+    may_be_paced: bool = False
     begun_us: int = 0
     has_ended: bool = False
 
@@ -104,10 +106,12 @@ class Loaders(Clients):
         kinds = [b"SET", b"MSET", b"MULTI", b"EVAL", b"WAIT"]
         kinds = random.choice([kinds, [b"SET"], *([it] for it in kinds[:4])])
         size, count = random.choice(((10, 60), (2000, 10), (5000, 60), (30_000, 5), (150_000, 1)))
-        calls = []
+        calls, may_be_paced = [], False
         for kind in random.choices(kinds, k=count):
             keys = [*map(next, random.choices(shards, k=2 if kind in (b"MSET", b"MULTI") else 1))]
             calls.append(self._write(connection, kind, keys, size))
+            calls[-1][0].may_be_paced = may_be_paced
+            may_be_paced |= kind != b"SET"
         connection.node.later(delay_us, connection.write, calls)
 
     def _write(
@@ -245,6 +249,8 @@ class WatchedProcess(RedisProcess):
                 self.checker.coverage["waits for a shard"] += 1
             elif node_bytes >= SLACK * 2 * LIMIT_BYTES:
                 self.checker.coverage["waits for the node"] += 1
+            elif write.may_be_paced and self._has_enough_paced(own, write):
+                self.checker.coverage["waits for paced pipelines"] += 1
             elif polls.get(write, 0) < POLLS_MAX:
                 self._polls[write] = polls.get(write, 0) + 1
             else:
@@ -276,6 +282,19 @@ class WatchedProcess(RedisProcess):
                         dict.fromkeys(awaited & stalled if is_stuck else awaited, write.cost)
                     )
         return loads
+
+    def _has_enough_paced(self, connections: list[Connection[Write]], write: Write) -> bool:
+        """Return whether the paced pipelines that do not wait have enough input left to fill a
+        shard of this write, or the node."""
+        loads: Counter[int] = Counter()
+        for connection in connections:
+            rest = [it for it in connection.unanswered if not it.has_ended]
+            if rest and rest[-1].may_be_paced and not self._waiting_write(connection):
+                shards = set().union(*map(self._shards, rest))
+                loads.update(dict.fromkeys(shards, sum(it.cost for it in rest)))
+        if max(loads[it] for it in self._shards(write)) >= SLACK * LIMIT_BYTES:
+            return True
+        return sum(min(it, LIMIT_BYTES) for it in loads.values()) >= SLACK * 2 * LIMIT_BYTES
 
     def _waiting_write(self, connection: Connection[Write]) -> Write | None:
         """Return the write at which a connection waits for an admission, or None."""
@@ -312,5 +331,5 @@ class BackpressureScenario(RedisScenario):
         )
         for node in self.site.running():
             for gate in node.process.state.gates:
-                if gate.shard_bytes or gate.node_bytes:
-                    self.checker.violate(24, f"{node.id} is idle, but counts {gate.shard_bytes}")
+                if (sums := gate.shard_bytes or gate.paced_bytes) or gate.node_bytes:
+                    self.checker.violate(24, f"{node.id} is idle, but counts {sums}")

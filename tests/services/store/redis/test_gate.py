@@ -52,7 +52,7 @@ class Node:
     def finish(self) -> None:
         while self.router.is_dirty:
             self.step()
-        assert {gate.node_bytes for gate in self.state.gates} == {0}
+        assert not any(gate.node_bytes or gate.paced_bytes for gate in self.state.gates)
 
     @property
     def is_overloaded(self) -> bool:
@@ -322,6 +322,53 @@ def with_a_growing_queue() -> tuple[Node, list[Talk]]:
             node.client(pipeline("peak"))
         node.step(0.25)
     return node, [it for it in node.talks if it.is_at_gate]
+
+
+def scripts(key: str, count: int = 300) -> bytes:
+    """Return scripts of which 300 take more than the gate, although few are in flight at a time."""
+    return encoded("EVAL", "return redis.call('SET', KEYS[1], ARGV[1])", 1, key, "x" * 1500) * count
+
+
+def with_paced_pipelines(shard_count: int = 1) -> Node:
+    """Return a node on whose first shard one pipeline of scripts goes on, and two wait."""
+    node = Node(shard_count)
+    talks = [node.client(scripts("b")) for _ in range(3)]
+    node.step()
+    assert [it.is_at_gate for it in talks] == [False, True, True]
+    return node
+
+
+def test_a_peak_of_pipelines_of_scripts_queues_and_is_an_overload() -> None:
+    """If all took turns, all would end too late, and their retries would keep the peak going."""
+    node = Node()
+    while not node.is_overloaded:
+        assert node.now_s < 1003
+        for _ in range(2):
+            node.client(scripts("a"))
+        node.step(0.25)
+    assert sum(it.is_at_gate for it in node.talks) > len(node.talks) / 2
+
+
+@pytest.mark.parametrize(
+    "data", [pipeline("b"), TO_THE_FIRST["EVAL"], scripts("a")], ids=["SETs", "one", "other shard"]
+)
+def test_only_paced_pipelines_of_the_same_shard_wait_for_paced_ones(data: bytes) -> None:
+    node = with_paced_pipelines(shard_count=2)
+    other = node.client(data)
+    for _ in range(2):
+        assert not other.is_at_gate
+        node.step()
+    node.finish()
+    assert [it.read() for it in node.talks[:3]] == [[b"OK"] * 300] * 3
+
+
+def test_paced_pipelines_that_wait_still_get_replies() -> None:
+    node = with_paced_pipelines()
+    last = node.talks[-1]
+    last.read()
+    for _ in range(2):
+        node.step(1)
+    assert (last.is_at_gate, last.read()) == (True, [b"OK"])
 
 
 def test_a_short_stall_does_not_end_an_overload() -> None:

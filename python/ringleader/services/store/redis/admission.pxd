@@ -27,6 +27,8 @@ cdef class Admission:
     cdef tuple _write_shards
     cdef set _passed
     cdef dict _begun
+    cdef object _paced_input
+    cdef bint _is_paced
 
     cpdef bint may_ask(self) except -1
     cdef bint _has_reply_room(self) except -1

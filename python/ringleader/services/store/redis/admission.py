@@ -18,9 +18,13 @@ more than `CLIENT_SHORT_BYTES` of its commands are outstanding.
     WAITING             the gate has room, and the client has heard nothing     ONE
     WAITING             its pipeline becomes long, and so needs the other gate  OPEN
     ONE                 that write begins, or a hold prevents it                OPEN
+    ADMITTED, COVERED   it first lacks room for replies, and becomes *paced*    OPEN
     ADMITTED            a hold begins, or a slow read does                      COVERED
     ADMITTED, COVERED   later input is parsed, or a write may not continue      OPEN
     any                 no input is left, or the command or the output blocks   OPEN
+
+A connection stays paced until it leaves the gate by the last row. While it is ADMITTED or COVERED,
+its input then also counts among that of the paced pipelines, unless a command runs alone.
 
 In each state, no command begins during a *hold*:
 
@@ -103,7 +107,9 @@ class Admission:
         "_command_bytes",
         "_covered_bytes",
         "_gate",
+        "_is_paced",
         "_origin",
+        "_paced_input",
         "_passed",
         "_queued_bytes",
         "_reservation",
@@ -146,6 +152,9 @@ class Admission:
         self._covered_bytes = 0
         #: What counts at the gate for input that has not begun. WAITING never has one.
         self._reservation: Charge | None = None
+        #: Whether the pipeline is paced, and what counts for its admitted input if so.
+        self._is_paced = False
+        self._paced_input: Charge | None = None
         #: The last write that has asked.
         self._write_shards: Shards = ()
         self._write_bytes = 0
@@ -226,7 +235,7 @@ class Admission:
             self._gate.leave(self)
         self._gate = gate
         self._origin.is_refusable = False  # the rest might run without its beginning
-        if gate.enter(self, shards):
+        if gate.enter(self, shards, self._is_paced):
             self._cover()
             return True
         self.state = WAITING
@@ -395,7 +404,11 @@ class Admission:
     def _cover(self) -> None:
         """Admit all input that has arrived."""
         self.state, self._covered_bytes = ADMITTED, self._buffered_bytes
-        self._reserve(self._covered_cost())
+        cost = self._covered_cost()
+        if self._is_paced:
+            assert self._gate is not None
+            self._paced_input = self._gate.charge(self, self._write_shards, cost, True)
+        self._reserve(cost)
 
     def _reserve(self, size: int) -> None:
         assert self._gate is not None
@@ -416,6 +429,7 @@ class Admission:
         assert gate is not None
         if not wants_to_begin:
             self._leave_gate()
+            self._is_paced = False
             if not self.in_flight_count:
                 self._gate = None
         elif self.state is WAITING:
@@ -423,12 +437,17 @@ class Admission:
                 self._leave_gate()
         elif self.state is OPEN:
             self._release_reservation()
+        elif not (self._is_paced or self.awaits_reply or self._has_reply_room()):
+            self._is_paced = True
+            self._end_admission()
         elif self._reservation is not None:
             if self.is_at_barrier or not self.may_begin(self.in_flight_count, 0):
                 self.state = OPEN if self.state is ONE else COVERED
                 self._release_reservation()
             elif self.state is ADMITTED:
                 self._reserve(self._covered_cost())
+        if self._paced_input is not None:
+            gate.resize(self._paced_input, 0 if self.awaits_reply else self._covered_cost())
 
     def _release_reservation(self) -> None:
         self.end_step()  # first, or the gate would see room that is taken
@@ -438,7 +457,10 @@ class Admission:
 
     def _end_admission(self) -> None:
         self.state = OPEN
+        paced_input, self._paced_input = self._paced_input, None
         self._release_reservation()
+        if paced_input is not None:
+            paced_input.gate.release(paced_input)
 
     def _leave_gate(self) -> None:
         if self._gate is not None:

@@ -10,6 +10,10 @@ would time out in the shard's queue. So a pipeline needs an *admission* (`admiss
    limit. So one slow shard does not hold up the others.
 4. A shard is *stalled* while it has no leader, or a script holds it. Whatever waits for a stalled
    shard counts only for that shard, and not for the node. That includes transactions across shards.
+5. A pipeline is *paced* once it has had to wait for room for its replies (`flow.py`), as one of
+   scripts does. It has little in flight, so all pipelines of a peak would be admitted, and all
+   would end late. So its admitted input has the same limits once more, for which only other paced
+   pipelines wait.
 
 Connections are admitted in the order of their arrival. A client that hears nothing for seconds
 would time out and send its pipeline again. So about once a second, each connection that waits is
@@ -40,6 +44,9 @@ from ringleader.runtime.groups.overload import OverloadDetector, Sample
 #: The numbers of the shards that one write goes to, in ascending order. There is at least one.
 Shards: TypeAlias = tuple[int, ...]
 
+#: What a connection waits for: room in these shards, and whether for a paced pipeline.
+_Wish: TypeAlias = tuple[Shards, bool]
+
 #: During an overload, the oldest connection gets one of so many admissions.
 _OLDEST_EVERY: Final = 8
 
@@ -66,6 +73,7 @@ class Charge:
     Attributes:
         shards: where the bytes go.
         counted: the shards for which they count, in equal parts.
+        is_paced: True for the input of a paced pipeline, which is not in flight.
     """
 
     gate: Gate
@@ -73,6 +81,7 @@ class Charge:
     shards: Shards
     counted: Shards
     size: int
+    is_paced: bool
 
     def release(self) -> None:
         """Stop counting these bytes, because their writes have been answered."""
@@ -91,6 +100,7 @@ class Gate:
         command_bytes: the work for one command, which counts in addition to its size.
         shard_bytes: the bytes that count for each shard.
         node_bytes: the bytes that count for the node.
+        paced_bytes: the admitted input of paced pipelines for each shard.
         overloaded_s: when the queue was last seen to keep growing.
     """
 
@@ -101,15 +111,16 @@ class Gate:
         self.command_bytes = bytes_max // CLIENTS_FLIGHT_COMMANDS
         self.shard_bytes: dict[int, int] = {}
         self.node_bytes = 0
+        self.paced_bytes: dict[int, int] = {}
         self.overloaded_s = -math.inf
         self._charges: dict[Applicant, dict[Charge, None]] = {}
         #: The shards that the last `poll` found stalled, and those that have answered since.
         self._stalled: set[int] = set()
         self._answering: set[int] = set()
-        #: Since when each connection waits, and for which shards; oldest first.
-        self._queue: OrderedDict[Applicant, tuple[float, Shards]] = OrderedDict()
-        #: How many of them wait for each set of shards.
-        self._wanted: Counter[Shards] = Counter()
+        #: Since when each connection waits, and for what; oldest first.
+        self._queue: OrderedDict[Applicant, tuple[float, _Wish]] = OrderedDict()
+        #: How many of them wait for the same.
+        self._wanted: Counter[_Wish] = Counter()
         #: Those that are due for one command, and when the last of them got it.
         self._due: OrderedDict[Applicant, None] = OrderedDict()
         self._due_served_s = -math.inf
@@ -119,9 +130,11 @@ class Gate:
 
     # --- counting -------------------------------------------------------------------------------
 
-    def charge(self, applicant: Applicant, shards: Shards, size: int) -> Charge:
+    def charge(
+        self, applicant: Applicant, shards: Shards, size: int, is_paced: bool = False
+    ) -> Charge:
         """Count bytes of a connection until they are released."""
-        charge = Charge(self, applicant, shards, shards, size)
+        charge = Charge(self, applicant, shards, shards, size, is_paced)
         if self._stalled:
             charge.counted = self._counted(charge)
         self._charges.setdefault(applicant, {})[charge] = None
@@ -157,28 +170,33 @@ class Gate:
     def _count(self, charge: Charge, sign: int) -> None:
         """Add a charge to the sums, or subtract it."""
         most, part = self._bytes_max, sign * (charge.size // len(charge.counted))
+        sums = self.paced_bytes if charge.is_paced else self.shard_bytes
         for shard in charge.counted:
-            before = self.shard_bytes.pop(shard, 0)
+            before = sums.pop(shard, 0)
             if after := before + part:
-                self.shard_bytes[shard] = after
-            if shard not in self._stalled:
+                sums[shard] = after
+            if not charge.is_paced and shard not in self._stalled:
                 self.node_bytes += min(after, most) - min(before, most)
 
     def _counted(self, charge: Charge) -> Shards:
         """Return the stalled shards that a charge waits for, or else its own."""
-        awaited = self._stalled.intersection((*charge.shards, *charge.applicant.held_behind()))
+        shards = {*charge.shards, *charge.applicant.held_behind()}
+        if charge.is_paced:  # it waits for the replies to all writes of its connection
+            shards.update(*[it.shards for it in self._charges.get(charge.applicant, ())])
+        awaited = self._stalled & shards
         return tuple(awaited) or charge.shards
 
     def _follow_stalls(self) -> None:
         """Find the stalled shards, and count all charges anew if there are any, or were."""
         used = set(self.shard_bytes).union(
-            *self._wanted, *[it.held_behind() for it in self._charges]
+            *[shards for shards, _ in self._wanted], *[it.held_behind() for it in self._charges]
         )
         # An overloaded leader says that it is busy too, but it goes on answering.
         stalled = set(filter(self._may_be_stalled, used - self._answering))
         self._answering.clear()
         if stalled or self._stalled:
             self._stalled, self.shard_bytes, self.node_bytes = stalled, {}, 0
+            self.paced_bytes = {}
             for own in self._charges.values():
                 for charge in own:
                     charge.counted = self._counted(charge)
@@ -191,6 +209,17 @@ class Gate:
             if self.shard_bytes.get(shard, 0) >= most:
                 return False
         return self.node_bytes < 2 * most
+
+    def _can_grant(self, wish: _Wish) -> bool:
+        """Return whether there is room for a whole admission."""
+        shards, is_paced = wish
+        if not is_paced:
+            return self._has_room(shards)
+        most, sums = self._bytes_max, self.paced_bytes
+        if any(sums.get(it, 0) >= most for it in shards):
+            return False
+        node_bytes = sum(min(sums[it], most) for it in sums.keys() - self._stalled)
+        return node_bytes < 2 * most and self._has_room(shards)
 
     def _is_alone(self, applicant: Applicant) -> bool:
         """Return whether no other connection is here. A lone pipeline has only its own limits."""
@@ -208,13 +237,14 @@ class Gate:
         """Return the number of connections in the queue."""
         return len(self._queue)
 
-    def enter(self, applicant: Applicant, shards: Shards) -> bool:
+    def enter(self, applicant: Applicant, shards: Shards, is_paced: bool) -> bool:
         """Return True if a connection may begin a write. Otherwise queue it until its `admit` is
         called. One that is in the queue already keeps its place.
 
         Nobody is overtaken, because the queue is served as soon as there is room.
         """
-        if self._has_room(shards) or self._is_alone(applicant):
+        wish = shards, is_paced
+        if self._can_grant(wish) or self._is_alone(applicant):
             self.leave(applicant)
             return True
         if applicant in self._queue:
@@ -223,8 +253,8 @@ class Gate:
         else:
             since_s = self._now_s()
             self._queued_count += self._stalled.isdisjoint(shards)
-        self._queue[applicant] = since_s, shards
-        self._want(shards, 1)
+        self._queue[applicant] = since_s, wish
+        self._want(wish, 1)
         return False
 
     def lets_continue(self, applicant: Applicant, shards: Shards) -> bool:
@@ -240,10 +270,10 @@ class Gate:
             self._want(self._queue.pop(applicant)[1], -1)
             self._due.pop(applicant, None)
 
-    def _want(self, shards: Shards, count: int) -> None:
-        self._wanted[shards] += count
-        if not self._wanted[shards]:
-            del self._wanted[shards]
+    def _want(self, wish: _Wish, count: int) -> None:
+        self._wanted[wish] += count
+        if not self._wanted[wish]:
+            del self._wanted[wish]
 
     def note_departure(self) -> None:
         """Note that a client has closed its connection before it had all its replies."""
@@ -256,7 +286,7 @@ class Gate:
         self._is_lifo &= self.is_overloaded
         # To wait for a stalled shard is no overload, and one command would get no reply either.
         stalled, queue = self._stalled, self._queue.items()
-        waits = {it: now_s - since_s for it, (since_s, to) in queue if stalled.isdisjoint(to)}
+        waits = {it: now_s - since_s for it, (since_s, (to, _)) in queue if stalled.isdisjoint(to)}
         self._due = OrderedDict.fromkeys(filter(waits.__contains__, self._due))
         silence_s = CLIENT_GIVE_UP_SECONDS  # a longer one may make a client give up
         if not self._due and now_s - self._due_served_s > silence_s:
@@ -272,13 +302,17 @@ class Gate:
     def _admit_queued(self) -> None:
         """Admit connections while any of them has room."""
         queue = self._queue
-        while queue and self._has_room(()) and (free := set(filter(self._has_room, self._wanted))):
+        while queue and self._has_room(()):
+            if not (free := {it for it in self._wanted if self._has_room(it[0])}):
+                return
             if due := next((it for it in self._due if queue[it][1] in free), None):
                 del self._due[due]
                 if not due.in_flight_count:
                     self._due_served_s = self._now_s()
                     due.admit(is_whole=False)
                 continue
+            if not (free := set(filter(self._can_grant, free))):
+                return
             self._dequeued_count += 1
             takes_newest = self._is_lifo and self._dequeued_count % _OLDEST_EVERY > 0
             order = reversed(queue) if takes_newest else iter(queue)
