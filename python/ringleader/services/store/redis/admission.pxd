@@ -47,7 +47,7 @@ cdef class Admission:
     cdef bint _may_continue(self, tuple shards) except -1
     cpdef note_parsed(self, int64_t size, int64_t count)
     @cython.locals(before=tuple)
-    cpdef note_write(self, tuple shards, int64_t size, ReplySlot slot)
+    cpdef note_write(self, tuple shards, int64_t size, ReplySlot slot, int64_t count=*)
     cpdef note_slow_read(self)
     @cython.locals(slot=ReplySlot, begun=dict, size=int64_t, total=int64_t)
     cpdef end_step(self)

@@ -273,12 +273,13 @@ class Admission:
             if self._covered_bytes < 0:
                 self._end_admission()
 
-    def note_write(self, shards: Shards, size: int, slot: ReplySlot) -> None:
-        """Note that a write has begun. It counts at the gate until its slot has a reply."""
+    def note_write(self, shards: Shards, size: int, slot: ReplySlot, count: int = 1) -> None:
+        """Note that `count` writes of `size` bytes in all have begun. They count at the gate until
+        the last one's slot has a reply."""
         if slot.reply is PENDING:
             assert self._gate is not None
             before = self._begun.get(shards)
-            size += self._gate.command_bytes
+            size += count * self._gate.command_bytes
             self._begun[shards] = (size if before is None else size + before[0]), slot
 
     def note_slow_read(self) -> None:

@@ -125,8 +125,10 @@ cdef class RedisSession:
         stats=CommandStats, began_s=double, count=Py_ssize_t, args=list, reader=LeasedReader
     )
     cdef list _answer_gets(self, list commands, dict leases)
-    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple, slots=list, at=Py_ssize_t)
+    @cython.locals(count=Py_ssize_t, name=bytes, by_shard=dict, part=tuple, slots=list)
     cdef bint _begin_pipeline(self, list commands, bint is_gated) except -1
+    @cython.locals(size=int64_t, count=int64_t, last=Py_ssize_t, at=Py_ssize_t, slot=ReplySlot)
+    cdef _note_writes(self, number, list commands, list slots)
     @cython.locals(slot=ReplySlot, at=Py_ssize_t)
     cdef _begin_writes(self, number, list commands, list slots)
     @cython.locals(

@@ -1032,12 +1032,20 @@ class RedisSession:
         for number, part in by_shard.items():
             self._begin_writes(number, part[0], part[1])
             if is_gated:
-                shards = (number,)
-                for at, args in enumerate(part[0]):
-                    self.admission.note_write(shards, _size_of(args), part[1][at])
+                self._note_writes(number, part[0], part[1])
         if was_idle:
             self._answer()  # some may have been refused at once
         return True
+
+    def _note_writes(
+        self, number: int, commands: list[list[bytes]], slots: list[ReplySlot]
+    ) -> None:
+        """Tell the admission, with one call, which of these writes to a shard are in flight."""
+        size = count = last = 0
+        for at, slot in enumerate(slots):
+            if slot.reply is PENDING:
+                size, count, last = size + _size_of(commands[at]), count + 1, at
+        self.admission.note_write((number,), size, slots[last], count)
 
     def _begin_writes(
         self, number: int, commands: list[list[bytes]], slots: list[ReplySlot]
