@@ -176,7 +176,8 @@ class Gate:
             if after := before + part:
                 sums[shard] = after
             if not charge.is_paced and shard not in self._stalled:
-                self.node_bytes += min(after, most) - min(before, most)
+                is_below = before <= most and after <= most  # which saves two calls
+                self.node_bytes += part if is_below else min(after, most) - min(before, most)
 
     def _counted(self, charge: Charge) -> Shards:
         """Return the stalled shards that a charge waits for, or else its own."""

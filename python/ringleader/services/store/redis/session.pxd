@@ -117,7 +117,7 @@ cdef class RedisSession:
     @cython.locals(admission=Admission, left=list)
     cdef list _run_step(self, list commands)
     cdef int64_t _queued_bytes(self) except -1
-    @cython.locals(entry=tuple, is_exec=bint, is_queued=bint)
+    @cython.locals(entry=tuple, is_exec=bint, is_queued=bint, is_data_write=bint)
     cdef tuple _destination(self, args, bint is_last)
     cdef _only_shard(self)
     cdef bint _is_allowed(self, args) except -1

@@ -940,7 +940,8 @@ class RedisSession:
         command, _, local = entry
         is_exec = local is not None and local.name == b"EXEC"
         is_queued = self.transaction is not None and not is_exec
-        if not may_write(entry):
+        is_data_write = local is None and command is not None and command.is_write  # saves a call
+        if not (is_data_write or may_write(entry)):
             if not (is_queued or is_fast(entry)):
                 self.admission.note_slow_read()
             return None
