@@ -417,7 +417,7 @@ def test_retries_build_no_table_and_displace_none() -> None:
     assert prepared(ring) == [{"7"}]
 
 
-def test_one_long_column_builds_no_table_for_a_plain_set() -> None:
+def test_a_column_that_only_just_repays_a_table_builds_none_for_a_new_set() -> None:
     ring, keys = HashRing(NODES, vnodes=4), np.arange(400)
     ring.lookup_replicas(keys, 2, exclude=set(DOWN))
     assert prepared(ring) == []
@@ -431,6 +431,13 @@ def test_a_few_lookups_do_not_pay_for_listing_all_partitions() -> None:
         for key in range(count):
             table.get_nodes(key, 2, exclude=set(DOWN))
         assert prepared(table) == tables
+
+
+@pytest.mark.skipif(kernels.PURE, reason="the column is too long for plain Python")
+def test_one_long_column_repays_its_own_table() -> None:
+    ring = HashRing(NODES)
+    ring.lookup_replicas(np.arange(10_000), POLICY, exclude=set(DOWN))
+    assert prepared(ring) == [set(DOWN)]
 
 
 def test_the_memory_of_prepared_tables_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -77,6 +77,8 @@ _COLLECTIONS = frozenset({set, frozenset, list, tuple})
 _KEYS_PER_CALL = 512
 _BYTES_PER_CALL = 4096
 _PARTITIONS_PER_CALL = 32
+#: Those figures differ between algorithms and processors by less than this factor.
+_ONCE_MARGIN = 8
 
 
 def names_in(nodes: typing.Any) -> frozenset[str]:
@@ -182,8 +184,8 @@ def table_without(
         derived = kept.of_exclusions.get(names, derived)
     if derived is None:
         derived = _Derived(positions_of(locator, table, names_in(names)))
-    # A plain set may never come again, so this call does not count for it yet.
-    is_due = derived.calls >= kept.calls_due
+    # A plain set may never come again, so this call must repay a table by itself, and surely.
+    is_due = derived.calls + (calls or 1) // _ONCE_MARGIN >= kept.calls_due
     # Finding a large set in a cache costs as much as several lookups.
     derived.calls += (calls or 1) + len(names) // 100
     if is_exclusion:
