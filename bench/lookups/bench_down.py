@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.parametrize("size", [10, 100, 1_000]), pytest.mark.hea
 
 def served(size: int, **options: Any) -> HashRing:
     on = fleet(scaled(size, 10 + size // 50))
-    for each in ({}, options):
+    for each in ({}, options, options):  # one call earns the table, and the next its successors
         on.lookup_replicas(words(2 * on.point_count), POLICY, **each)
     return on
 
