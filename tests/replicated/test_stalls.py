@@ -98,8 +98,11 @@ def test_a_call_that_holds_the_gil_ends(
             assert other.count() == 0
             call.result()
         wait_for(lambda: reports.count() == (method != "preview"), "the effect")
+        took_s = time.monotonic() - began_s
+        if method == "preview":  # its other attempts can outlast the call
+            wait_for(lambda: time.time() - journal.stat().st_mtime > 2 * STALL_S, "the last run")
         runs = journal.stat().st_size
-        print(f"{method}, {names}, {consensus}: {runs} runs in {time.monotonic() - began_s:.1f} s")
+        print(f"{method}, {names}, {consensus}: {runs} runs in {took_s:.1f} s")
         assert runs <= len(names) + 2
         name = "preview" if method == "preview" else "make"
         assert f"during Reports.{name}" in warnings(cluster, names)

@@ -21,7 +21,7 @@ from ringleader.runtime.groups.replica import BUSY, Replica
 from ringleader.runtime.groups.routing import PENDING, Origin
 from ringleader.runtime.observer import shard_status
 from ringleader.runtime.peers.codec import PeerResponse
-from ringleader.runtime.routing.pending import UNCERTAIN
+from ringleader.runtime.routing.pending import UNANSWERED, UNCERTAIN
 from ringleader.services.store.machine import internal
 from ringleader.services.store.machine.commands import COMMANDS
 from ringleader.services.store.redis.commands.table import TABLE
@@ -242,6 +242,32 @@ def test_a_busy_shard_is_not_said_to_have_no_leader(group: NodeGroup) -> None:
     group.tick()
     assert code(read) == "TRYAGAIN"
     assert "shard 0 was busy for 1 s: its leader a has not" in read[0].text
+
+
+@pytest.mark.parametrize("status", ["lost", "refused"])
+@pytest.mark.parametrize("is_forwarded_once", [False, True])
+def test_a_read_is_retried_unless_its_client_does_that(
+    group: NodeGroup, status: str, is_forwarded_once: bool
+) -> None:
+    group["b"].origin.is_forwarded_once = is_forwarded_once
+    group.held["a"] = []
+    read = group["b"].ask("GET", "k")
+    group.tick()
+    group.held.pop("a")[0](PeerResponse(0, status))
+    group.tick(5)
+    assert read == [UNANSWERED if is_forwarded_once else None]
+    assert group["b"].router.forwarded == (1 if is_forwarded_once else 2)
+
+
+def test_a_read_that_is_forwarded_once_still_waits_for_its_first_leader() -> None:
+    group = NodeGroup()
+    group["b"].origin.is_forwarded_once = True
+    read = group["b"].ask("GET", "k")
+    group.tick()
+    assert read == []
+    group.lead("a")
+    group.tick(5)
+    assert read == [None]
 
 
 def test_a_leader_that_came_too_late_is_not_said_to_be_busy() -> None:

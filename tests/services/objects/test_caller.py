@@ -156,6 +156,21 @@ def test_pauses_grow_while_failures_continue() -> None:
     assert times == [0, 1, 3, 7, 15, 31, 47]
 
 
+@pytest.mark.parametrize("is_sent_again", [False, True])
+def test_a_query_takes_its_first_answer_even_if_that_is_late(is_sent_again: bool) -> None:
+    shard = Shard(Shop)
+    session, call = shard.session, shard.submit("value")
+    [first] = session.take(0)
+    session.lost(first, 0)
+    later = session.take(1) if is_sent_again else []
+    session.answered(first, b"", 1)  # a replica that has diverged gives no result
+    assert not call.is_ended
+    session.answered(first, b"first", 1)
+    for request in later:
+        session.answered(request, b"second", 1)
+    assert (call.reply, session.pending, session.take(2)) == (b"first", 0, [])
+
+
 def test_many_calls_travel_in_runs_within_the_window() -> None:
     shard = Shard(Shop)
     shard.call("add", 0)

@@ -87,6 +87,8 @@ class Origin:
         is_refusable: whether an overloaded shard may refuse its commands. That holds for a client
             unless a part of its pipeline has been executed or is held back for other clients.
         has_reserve: whether its user may fill the last part of a memory limit.
+        is_forwarded_once: whether its commands, which must be reads, are refused instead of being
+            forwarded again. That is for a client that retries by itself, also through other nodes.
         proxies: the origins under which its latest shared request or its prepares travel.
         is_paused: whether it has a shared GET in flight, or a READONLY read that is queued on a
             replica that is recent enough. No further command may begin until that read is answered,
@@ -105,6 +107,7 @@ class Origin:
         "has_reserve",
         "held",
         "is_closed",
+        "is_forwarded_once",
         "is_paused",
         "is_refusable",
         "lag_max_s",
@@ -125,7 +128,7 @@ class Origin:
         self.series: dict[int, Any] = {}
         self.is_closed = self.has_given_up = self.is_refusable = self.has_reserve = False
         self.proxies: Sequence[Origin] = ()
-        self.is_paused = False
+        self.is_paused = self.is_forwarded_once = False
         self.lag_max_s = lag_max_s
         self.pending: dict[int, int] = {}
         self.remote: dict[int, tuple[int, str, int]] = {}

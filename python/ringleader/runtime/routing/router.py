@@ -6,7 +6,7 @@ leader is lost before it answers, the outcome depends on the command:
 
     certainly not executed          retried until its deadline, then refused
     a read                          retried; but refused if other commands of its connection were in
-                                    flight with it
+                                    flight with it, or if its client retries by itself
     a write with a request id       repeated until its deadline (`requests.py`), then -UNCERTAIN
     any other write                 -UNCERTAIN: never a false OK, never a false failure
 
@@ -523,6 +523,9 @@ class Router:
 
     def park(self, pending: PendingCommand) -> None:
         """Hold a command until its shard has a reachable leader, or the command times out."""
+        if pending.attempt and pending.origin.is_forwarded_once:
+            pending.waiter.resolve(UNANSWERED)
+            return
         pending.deadline_s = self.prolonged(pending.deadline_s, (pending.number,))
         self._parking.add(pending)
 

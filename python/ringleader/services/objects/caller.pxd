@@ -61,8 +61,9 @@ cdef class ClientSession:
     cdef list _take_writes(self, double now_s)
     @cython.locals(call=Call)
     cdef _reopen(self)
-    @cython.locals(call=Call)
     cpdef answered(self, Request request, reply, now_s)
+    @cython.locals(call=Call)
+    cdef _end_query(self, Request request, reply)
     @cython.locals(call=Call, numbered=dict)
     cdef _on_results(self, Request request, reply, now_s)
     cdef bint _repeats_probe(self, Call call, result, now_s) except -1

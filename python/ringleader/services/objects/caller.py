@@ -10,6 +10,9 @@ lose, delay and reorder requests, but it must execute each of them at most once.
 After a failure, no command is sent until all runs in flight have an outcome. Then all unanswered
 commands are sent again, in order. So a command is never in two requests at once.
 
+A query takes the first answer to any of its requests, even to one that was reported as lost. Each
+answer is linearizable, and a query that stalls its leader may never get one that is on time.
+
 A shard that replays its commands does not know their coded form (`methods.py`). Until a result has
 shown that it does, the commands after a coded one wait. If that is refused, its released form takes
 its place, so the order holds.
@@ -344,8 +347,9 @@ class ClientSession:
     def answered(self, request: Request, reply: bytes, now_s: float) -> None:
         """Handle the machine's reply to a request."""
         if request not in self._in_flight:
-            return
-        if request.command is entries.CALL:
+            if reply and not request.is_write:
+                self._end_query(request, reply)
+        elif request.command is entries.CALL:
             self._on_results(request, reply, now_s)
         elif request.command is entries.OPEN:
             try:
@@ -359,11 +363,14 @@ class ClientSession:
         else:
             self._settle(request)
             self._failures, self._reason = 0, ""
-            [call] = request.calls
-            if not call.is_ended:
-                call.reply = reply
-                self.cancel(call)
-                call.done(call)
+            self._end_query(request, reply)
+
+    def _end_query(self, request: Request, reply: bytes) -> None:
+        [call] = request.calls
+        if not call.is_ended:
+            call.reply = reply
+            self.cancel(call)
+            call.done(call)
 
     def _on_results(self, request: Request, reply: bytes, now_s: float) -> None:
         try:

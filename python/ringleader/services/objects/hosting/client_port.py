@@ -221,6 +221,17 @@ class ClientPort(Worker):
         return LocalNodeStatus(refused=dict(self.refusals))
 
 
+def _query_origin() -> Origin:
+    """Return an origin for one query, which need not be ordered behind its connection's writes.
+
+    A client turns to another member without telling this one. If both retried, the copies of a
+    query that stalls each leader would multiply.
+    """
+    origin = Origin(0.0)
+    origin.is_forwarded_once = True
+    return origin
+
+
 class ClientConnection(asyncio.Protocol):
     """The member's side of one client's connection.
 
@@ -406,8 +417,7 @@ class ClientConnection(asyncio.Protocol):
         self._unanswered += 1
         self._unanswered_bytes += size
         self._hold(size)
-        # The router orders a read behind its origin's writes, through the log. Queries need not be.
-        origin = None if request.verb == entries.QUERY.name else self._origin
+        origin = _query_origin() if request.verb == entries.QUERY.name else self._origin
         done = partial(self._answer, request.id, size)
         port.calls.execute(request.shard, [request.verb, request.body], done, origin)
 

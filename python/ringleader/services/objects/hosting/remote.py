@@ -360,7 +360,8 @@ class RemoteDispatcher(Dispatcher):
         for connection in self.connections:
             for id, (shard, request) in list(connection.in_flight.items()):
                 if shard in routes and shard not in offered.get(connection, ()):
-                    del connection.in_flight[id]
+                    if request.is_write:  # a query still takes a late answer
+                        del connection.in_flight[id]
                     self.lost(shard, request, f"{connection.address} did not answer")
         for name in self.watchers:
             self._route_watch(name)
