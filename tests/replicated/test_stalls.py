@@ -108,7 +108,7 @@ def test_a_call_that_holds_the_gil_ends(
         assert f"during Reports.{name}" in warnings(cluster, names)
     for log in (it.read_text("utf-8") for it in tmp_path.glob("*.log")):
         assert "round trip" not in log
-        assert log.count("stood still") <= 1
+        assert log.count("this member stalled") <= 1
 
 
 def test_short_stalls_are_logged_once_and_keep_no_long_slack(tmp_path: Path) -> None:
@@ -133,7 +133,9 @@ def test_the_longer_timeout_ends(tmp_path: Path) -> None:
         assert any(cluster.ask(name, slack_s) >= STALL_S for name in "abc")
         time.sleep(10 * STALL_S)
         wait_for(lambda: not any(cluster.ask(name, slack_s) for name in "abc"), "the usual timeout")
-        wait_for(lambda: "stood still" not in warnings(cluster, "abc"), "the end of the warning")
+        wait_for(
+            lambda: "this member stalled" not in warnings(cluster, "abc"), "the end of the warning"
+        )
         cluster.kill(cluster.ask("a", status)["shards"][0]["leader"])
         assert reports.count() == 1
 

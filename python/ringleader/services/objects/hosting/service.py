@@ -323,7 +323,7 @@ class ObjectService(ShardOwner, Worker, ClusterListener):
         if methods and 1000 * seconds >= self.runtime.config.election_ms:
             names = " and ".join(sorted(methods))
             warning = (
-                f"this member stood still for {seconds:.1f} s during {names}, so a failover is "
+                f"this member stalled for {seconds:.1f} s during {names}, so a failover is "
                 "slower for a while. If that method holds the GIL, divide its long calls into C, "
                 "and keep large data in a Table"
             )
