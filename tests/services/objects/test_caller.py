@@ -10,11 +10,12 @@ from typing import Any
 import pytest
 from support.object_shard import Shard, Shop, restored
 
-from ringleader.errors import OutcomeUnknown, Unavailable
+from ringleader.errors import DeadlineExceeded, OutcomeUnknown, Unavailable
 from ringleader.limits import OBJECT_RUN_CALLS_MAX, SESSION_IDLE_MS, SESSION_RESULTS_MAX
 from ringleader.runtime.groups.sessions import Session, SessionTable
 from ringleader.services.objects.caller import Call, ClientSession, Request
 from ringleader.services.objects.decorators import command
+from ringleader.services.objects.results import refusal
 
 
 @dataclass
@@ -164,6 +165,7 @@ def test_a_query_takes_its_first_answer_even_if_that_is_late(is_sent_again: bool
     session.lost(first, 0)
     later = session.take(1) if is_sent_again else []
     session.answered(first, b"", 1)  # a replica that has diverged gives no result
+    session.answered(first, refusal(DeadlineExceeded, "the leader was paused"), 1)
     assert not call.is_ended
     session.answered(first, b"first", 1)
     for request in later:

@@ -12,6 +12,7 @@ commands are sent again, in order. So a command is never in two requests at once
 
 A query takes the first answer to any of its requests, even to one that was reported as lost. Each
 answer is linearizable, and a query that stalls its leader may never get one that is on time.
+But a late `DeadlineExceeded` does not count, because a pause of that leader may have caused it.
 
 A shard that replays its commands does not know their coded form (`methods.py`). Until a result has
 shown that it does, the commands after a coded one wait. If that is refused, its released form takes
@@ -37,7 +38,7 @@ from ringleader.limits import (
 from ringleader.runtime.groups.sessions import SessionId
 from ringleader.services.objects import entries
 from ringleader.services.objects.entries import OMITTED, Args, RunCall, Verb
-from ringleader.services.objects.results import NO_METHOD
+from ringleader.services.objects.results import NO_METHOD, was_stopped
 from ringleader.services.objects.signatures import Signature
 from ringleader.services.objects.values import DECODE_ERRORS
 
@@ -347,7 +348,7 @@ class ClientSession:
     def answered(self, request: Request, reply: bytes, now_s: float) -> None:
         """Handle the machine's reply to a request."""
         if request not in self._in_flight:
-            if reply and not request.is_write:
+            if reply and not request.is_write and not was_stopped(reply):
                 self._end_query(request, reply)
         elif request.command is entries.CALL:
             self._on_results(request, reply, now_s)
