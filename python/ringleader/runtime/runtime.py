@@ -590,6 +590,8 @@ class Runtime:
         if is_connected:
             self._send_claims()
             self._record_cluster_age()
+            if not self.peers.has_data(peer):
+                self.agent_host.agent.liveness.forget(peer)
         for service in self.services.listeners:
             service.peer_changed(is_connected)
 

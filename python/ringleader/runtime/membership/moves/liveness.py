@@ -51,6 +51,13 @@ class NodeLiveness:
             self._memory.update(report.leads | report.memory)
             self._heard_s[node] = self.host.now_s()
 
+    def forget(self, node: str) -> None:
+        """Count a node that has connected without its data as down, until it reports again.
+
+        After a quick restart, its last report is still recent, and shows healthy replicas.
+        """
+        self.reports.pop(node, None)
+
     def up(self) -> dict[str, NodeReport]:
         """Return the last report of each node that is up: connected, and heard from recently."""
         host = self.host
