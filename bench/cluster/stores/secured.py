@@ -251,6 +251,8 @@ class SecuredEtcd(Etcd):
             *(*super().command(member), "--cert-file", cert, "--key-file", key),
             *("--peer-cert-file", cert, "--peer-key-file", key),
             *("--peer-trusted-ca-file", cert, "--peer-client-cert-auth"),
+            # By default, a follower forgets a token that only the leader has seen for five minutes.
+            "--auth-token-ttl=86400",
         ]
 
     def post(self, member: int, path: str, body: dict[str, Any]) -> dict[str, Any]:
@@ -285,7 +287,7 @@ class SecuredEtcd(Etcd):
 
     def load(self, work: Work, seconds: float) -> Sample:
         protocol = _protocol(self, "grpc", login=f"{USER}:{self.users_token}")
-        leader = self.leads()  # asking also keeps the token of root from expiring
+        leader = self.leads()
         members = range(self.member_count) if work.operation == "local" else [leader]
         return run_load(protocol, [*map(self.endpoint, members)], work, seconds)
 
