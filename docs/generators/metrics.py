@@ -45,7 +45,7 @@ def _status() -> LocalNodeStatus:
         "peers": {"b": asdict(PeerCounters()) | _ones("rtt_ms level queued_bytes waiting_calls")},
         "clients": dict.fromkeys(views.clients(server), 1)
         | {"refused": {"reason": 1}, "waiting": {"write": 1}},
-        "wal": _ones("batches bytes syncs sync_seconds"),
+        "wal": _ones("batches bytes syncs sync_seconds failed_snapshots"),
         "transactions": dict.fromkeys(TransactionsStatus.__annotations__, 0),
         "backups": _ones("interval_s age_s bytes failed"),
         "locks": {"closed": {"reason": 1}, "refused": {"reason": 1}},
