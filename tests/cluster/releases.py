@@ -30,8 +30,10 @@ NINTH = "63fb26fa"
 TENTH = "671bf445"
 #: The ninth release, 0.9.0.  It knows level 10 too.
 ELEVENTH = "87cab568"
+#: The tenth release, 0.10.0.  It knows level 10 too.
+TWELFTH = "859ab747"
 #: .ci/run compares the kernels with those of this release.
-LAST = ELEVENTH
+LAST = TWELFTH
 
 
 def unpack(archive: bytes, folder: Path) -> None:

@@ -12,7 +12,17 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster.releases import EIGHTH, ELEVENTH, FIFTH, NINTH, SEVENTH, SIXTH, TENTH, release
+from cluster.releases import (
+    EIGHTH,
+    ELEVENTH,
+    FIFTH,
+    NINTH,
+    SEVENTH,
+    SIXTH,
+    TENTH,
+    TWELFTH,
+    release,
+)
 from runtime.counter import wait_for
 from support.ports import free_ports
 
@@ -120,10 +130,12 @@ def program(
             process.kill()
 
 
-@pytest.mark.soak(f"{ELEVENTH}-paxos")
-@pytest.mark.ci(f"{ELEVENTH}-raft")
+@pytest.mark.soak(f"{TWELFTH}-paxos")
+@pytest.mark.ci(f"{TWELFTH}-raft")
 @pytest.mark.parametrize("consensus", ["raft", "paxos"])
-@pytest.mark.parametrize("commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH])
+@pytest.mark.parametrize(
+    "commit", [FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH, ELEVENTH, TWELFTH]
+)
 def test_a_rolling_upgrade_under_load(tmp_path: Path, commit: str, consensus: str) -> None:
     old, ports = release(commit, tmp_path / "old"), free_ports(6)
     peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=False)}
